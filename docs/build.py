@@ -96,7 +96,9 @@ def write_typed_options() -> str:
     """Write the module whose TypedDicts give editors and type checkers the keywords of `train`."""
 
     def annotate_fields(cls: type) -> dict[str, str]:
-        return {name: annotate(hint) for name, hint in get_option_types(cls).items()}
+        hints = get_option_types(cls)
+        hidden_last = sorted(dataclasses.fields(cls), key=lambda each: not each.metadata.get("documented", True))
+        return {each.name: annotate(hints[each.name]) for each in hidden_last}
 
     groups = {name: hint for name, hint in get_option_types(ss.Run).items() if dataclasses.is_dataclass(hint)}
     classes = {annotate(hint): annotate_fields(hint) for hint in groups.values()}

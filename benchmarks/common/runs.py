@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.config.run import Run
@@ -10,4 +10,4 @@ from slipstream.config.run import Run
 
 def run_of(env: str) -> Run:
     """The environment's preset, as trained by default."""
-    return check_run(run_from_dict({"env": env, **find_preset(env)}))
+    return complete_run(run_from_dict({"env": env, **find_preset(env)}))

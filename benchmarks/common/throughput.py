@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.common.watching import logged_span, watched
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.system.allocator import keep_freed_memory
 from slipstream.training.assembly.policy_copy import PolicyCopy
@@ -105,10 +105,10 @@ def parts(options: tuple[str, ...], game: str = GAME, seconds: float = 4.0) -> d
     from slipstream.config.run import UserObjects
     from slipstream.training.assembly.environment import make_environment
     from slipstream.training.assembly.pipeline import make_collector
-    from slipstream.training.workers.gradients import make_backward
+    from slipstream.training.workers.updates.gradients import make_backward
 
     torch.set_num_threads(1)
-    run = check_run(train_options([game, *options])[0].as_new())
+    run = complete_run(train_options([game, *options])[0].as_new())
     env = make_environment(run, UserObjects(), run.columns, derive_seeds(run, Role.ENVIRONMENT, 0, 0))
     policy = PolicyCopy(run, UserObjects(), env, learns=True)
     gradient = policy.gradient

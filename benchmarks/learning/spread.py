@@ -20,7 +20,7 @@ from typing import Any
 import numpy as np
 
 import slipstream as ss
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.envs.multi_agent import rows, simple_spread
@@ -48,7 +48,7 @@ def scripted(obs: Any, how: str) -> Any:
 
 def returns(choose: Any, episodes: int) -> Any:
     """Returns of whole episodes: the sum over all three agents."""
-    run = check_run(run_from_dict({"env": ENV, "workers": 1}))
+    run = complete_run(run_from_dict({"env": ENV, "workers": 1}))
     env = make_environment(run, UserObjects(), 10, np.random.SeedSequence(0))
     obs, _ = env.reset()
     found: list[float] = []

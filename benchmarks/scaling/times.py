@@ -122,14 +122,14 @@ def fit(one: Measured, update: str, parts: dict[str, float], stretch: float) -> 
     costs |= {"samples": t.samples, "other": max(0.0, 1 - wait - sum(known.values())) * each}
     costs |= {k: parts[k] for k in ("contribution", "ring", "bytes_up", "bytes_down")}
     if update == "server":
-        costs |= {"apply": s["server_apply_share"] * each, "look": parts["look"]}
+        costs |= {"apply": s["server_apply_share"] * each, "look": parts.look}
         # a server that takes the worker's core when it is rung works while the worker seems to send
         least = costs["apply"] + costs["look"]
         hidden = min(costs["other"], max(0.0, least - wait * each))
         costs["other"] -= hidden
         costs["wake"] = max(0.0, wait * each + hidden - least) / 2
     elif update == "lock":
-        costs["wake"] = parts["handover"]
+        costs["wake"] = parts.handover
     return costs
 
 
@@ -166,7 +166,7 @@ def parts_of(run: Run, update: str, spec: str) -> dict[str, float]:
     stores.initialize(segment.path, layout, weights)
     store = Store(segment.path, 0)
     a, size = run.algo, len(weights)
-    stepper = SharedOptimizer(store, a.optimizer, a.epsilon, a.rmsprop_decay, described["moment_sizes"], run.rule)
+    stepper = SharedOptimizer(store, a.optimizer, a.epsilon, a.rmsprop_decay, described.moment_sizes, run.rule)
     gradients = np.random.default_rng(0).normal(size=(5, size)).astype(np.float32) * np.float32(1e-3)
     offers = [Contribution(g, True, 8, 0, 0, i, 0, 0, np.zeros(layout.moments)) for i, g in enumerate(gradients)]
 
@@ -261,9 +261,7 @@ def of_size(run: Run, parameters: int) -> Run:
     width = max(1, int((parameters / 2) ** 0.5))
     for _ in range(6):
         run = dataclasses.replace(run, net=dataclasses.replace(run.net, hidden=(width, width)))
-        width = max(
-            1, round(width * (parameters / store_contents.plan_store(run, UserObjects())[2]["parameters"]) ** 0.5)
-        )
+        width = max(1, round(width * (parameters / store_contents.plan_store(run, UserObjects())[2].parameters) ** 0.5))
     return run
 
 

@@ -38,7 +38,7 @@ from slipstream.config.run import UserObjects
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.experience.logs.steps import read_steps
 from slipstream.experience.replay_buffer import demonstrations
-from slipstream.store import policy_file
+from slipstream.nets import policy_file
 from slipstream.training.assembly.fine_tuning import sb3_zip
 from slipstream.training.trained.loading import make_untrained_policy
 

@@ -10,19 +10,18 @@ from pathlib import Path
 
 import numpy as np
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.run import Run
 from slipstream.store import parameters
 from slipstream.store.counters import Counter
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.pipeline import make_sink
-from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.session.planning import make_plan, make_request
 from slipstream.training.workers.actor import Actor
-from slipstream.training.workers.device.learner import DeviceLearner
 from slipstream.training.workers.learner import Learner
+from slipstream.training.workers.learner_loop import make_updater
 
 
 class Lockstep:
@@ -31,7 +30,7 @@ class Lockstep:
     def __init__(self, env: str, options: Mapping[str, object], run: Run | None = None) -> None:
         """`run` takes the place of the plan."""
         request, objects = make_request(env, None, {"workers": 1, "backend": "thread", "record": False, **options})
-        self.run = run = run or check_run(make_plan(request, objects).run)
+        self.run = run = run or complete_run(make_plan(request, objects).run)
         self.directory = tempfile.TemporaryDirectory()
         room = Path(self.directory.name)
         layout, weights, _ = store_contents.plan_store(run, objects)
@@ -53,8 +52,8 @@ class Lockstep:
         self.actor, self.store = Actor(acting), self.stores[1]
         self.stores[0].read(self.actor.policy.snapshot)
         self.sink = make_sink(run, self.stores[0], self.actor.env, self.actor.policy.network, 0)
-        self.learner = (DeviceLearner if run.stays_on_device else Learner)(learning, self.store)
-        self.rule = make_rule(run, self.store, self.learner.env)
+        self.learner = Learner(learning, self.store)
+        self.updater = make_updater(self.learner, self.store)
 
     def collect(self) -> None:
         """Send one rollout to the learner."""
@@ -64,16 +63,9 @@ class Lockstep:
 
     def learn_batch(self) -> None:
         """Make and publish the updates of one batch."""
-        if isinstance(learner := self.learner, DeviceLearner):
-            learner.advance()
-            learner.publish_group()
-            return
-        while True:
-            self.rule.pull(learner.policy.snapshot)
-            self.rule.push(learner.compute())
-            if not learner.gradients.left:
-                break
-        learner.source.release()
+        self.updater.pull()
+        self.updater.learn_from_batch()
+        self.updater.publish()
 
     def learn(self, updates: int) -> None:
         """Collect and learn in turn until the run has made at least this many updates."""

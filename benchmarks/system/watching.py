@@ -27,7 +27,7 @@ from typing import Any
 import numpy as np
 
 from benchmarks.common.figures import about
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import limit_to_one_thread
 from slipstream.config.presets import find_preset
@@ -115,7 +115,7 @@ class Switched:
 def measure(what: str, seconds: float) -> tuple[np.ndarray, float]:
     """What a step costs with the option over what it costs without, of each pair, and the share it takes by itself."""
     base = run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")})
-    run = check_run(run_from_dict({"workers": 1, "total_steps": 10**12}, base))
+    run = complete_run(run_from_dict({"workers": 1, "total_steps": 10**12}, base))
     layout, weights, _ = store_contents.plan_store(run, UserObjects())
     with tempfile.TemporaryDirectory() as room:
         place = Path(room)

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import os
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 
 os.environ["OPENBLAS_NUM_THREADS"] = "1"  # before NumPy is imported: on a busy machine two made `bound` 20 times slower
@@ -45,7 +45,7 @@ from slipstream.rollout import Batch
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.network import make_flat_network
 from slipstream.training.assembly.torch_network import make_network
-from slipstream.training.workers.backward import Backward
+from slipstream.training.workers.updates.autograd import Backward
 
 HIDDEN, BATCH, EVERY, COPIES, GAME = (64, 64), 32, 10, 256, "connect_four"
 OPTIONS: dict[str, Any] = {
@@ -114,7 +114,7 @@ def theirs(seconds: float) -> float:
 
 def acting(seconds: float) -> float:
     """Moves a second of games and network alone."""
-    run = check_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}).as_new())
+    run = complete_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}).as_new())
     env: Any = make_environment(run, UserObjects(), COPIES, np.random.SeedSequence(0))
     act, _ = make_flat_network(run, UserObjects(), env).make_acting_functions()
     choose = EpsilonGreedy(env.head, COPIES)
@@ -131,7 +131,7 @@ def acting(seconds: float) -> float:
 
 def gradients(seconds: float) -> float:
     """Gradients a second of the same network and batches alone."""
-    run = check_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}).as_new())
+    run = complete_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}).as_new())
     env = make_environment(run, UserObjects(), 1, np.random.SeedSequence(0))
     policy, target = (make_network(run, UserObjects(), env) for _ in range(2))
     (_, gradient), _ = flatten(policy), flatten(target)

@@ -9,10 +9,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.rollout import Rollout
+from slipstream.twins import compiled_twin
 
 Array = NDArray[Any]
 
 
+@compiled_twin("algos/compiled/returns.py:gae")
 def gae(
     reward: Array,
     value: Array,
@@ -151,6 +153,7 @@ class Traced(NamedTuple):
         return np.asarray(self.delta + self.carried)
 
 
+@compiled_twin("algos/compiled/returns.py:vtrace")
 def vtrace(
     rollout: Rollout,
     value: Array,

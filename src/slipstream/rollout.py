@@ -452,3 +452,6 @@ class Sequences:
 
 
 Drawn = Batch | Sequences
+
+
+RolloutTransform = Callable[[Rollout, np.random.Generator], Rollout]

@@ -10,11 +10,14 @@ import math
 from collections.abc import Callable
 from typing import Literal
 
+from slipstream.twins import compiled_twin
+
 Shape = tuple[float, ...] | Literal["constant", "linear", "cosine"]
 """A tuple holds factors at evenly spaced steps from 0 to the horizon, between which the value is interpolated."""
 POINTS = 100  # intervals at which a function is sampled
 
 
+@compiled_twin("training/workers/updates/bursts.py")
 def scheduled(initial: float, shape: Shape, steps: int, horizon: int) -> float:
     """Value at `steps` global environment steps.
 

@@ -16,7 +16,7 @@ import torch
 
 from slipstream.compat.algorithms import GRADIENTS
 from slipstream.compat.numpy_backprop import make_derivative
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.registry import find_algorithm, get_hyperparameter_class, list_built_in_names
 from slipstream.errors import ConfigError
@@ -138,7 +138,7 @@ def test_hyperparameters_are_a_small_frozen_dataclass_that_can_be_checked(name):
     assert 0 <= made.gamma <= 1
     assert made.optimizer in ("adam", "rmsprop", "sgd")
     assert made.max_gradient_norm >= 0
-    check_run(run_from_dict({"algorithm": name}))
+    complete_run(run_from_dict({"algorithm": name}))
 
 
 def test_values_out_of_range_are_rejected_by_name(name):

@@ -15,8 +15,9 @@ import pytest
 
 import slipstream as ss
 from slipstream.algos import ppo
-from slipstream.algos.compiled import GRADIENTS
+from slipstream.algos.compiled import has_kernels
 from slipstream.config.presets import find_preset
+from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.run import Run
 from slipstream.nets.kernels import definitions
 from slipstream.store import checkpoint
@@ -32,10 +33,19 @@ def differentiate(*arguments):
 
 
 def test_the_kernels_are_those_of_the_files() -> None:
-    assert definitions.LOSSES.keys() == GRADIENTS.keys()
-    assert {definitions.find_edited_file(name) for name in GRADIENTS} == {""}, (
+    assert definitions.collect_definitions() == definitions.read_definitions(), (
         "change the kernels alike, then run `make kernels`"
     )
+    compiled = [name for name in list_built_in_names("algorithm") if has_kernels(find_algorithm(name))]
+    assert set(definitions.read_definitions()["files"]) == {*compiled, "network", "update"}
+    assert {definitions.find_edited_file(name) for name in compiled} == {""}
+    assert {"algos/ppo.py", "algos/_minibatches.py", "returns.py"} < set(definitions.list_loss_files("appo"))
+
+
+def test_every_mark_names_a_file() -> None:
+    for file in definitions.read_definitions()["checksums"]:
+        for twin in definitions.MARK.findall((definitions.PACKAGE / file).read_text()):
+            assert (definitions.PACKAGE / twin).is_file(), file
 
 
 @pytest.mark.parametrize(
@@ -45,7 +55,9 @@ def test_the_kernels_are_those_of_the_files() -> None:
         ("LOG_RATIO = 20.0", "LOG_RATIO = 2.0", True),
         ("def loss(", "@wrapped\ndef loss(", True),
         ("from slipstream.returns", "from mine", True),
-        ("epochs: int = 4", "epochs: int = 5", False),
+        ("epochs: int = option(4", "epochs: int = option(5", False),
+        ('options["algo.entropy"] = 0.05', 'options["algo.entropy"] = 0.06', False),
+        ("return hyper.magnet_tau if", "return 2 * hyper.magnet_tau if", True),
         ("the loss of one minibatch", "Other words", False),
         ("    ratio = ", "\n    # a comment\n    ratio = ", False),
     ],
@@ -57,14 +69,14 @@ def test_what_counts_as_an_edit(old: str, new: str, counts: bool) -> None:
 
 def test_an_edit_to_the_clipping_runs_in_every_update(tmp_path: Path) -> None:
     assert not definitions.find_edited_update_path(), "change c/store.h alike, then run `make kernels`"
-    file = shutil.copytree(definitions.PACKAGE, tmp_path / "slipstream") / "training/workers/gradients.py"
-    line = "        row[Counter.GRADIENT_NORM] += norm\n"
-    file.write_text(file.read_text().replace(line, f"{line}        print('clipping')\n"))
+    file = shutil.copytree(definitions.PACKAGE, tmp_path / "slipstream") / "store/clipping.py"
+    line = "    limit = max_norm or math.inf\n"
+    file.write_text(file.read_text().replace(line, f"{line}    print('clipping')\n"))
     command = "-m slipstream train Pendulum-v1 --total-steps 3000 --workers 2 --run run --json"
     env = os.environ | {"PYTHONPATH": str(tmp_path), "SLIPSTREAM_STANDBY": "0"}
     summary = json.loads(subprocess.check_output([sys.executable, *command.split()], cwd=tmp_path, env=env))
     assert (tmp_path / "run/workers/2.txt").read_text().count("clipping") == summary["updates"] > 200
-    assert "gradients.py has been edited" in (tmp_path / "run/log.jsonl").read_text()
+    assert "clipping.py has been edited" in (tmp_path / "run/log.jsonl").read_text()
 
 
 def run_edited_package(folder: Path, file: str, old: str, new: str, program: str) -> str:
@@ -90,13 +102,13 @@ def test_an_edit_to_sampling_is_used_in_training(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(("channels", "path"), [(8, "by torch"), (16, "by compiled kernels")])
 def test_a_new_cnn_trains_and_its_policy_file_loads(tmp_path: Path, channels: int, path: str) -> None:
-    edit = '    "a3c":', f'    "tiny": ((({channels}, 8, 4), (16, 4, 2)), 32),\n    "a3c":'
+    edit = "TORSOS = [", f'TORSOS = [PlainCNN("tiny", (({channels}, 8, 4), (16, 4, 2)), 32),'
     program = (
         "run = ss.train('ALE/Pong-v5', net={'torso': 'tiny'}, total_steps=100, workers=1, copies=1, verdict=False, "
         "run='run'); ss.load(run).save('tiny.safetensors'); print(ss.load('tiny.safetensors').run.net.torso)"
     )
     pytest.importorskip("ale_py")
-    assert run_edited_package(tmp_path, "config/convolutions.py", *edit, program).split()[-1] == "tiny"
+    assert run_edited_package(tmp_path, "nets/torsos/convolutions/__init__.py", *edit, program).split()[-1] == "tiny"
     assert f"computed {path}" in (tmp_path / "run/log.jsonl").read_text()
 
 

@@ -11,7 +11,7 @@ import store_tools as tools
 import torch
 
 from slipstream.algos import sac, td3, tqc
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.errors import ConfigError
@@ -44,9 +44,9 @@ def test_steps_are_those_of_adamw_and_resting_spans_do_not_decay() -> None:
 def test_biases_temperature_and_novelty_are_left_alone(algorithm: str) -> None:
     options = {"algorithm": algorithm, "explore": "rnd", "net": {"hidden": (8,)}, "algo": {"weight_decay": 0.1}}
     layout, _, parts = store_contents.plan_store(
-        check_run(run_from_dict({"env": "Pendulum-v1", **options})), UserObjects()
+        complete_run(run_from_dict({"env": "Pendulum-v1", **options})), UserObjects()
     )
-    named = {(at, at + np.prod(shape)): name for name, shape, at in parts["pieces"]}
+    named = {(at, at + np.prod(shape)): name for name, shape, at in parts.pieces}
     assert any(name.startswith("novelty") for name in named.values())
     assert [named[span] for span in layout.decaying] == ["torso.layers.0.weight", "pi.weight", "weights.0", "weights.1"]
 

@@ -151,7 +151,7 @@ def test_doctor_says_whether_bfloat16_pays(
     from slipstream.algos.a3c import Hyperparameters
     from slipstream.commands import doctor
     from slipstream.config import machine
-    from slipstream.config.checks import check_run
+    from slipstream.config.completion import complete_run
     from slipstream.config.run import Run
 
     if text is not None:
@@ -160,7 +160,7 @@ def test_doctor_says_whether_bfloat16_pays(
     (line,) = [c for c in doctor.examine() if c["name"] == "bfloat16"]
     assert (line["ok"], line["needed"]) == (ok, False)
     assert words in line["text"]
-    chosen = check_run(Run(precision="auto", algo=Hyperparameters())).precision
+    chosen = complete_run(Run(precision="auto", algo=Hyperparameters())).precision
     assert chosen == ("bfloat16" if ok else "float32")
 
 

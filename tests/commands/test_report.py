@@ -26,7 +26,7 @@ from slipstream.commands.report.page import format_duration, format_number, rend
 from slipstream.commands.report.run_files import group_runs, list_commands, read_run
 from slipstream.commands.report.write import report
 from slipstream.commands.train_options import train_options
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import load_config, run_from_dict, save_config
 from slipstream.config.presets import find_preset
 from slipstream.errors import ConfigError
@@ -51,7 +51,9 @@ def make(
     """A run directory as a finished run leaves it; `options` over the preset."""
     directory.mkdir(parents=True)
     base = run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1", (options or {}).get("algorithm"))})
-    save_config(check_run(run_from_dict({"workers": 2, **(options or {})}, base).as_new()), directory / "config.yaml")
+    save_config(
+        complete_run(run_from_dict({"workers": 2, **(options or {})}, base).as_new()), directory / "config.yaml"
+    )
     (directory / "metrics.jsonl").write_text("".join(line(100 * i, float(i)) for i in range(1, lines + 1)))
     (directory / "summary.json").write_text(json.dumps({"steps": 100 * lines, "solved_at": None}))
     said = [{"time": 1e9, "clock": i, "worker": None, "level": "info", "message": "x", **m} for i, m in enumerate(log)]
@@ -205,7 +207,7 @@ def test_the_command_trains_the_same(tmp_path: Path, options: dict[str, Any]) ->
     run = make(tmp_path / "run", options)
     words = shlex.split(dict(list_commands(read_run(run)))["Train the same again"])
     assert words[:2] == ["slipstream", "train"]
-    assert check_run(train_options(words[2:])[0]) == load_config(run / "config.yaml")
+    assert complete_run(train_options(words[2:])[0]) == load_config(run / "config.yaml")
 
 
 def test_what_every_new_run_has_was_not_chosen_for_it(tmp_path: Path) -> None:

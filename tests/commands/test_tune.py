@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 
 from slipstream.commands.tune import tuning
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.errors import ConfigError, Interrupted
 from slipstream.training.session import worker_trials
 from slipstream.training.session.worker_trials import Trial, choose_workers, list_worker_counts, read_trial, recommend
 
-RUN = check_run(run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")}))
+RUN = complete_run(run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")}))
 
 
 def a_trial(workers: int = 1, copies: int = 8, steps: float = 1000.0, updates: float = 10.0, **more: Any) -> Trial:

@@ -10,7 +10,7 @@ import pytest
 from plans import plan_for
 
 from slipstream.config import presets
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
 from slipstream.config.plan import Plan
 from slipstream.config.registry import list_built_in_names
@@ -71,12 +71,12 @@ def test_every_preset_is_accepted_with_the_same_updates_on_any_cores(env: str) -
         assert (on_two.workers, on_two.copies) == (tuned.get("workers") or 2, tuned.get("copies", Run.copies))
         assert vars(on_two.algo).items() >= tuned.get("algo", {}).items()
         for cores in CORES:
-            run = check_run(resolve_again(made, cores=cores).run)
+            run = complete_run(resolve_again(made, cores=cores).run)
             assert updates(run) == updates(on_two), (algorithm, cores)
             assert run.worker_count <= max(2, cores)
             assert run.copies == 1 or not env.startswith("sumo:")
         for workers in (1, 7, 32, 128):  # limits that the user has not given are raised
-            assert check_run(resolve_again(made, {"workers": workers}).run).workers == workers
+            assert complete_run(resolve_again(made, {"workers": workers}).run).workers == workers
 
 
 @pytest.mark.exhaustive(keep=8)
@@ -110,7 +110,7 @@ def test_every_preset_is_accepted_with_the_same_updates_on_any_cores(env: str) -
 def test_a_derived_configuration_has_the_same_updates_on_any_cores(facts: Facts, options: dict[str, Any]) -> None:
     options = {**options, **({"algorithm": "a3c", "update": "sync"} if options.get("algorithm") == "a2c" else {})}
     made = derived(facts, **options)
-    runs = [check_run(resolve_again(made, cores=cores).run) for cores in CORES]
+    runs = [complete_run(resolve_again(made, cores=cores).run) for cores in CORES]
     if "net.core" in options and facts.agents > 1:
         runs = [replace(run, agent_id=True) for run in runs]  # for `updates`: each agent is a sequence
     assert len({updates(run) for run in runs}) == 1
@@ -122,7 +122,7 @@ def test_a_derived_configuration_has_the_same_updates_on_any_cores(facts: Facts,
 @pytest.mark.parametrize("workers", [1, 2, 3, 8, 32])
 @pytest.mark.parametrize("options", [{}, {"algorithm": "ppo", "update": "sync"}, {"waits": True}], ids=str)
 def test_the_users_workers_share_the_batch(workers: int, options: dict[str, Any]) -> None:
-    run = check_run(derived(workers=workers, **options).run)
+    run = complete_run(derived(workers=workers, **options).run)
     assert (run.workers, updates(run)) == (workers, (Fraction(40, 960), 240))
 
 
@@ -153,7 +153,7 @@ def test_the_default_is_asynchronous_where_that_is_faster() -> None:
 )
 @pytest.mark.parametrize("algorithm", ["ppo", "a3c", "impala", "sac"])
 def test_each_waiting_environment_has_its_own_worker(algorithm: str, options: dict[str, int], opened: int) -> None:
-    run = check_run(derived(replace(SMALL, waits=True), algorithm=algorithm, **options).run)
+    run = complete_run(derived(replace(SMALL, waits=True), algorithm=algorithm, **options).run)
     assert (run.workers, run.copies) == (opened, 1)
 
 
@@ -165,9 +165,9 @@ def test_unused_cores_are_named() -> None:
 
 def test_a_limit_that_the_user_gives_bounds_the_workers_or_is_refused() -> None:
     made = plan_for("CartPole-v1", {"algorithm": "appo", "split.max_lag": 20})
-    assert check_run(resolve_again(made, cores=64).run).split.max_lag == 20
+    assert complete_run(resolve_again(made, cores=64).run).split.max_lag == 20
     with pytest.raises(ConfigError, match=r"split\.max_lag: 20 is less"):
-        check_run(resolve_again(made, {"workers": 64}).run)
+        complete_run(resolve_again(made, {"workers": 64}).run)
 
 
 @pytest.mark.parametrize(
@@ -182,4 +182,4 @@ def test_a_limit_that_the_user_gives_bounds_the_workers_or_is_refused() -> None:
 )
 def test_a_schedule_names_what_it_excludes(options: dict[str, Any], text: str) -> None:
     with pytest.raises(ConfigError, match=text):
-        check_run(derived(**{"split.schedule": "rounds"}, **options).run)
+        complete_run(derived(**{"split.schedule": "rounds"}, **options).run)

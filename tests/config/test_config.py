@@ -17,9 +17,9 @@ from hypothesis import strategies as st
 
 import slipstream.envs.builtin.hidden_cartpole  # noqa: F401  (registers our environments)
 from slipstream.commands.train_options import train_options
-from slipstream.config import checks
+from slipstream.config import completion
 from slipstream.config import presets as preset
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import list_differences, load_config, run_from_dict, run_to_dict, save_config
 from slipstream.config.options import Limits, Net, Watch
 from slipstream.config.presets import find_preset, find_preset_for_options
@@ -77,10 +77,10 @@ def get(run: Any, name: str) -> Any:
 def test_a_configuration_is_replaced_whole(tmp_path: Path) -> None:
     """Who reads while it is written, as a population does its members', sees the old one; so does a crash."""
     file = tmp_path / "run.yaml"
-    save_config(check_run(run_from_dict({"workers": 1})), file)
+    save_config(complete_run(run_from_dict({"workers": 1})), file)
     old = file.read_text(encoding="utf-8")
     with file.open(encoding="utf-8") as reading:
-        save_config(check_run(run_from_dict({"workers": 2})), file)
+        save_config(complete_run(run_from_dict({"workers": 2})), file)
         assert reading.read() == old
     assert load_config(file).workers == 2
     assert list(tmp_path.iterdir()) == [file]
@@ -253,27 +253,27 @@ def test_dashes_are_underscores():
 )
 def test_contradictions_and_ranges_are_checked_in_one_place(values, said):
     with pytest.raises(ConfigError) as e:
-        check_run(run_from_dict(nest_options(values)))
+        complete_run(run_from_dict(nest_options(values)))
     for word in said:
         assert word in str(e.value)
 
 
 def test_a_checked_run_knows_its_number_of_workers(monkeypatch):
-    monkeypatch.setattr(checks, "count_usable_cores", lambda: 3)
-    assert check_run(run_from_dict({})).workers == 3
-    assert check_run(run_from_dict({"workers": 5})).workers == 5
-    assert check_run(run_from_dict({"workers": "auto"})).workers == "auto"
-    assert check_run(run_from_dict({"total_steps": 0})).total_steps == 0
+    monkeypatch.setattr(completion, "count_usable_cores", lambda: 3)
+    assert complete_run(run_from_dict({})).workers == 3
+    assert complete_run(run_from_dict({"workers": 5})).workers == 5
+    assert complete_run(run_from_dict({"workers": "auto"})).workers == "auto"
+    assert complete_run(run_from_dict({"total_steps": 0})).total_steps == 0
 
 
 @pytest.mark.parametrize(("cores", "options", "learners"), [(8, {}, 2), (1, {}, 1), (8, {"population": 2}, 1)])
 def test_a_checked_run_knows_its_number_of_learners(monkeypatch, cores, options, learners):
-    monkeypatch.setattr(checks, "count_usable_cores", lambda: cores)
+    monkeypatch.setattr(completion, "count_usable_cores", lambda: cores)
     sac = run_from_dict({"env": "Pendulum-v1", **find_preset("Pendulum-v1", "sac"), **options})
     assert sac.replay.learners == 0
-    assert check_run(sac).replay.learners == learners
+    assert complete_run(sac).replay.learners == learners
     chosen = run_from_dict({"replay": {"learners": 3}}, sac)
-    assert check_run(chosen).replay.learners == 3
+    assert complete_run(chosen).replay.learners == 3
 
 
 def test_dotted_names_become_nested():
@@ -335,7 +335,7 @@ def test_the_discount_of_a_preset_is_for_its_own_turns(monkeypatch):
 
 @pytest.mark.parametrize("env", presets())
 def test_presets_load_check_and_name_environments_that_exist(env):
-    run = check_run(run_from_dict({"env": env, **find_preset(env)}))
+    run = complete_run(run_from_dict({"env": env, **find_preset(env)}))
     assert run.env == env
     assert list_differences(run_from_dict({"env": env}), run)
     if "*" in env:
@@ -451,7 +451,7 @@ def test_every_preset_is_valid_for_every_algorithm(algorithm):
     assert "LunarLander-v3" in environments
     for env in environments:
         made = run_from_dict({"env": env, **find_preset(env, algorithm)})
-        check_run(made)
+        complete_run(made)
         assert algorithm in (None, made.algorithm)
 
 
@@ -490,9 +490,9 @@ def test_a_preset_says_what_is_different_for_an_algorithm():
     ],
 )
 def test_invalid_sequence_options_are_rejected(options, said):
-    check_run(run_from_dict({"algorithm": "dqn", "workers": 1, "net": {"core": "lstm"}}))
+    complete_run(run_from_dict({"algorithm": "dqn", "workers": 1, "net": {"core": "lstm"}}))
     with pytest.raises(ConfigError, match=said):
-        check_run(run_from_dict({"algorithm": "dqn", "workers": 1, **options}))
+        complete_run(run_from_dict({"algorithm": "dqn", "workers": 1, **options}))
 
 
 def test_a_mapping_may_take_in_another(tmp_path: Path) -> None:

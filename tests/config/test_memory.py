@@ -13,7 +13,7 @@ from plans import plan_for
 
 import slipstream as ss
 from slipstream.config import machine
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
 from slipstream.config.plan import Plan
 from slipstream.config.resolver import resolve_again
@@ -29,7 +29,7 @@ def make_plan(options: dict, cores: int, free_mib: float) -> Plan:
 @pytest.mark.parametrize(("cores", "free_mib"), [(1, 600), (2, 1_024), (16, 4_096), (64, 4_096)])
 def test_the_environments_fit(algorithm: str, cores: int, free_mib: int) -> None:
     plan = make_plan({"algorithm": algorithm}, cores, free_mib)
-    run = check_run(plan.run)
+    run = complete_run(plan.run)
     assert 128 * run.workers * run.copies < free_mib
     assert not plan.warnings
 

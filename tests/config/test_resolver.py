@@ -17,7 +17,7 @@ import slipstream as ss
 from slipstream.commands import cli
 from slipstream.commands.train_options import BOOLEANS, list_option_types, parse_train_arguments, train_options
 from slipstream.config import hints, portfolio
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
 from slipstream.config.files import load_config, run_to_dict
 from slipstream.config.plan import Source, list_values
@@ -66,13 +66,13 @@ def draw_options(rng: random.Random) -> dict[str, object]:
 def test_stating_a_value_of_the_plan_changes_nothing(seed: int) -> None:
     rng, (env, facts) = random.Random(seed), ENVIRONMENTS[seed // 3]
     plan = resolve_again(plan_for(env, {"total_steps": 10_000} | draw_options(rng), facts), cores=(1, 2, 16)[seed % 3])
-    values = list_values(expected := check_run(plan.run))
+    values = list_values(expected := complete_run(plan.run))
     del values["env"]
     chosen = [name for name in values if plan.origins[name].source is not Source.DEFAULT]
     singles = {*chosen, *rng.sample(sorted(values), 15), "split.threads", "reward_scale", "net.critic", "compress"}
     subset = rng.sample(sorted(set(values) - set(LAYOUT_OPTIONS)), 40)
     for stated in [*([name] for name in sorted(singles)), subset, list(values)]:
-        assert check_run(resolve_again(plan, {name: values[name] for name in stated}).run) == expected, stated
+        assert complete_run(resolve_again(plan, {name: values[name] for name in stated}).run) == expected, stated
 
 
 @pytest.mark.exhaustive(keep=1)
@@ -91,7 +91,7 @@ def test_flag_file_keyword_and_alias_give_one_plan(seed: int, tmp_path: Path, ca
         pairs = ([f"--{name}", *(value if isinstance(value, list) else [value])] for name, value in form.items())
         spellings.append([str(word) for pair in pairs for word in pair])
     for words in spellings:
-        assert check_run(train_options([env, *words])[0]) == expected, words
+        assert complete_run(train_options([env, *words])[0]) == expected, words
     assert ss.check_env(env, **aliased).config == run_to_dict(expected)
     assert cli.run(["check", env, "--json", *spellings[seed]]) == 0
     assert json.loads(capsys.readouterr().out)["config"] == run_to_dict(expected)
@@ -110,7 +110,7 @@ def test_each_value_has_its_source(tmp_path: Path) -> None:
 @pytest.mark.skipif(library.get_library() is None, reason="PPO gets a learner only with the kernels")
 def test_only_a_choice_of_the_rule_takes_the_learner_away() -> None:
     def find_topology(**options: object) -> Topology:
-        return check_run(plan_for("mine", {"workers": 2, **options}, SMALL).run).processes.topology
+        return complete_run(plan_for("mine", {"workers": 2, **options}, SMALL).run).processes.topology
 
     assert find_topology(split={"threads": 1}) == find_topology(split={"threads": 2}) == Topology.ROUNDS
     assert find_topology(algorithm="ppo", update="lock") == find_topology(split={"schedule": None}) == Topology.WORKERS

@@ -20,7 +20,7 @@ from slipstream.commands import cli
 from slipstream.config.machine import count_usable_cores
 from slipstream.envs.core.edited_modules import is_edited
 from slipstream.store import run_lock
-from slipstream.training.session import requeue
+from slipstream.training import requeue
 
 DIAL = "from plants import Match\nclass Dial(Match):\n    def pay(self, action):\n        return {}\n"
 SHORT = {"total_steps": 400, "workers": 1, "show": "none"}

@@ -13,7 +13,7 @@ from harness import Live, command, resume, train
 
 import slipstream as ss
 from slipstream.store import checkpoint
-from slipstream.training.self_play.pool import list_files
+from slipstream.training.features.self_play.pool import list_files
 
 pytest.importorskip("pyspiel")
 SMALL: dict[str, Any] = {

@@ -14,7 +14,7 @@ from helpers import collector
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.config.run import UserObjects
@@ -588,6 +588,6 @@ def test_a_collector_plays(name):
 @pytest.mark.parametrize("algorithm", ["dqn", "a3c"])
 def test_connect_four_gets_the_layers_that_its_preset_names(algorithm: str) -> None:
     """Its board is as large as a small picture, whose convolutions take several times as long."""
-    run = check_run(run_from_dict({"env": FOUR, **find_preset(FOUR, algorithm)}).as_new())
+    run = complete_run(run_from_dict({"env": FOUR, **find_preset(FOUR, algorithm)}).as_new())
     policy = make_network(run, UserObjects(), make_environment(run, UserObjects(), 1, np.random.SeedSequence(0)))
     assert [layer.out_features for layer in policy.torso.layers] == list(run.net.hidden)

@@ -25,7 +25,7 @@ from slipstream.envs.core import infos
 from slipstream.envs.core.goals import find_needed_info, make_goals
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.envs.description import space_from_dict, space_to_dict
-from slipstream.nets import images, torsos
+from slipstream.nets.torsos.kind import list_image_torsos
 
 KEYS = st.integers() | st.text(max_size=4) | st.just("$type") | st.tuples(st.integers(), st.booleans())
 NUMPY = arrays.arrays(
@@ -79,7 +79,7 @@ def test_a_space_is_stored_as_strict_json_in_its_order() -> None:
 
 
 def test_the_names_of_image_torsos_are_known_without_torch() -> None:
-    assert set(images.TORSOS) == set(torsos.CNNS)
+    assert set(list_image_torsos()) == {"nature", "nips", "a3c", "impala", "small", "codes", "board"}
 
 
 @pytest.mark.parametrize(
@@ -140,7 +140,7 @@ def test_the_outermost_compute_reward_gets_goals_as_they_were_observed(goal: Any
 
 
 def test_relabelled_rewards_use_the_info_of_their_own_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    from slipstream.experience.replay_buffer.hindsight import Hindsight
+    from slipstream.training.features.hindsight.relabelling import Hindsight
 
     give, errors = Hindsight.give, []
 

@@ -18,9 +18,9 @@ from gymnasium import spaces
 
 import slipstream as ss
 from slipstream.config.files import run_from_dict
-from slipstream.envs.wrappers.hierarchy import LOWER, UPPER, Levels, TwoLevels, make
 from slipstream.store import checkpoint
 from slipstream.training.assembly.exploration import compute_epsilons
+from slipstream.training.features.hierarchy.levels import LOWER, UPPER, Levels, TwoLevels, make
 
 Floats = np.ndarray[Any, np.dtype[np.float32]]
 FEW = {"updates_per_step": 0.05, "batch": 32}

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 import slipstream as ss
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.config.run import UserObjects
@@ -22,7 +22,7 @@ ROBOTS = {"HalfCheetah-v5": (17, 6), "Hopper-v5": (11, 3), "Walker2d-v5": (17, 6
 @pytest.mark.parametrize("env", ROBOTS)
 @pytest.mark.parametrize("algorithm", [pytest.param("ppo", marks=pytest.mark.slow), "appo", "a3c"])
 def test_presets_make_gaussian_policies_of_normalized_observations(env: str, algorithm: str) -> None:
-    run = check_run(run_from_dict({"env": env, **find_preset(env, algorithm), "workers": 2}))
+    run = complete_run(run_from_dict({"env": env, **find_preset(env, algorithm), "workers": 2}))
     assert run.algorithm == algorithm
     made = make_environment(run, UserObjects(), 2, np.random.SeedSequence(0))
     policy = make_network(run, UserObjects(), made)

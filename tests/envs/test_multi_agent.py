@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 from helpers import collector
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.envs.multi_agent import pettingzoo_envs, simple_spread
@@ -266,7 +266,7 @@ def test_multi_agent_options_are_rejected_for_one():
         ({"agent_id": True}, "agent_id: True"),
         ({"net": {"critic": "central"}}, "net.critic: central"),
     ):
-        run = check_run(run_from_dict({"env": "CartPole-v1", **options}))
+        run = complete_run(run_from_dict({"env": "CartPole-v1", **options}))
         with pytest.raises(ConfigError, match=said):
             make_environment(run, UserObjects(), 1, SEEDS)
 

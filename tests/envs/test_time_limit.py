@@ -12,7 +12,7 @@ import pytest
 from goal_envs import Reach
 
 import slipstream as ss
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.envs.wrappers.time_limit import Shortened
@@ -54,4 +54,4 @@ def test_training_has_short_episodes_and_evaluation_whole(env: Any, options: dic
 )
 def test_invalid_requests(env: str, limit: int, words: str) -> None:
     with pytest.raises(ss.ConfigError, match=f"time_limit: {limit} {words}"):
-        store_contents.plan_store(check_run(run_from_dict({"env": env, "time_limit": limit})), UserObjects())
+        store_contents.plan_store(complete_run(run_from_dict({"env": env, "time_limit": limit})), UserObjects())

@@ -11,11 +11,11 @@ from test_hierarchy import Plane
 
 from slipstream.envs.core.goals import find_compute_terminated, make_goals
 from slipstream.envs.gym import find
-from slipstream.envs.wrappers.hierarchy import FAILURE_COST, Levels, make
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.flags import STARTS, TERMINATED, TRUNCATED, VALID, WAITS
-from slipstream.experience.replay_buffer.hindsight_levels import LevelsHindsight
 from slipstream.rollout import Batch
+from slipstream.training.features.hierarchy.levels import FAILURE_COST, Levels, make
+from slipstream.training.features.hierarchy.relabelling import LevelsHindsight
 
 EVERY, REACH, GAMMA, SCALE = 4, 0.8, 0.9, 2.0
 UPPER, LOWER = 0, 1

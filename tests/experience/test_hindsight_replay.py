@@ -17,9 +17,9 @@ import slipstream as ss
 from slipstream.envs.core.goals import Goals
 from slipstream.envs.core.spaces import make_observation_encoder
 from slipstream.experience.replay_buffer.flags import STARTS, VALID
-from slipstream.experience.replay_buffer.hindsight import Hindsight
-from slipstream.experience.replay_buffer.hindsight_sampling import HindsightSampling
 from slipstream.experience.replay_buffer.transforms import Selection
+from slipstream.training.features.hindsight.relabelling import Hindsight
+from slipstream.training.features.hindsight.sampling import HindsightSampling
 
 
 def remembered(kind: str, ends: tuple[int, ...], rows: int = 64) -> tuple[Any, Any]:

@@ -12,8 +12,8 @@ import pytest
 import slipstream as ss
 from slipstream.envs.core.goals import find_goals
 from slipstream.envs.gym import make
-from slipstream.experience.hindsight_rollouts import HindsightRollouts
 from slipstream.rollout import Rollout
+from slipstream.training.features.hindsight.rollouts import HindsightRollouts
 
 ENV, BITS, T, B = "slipstream/BitFlipping-v0", 4, 24, 3
 

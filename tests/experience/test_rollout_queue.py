@@ -11,7 +11,7 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.errors import ConfigError
 from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing, count_slot_bytes
@@ -30,7 +30,7 @@ class Table:
     """A store with rings, actors' ends of them, and a learner made to look by hand."""
 
     def __init__(self, folder, workers=2, stack=1, shape=(3,), moments=0, **split) -> None:
-        self.run = check_run(run_from_dict({"algorithm": "impala", "workers": workers, "copies": B, "split": split}))
+        self.run = complete_run(run_from_dict({"algorithm": "impala", "workers": workers, "copies": B, "split": split}))
         env = SimpleNamespace(shape=shape, head=HEAD, two_players=False, info_width=0)
         self.arrays = get_rollout_shapes(env, T, B, 2, stack, np.uint8 if stack > 1 else np.float32, behaviour=True)
         self.stack, self.shape, self.sizes = stack, shape, (moments,) if moments else ()
@@ -289,7 +289,7 @@ def test_no_rollout_is_older_than_allowed_and_nobody_waits_for_ever(
     split = {"queue": queue, "batch": batch, "max_lag": max_lag}
     options = {"algorithm": "appo", "workers": workers, "copies": B, "split": split, "algo": {"epochs": epochs}}
     try:
-        run = check_run(run_from_dict(options))
+        run = complete_run(run_from_dict(options))
     except ConfigError as e:
         assume("split" not in str(e))
         raise
@@ -333,10 +333,10 @@ def test_no_rollout_is_older_than_allowed_and_nobody_waits_for_ever(
 def test_a_bound_that_cannot_hold_is_rejected():
     options = {"algorithm": "appo", "workers": 4, "algo": {"epochs": 4, "minibatches": 4}}
     with pytest.raises(ConfigError, match=r"split\.max_lag: 20 is less than the 64 updates"):
-        check_run(run_from_dict({**options, "split": {"max_lag": 20}}))
-    assert check_run(run_from_dict({**options, "split": {"max_lag": 64}})).slots_per_actor == 1
+        complete_run(run_from_dict({**options, "split": {"max_lag": 20}}))
+    assert complete_run(run_from_dict({**options, "split": {"max_lag": 64}})).slots_per_actor == 1
     with pytest.raises(ConfigError, match=r"split\.batch: 9 rollouts are more than the 8"):
-        check_run(run_from_dict({"algorithm": "impala", "workers": 4, "split": {"batch": 9}}))
+        complete_run(run_from_dict({"algorithm": "impala", "workers": 4, "split": {"batch": 9}}))
 
 
 @pytest.mark.parametrize(
@@ -350,7 +350,7 @@ def test_a_bound_that_cannot_hold_is_rejected():
 )
 def test_invalid_options_are_rejected(options, said):
     with pytest.raises(ConfigError, match=said):
-        check_run(run_from_dict({"workers": 2, **options}))
+        complete_run(run_from_dict({"workers": 2, **options}))
 
 
 def test_what_was_learned_from_is_part_of_the_weights(table):

@@ -20,7 +20,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.experience.normalizer import Normalizer
 from slipstream.exploration.counts import Counts
 from slipstream.exploration.state_hash import StateHash
-from slipstream.nets.torsos import Small
+from slipstream.nets.torsos.grids.module import Small
 from slipstream.store import checkpoint
 from slipstream.training.session import probe
 

@@ -13,7 +13,7 @@ from plans import plan_for
 
 import slipstream as ss
 from slipstream.commands.train_options import train_options
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
 from slipstream.config.files import list_differences
 from slipstream.config.run import Run
@@ -53,7 +53,7 @@ def test_learning_does_not_depend_on_units(algorithm: str, discrete: bool, tmp_p
 
 
 def derived(facts: Facts, **settings: Any) -> Run:
-    return check_run(plan_for("mine", settings, facts).run)
+    return complete_run(plan_for("mine", settings, facts).run)
 
 
 @pytest.mark.parametrize(

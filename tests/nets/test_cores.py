@@ -6,6 +6,7 @@ from types import ModuleType
 
 import pytest
 import torch
+from helpers import IMAGES
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from torch import Tensor
@@ -18,7 +19,7 @@ from slipstream.nets import compiled_lstm
 from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import Head
 from slipstream.nets.policy import Policy, initialize
-from slipstream.nets.torsos import IMAGES, Board
+from slipstream.nets.torsos.board.module import Board
 
 
 def compiled(core: LSTM) -> LSTM:

@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
+from helpers import IMAGES
 from torch import Tensor, nn
 from torch.nn import functional as F
 
@@ -17,7 +18,10 @@ from slipstream.nets import precision
 from slipstream.nets.acting import choose_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.policy import Policy, flatten, initialize
-from slipstream.nets.torsos import IMAGES, Convolutions, Residual, keep_background, remember_background
+from slipstream.nets.torsos.convolutions.module import Convolutions
+from slipstream.nets.torsos.image_inputs import add_background
+from slipstream.nets.torsos.joined import remember_background
+from slipstream.nets.torsos.residual.module import Residual
 
 HEAD = Head("categorical", (3,))
 SIZES = [(4, 84, 84), (1, 36, 53), (12, 45, 37)]
@@ -122,7 +126,7 @@ def test_the_background_is_taken_from_images(name: str, last: bool, kind: torch.
     shape = (44, 37, 3) if last else (3, 44, 37)
     torso: Any = IMAGES[name](shape)
     torso.centre = centre
-    keep_background(torso, shape)
+    add_background(torso, shape)
     torso, x = torso.double(), images(shape, kind, 5)
     black = torso(x)
     remember_background(torso, x[:2])
@@ -143,7 +147,7 @@ def test_the_background_is_taken_from_images(name: str, last: bool, kind: torch.
 def test_images_stay_as_they_are_however_they_lie_in_memory(kind: torch.dtype) -> None:
     shape = (4, 44, 37)
     torso, x = IMAGES["nips"](shape), images(shape, kind, 5)
-    keep_background(torso, shape)
+    add_background(torso, shape)
     remember_background(torso, x[:2])
     plain, turned = x.clone(), x.contiguous(memory_format=torch.channels_last)
     torch.testing.assert_close(torso(plain), torso(turned))

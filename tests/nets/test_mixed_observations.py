@@ -18,7 +18,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.envs.core.spaces import make_observation_encoder
 from slipstream.nets.images import Parts
-from slipstream.nets.torsos import Joined
+from slipstream.nets.torsos.joined import Joined
 from slipstream.store import checkpoint
 from slipstream.training.assembly.environment import make_environment
 

@@ -9,13 +9,13 @@ import pytest
 from kernels import needs_kernels as compiled
 
 from slipstream.compat import sparse_backprop
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.policy_copy import PolicyCopy
-from slipstream.training.workers.backward import Backward
+from slipstream.training.workers.updates.autograd import Backward
 
 SIZES = (0, 1, 3, 8, 31, 64, 65, 96, 128, 160, 200, 256, 257, 300)  # about the edges of registers, blocks and strips
 LAYOUTS = ("rows", "columns", "apart", "backwards")
@@ -102,7 +102,7 @@ def learning(options: dict[str, Any], new: bool = True) -> tuple[bool, list[str]
             "net": net,
         }
     )
-    run, said = check_run(run.as_new() if new else run), []
+    run, said = complete_run(run.as_new() if new else run), []
     policy = PolicyCopy(
         run, UserObjects(), make_environment(run, UserObjects(), 1, derive_seeds(run, Role.EVALUATION, 0)), True
     )

@@ -21,7 +21,8 @@ import pytest
 import slipstream
 from slipstream.algos import a3c
 from slipstream.config import options
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
+from slipstream.config.features import list_feature_names
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.config.run import Run, UserObjects
@@ -71,18 +72,38 @@ def test_no_module_is_in_an_import_cycle() -> None:
     graphlib.TopologicalSorter({m: graph.find_modules_directly_imported_by(m) for m in graph.modules}).prepare()
 
 
+CORE = ("experience", "rules", "training/assembly", "training/workers", "training/session/session.py")
+# `init` may name a hierarchical policy.
+OUTSIDE_THE_CORE = ("training/assembly/fine_tuning",)
+
+
+@pytest.mark.parametrize("feature", list_feature_names())
+def test_the_core_names_no_optional_feature(feature: str) -> None:
+    """The names are the feature's folder, and the options by which it is asked for."""
+    asking = inspect.getsource(importlib.import_module(f"slipstream.training.features.{feature}").is_used)
+    names = {feature, *re.findall(r"run\.(\w+)", asking)} - {"has_replay", "replay", "algo"}
+    for name, _ in trees():
+        if name.startswith(CORE) and not name.startswith(OUTSIDE_THE_CORE):
+            assert not re.findall("|".join(names), (PACKAGE / name).read_text(), re.I), name
+
+
+def test_features_are_reached_through_their_hooks() -> None:
+    importing = {name for name, tree in trees() if any("training.features" in module for module in imports(tree))}
+    assert {name for name in importing if not name.startswith("training/features/")} == {"training/external/agent.py"}
+
+
 @pytest.mark.parametrize(
     "file",
     [
         "experience/collector.py",
         "experience/normalizer.py",
-        "training/workers/gradients.py",
+        "training/workers/updates/gradients.py",
         "training/session/session.py",
     ],
 )
-def test_the_core_names_no_optional_feature(file: str) -> None:
-    features = r"novelty|\brnd\b|\bucb\b|hindsight|demonstration|hierarchy|evaluat|video|self_play|cluster|hooks"
-    assert not re.findall(features, (PACKAGE / file).read_text(), re.I)
+def test_the_data_path_names_no_exploration_method_and_no_service(file: str) -> None:
+    names = r"novelty|\brnd\b|\bucb\b|demonstration|evaluat|video|cluster|callbacks"
+    assert not re.findall(names, (PACKAGE / file).read_text(), re.I)
 
 
 def test_rooms_do_not_know_each_other() -> None:
@@ -259,7 +280,7 @@ def entered(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     """
     place = tmp_path_factory.mktemp("path")
     base = run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")})
-    run = check_run(run_from_dict({"workers": 1, "total_steps": 10_000, "kernels": True}, base))
+    run = complete_run(run_from_dict({"workers": 1, "total_steps": 10_000, "kernels": True}, base))
     layout, weights, _ = store_contents.plan_store(run, UserObjects())
     segment = Segment.create(layout.locate_regions()[1], [str(place)])
     initialize(segment.path, layout, weights)

@@ -30,7 +30,7 @@ from slipstream.commands import cli
 from slipstream.commands.compare.grid import Options as Comparing
 from slipstream.commands.federate.settings import Federation
 from slipstream.commands.search.cli import Options as Searching
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.contracts import Algorithm
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Hierarchy, Limits, Net, Replay, Rule, Split, Watch
@@ -454,7 +454,7 @@ def test_the_run_directory_is_as_described(old: Path) -> None:
 
 def test_alarms_are_those_of_the_code() -> None:
     rows = table("docs/guides/profiling.md", "Alarms")
-    run = check_run(run_from_dict({"workers": 2}))
+    run = complete_run(run_from_dict({"workers": 2}))
     assert [row[0] for row in rows] == list(Health(run, {"kind": "categorical", "sizes": [2]}).alarms)
 
 

@@ -17,7 +17,7 @@ import pytest
 import torch
 
 import slipstream as ss
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.config.run import UserObjects
@@ -174,7 +174,7 @@ def test_the_oracle_imports_nothing_of_ours() -> None:
 
 
 def test_oracle_settings_are_the_preset() -> None:
-    ours = check_run(run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")}))
+    ours = complete_run(run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")}))
     theirs = load_example().Settings()
     assert theirs.copies == ours.copies
     assert theirs.reward_scale == ours.reward_scale
@@ -186,7 +186,7 @@ def test_oracle_settings_are_the_preset() -> None:
 def test_one_worker_matches_the_oracle_action_by_action(tmp_path: Path, oracle: Any) -> None:
     updates, model = oracle
     base = run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")})
-    run = check_run(run_from_dict(same_run(), base))
+    run = complete_run(run_from_dict(same_run(), base))
     layout, weights, _ = store_contents.plan_store(run, UserObjects())
     segment = Segment.create(layout.locate_regions()[1], [str(tmp_path)])
     initialize(segment.path, layout, weights)

@@ -12,7 +12,7 @@ from goal_envs import Reach
 from gymnasium import spaces
 
 import slipstream as ss
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.registry import list_built_in_names
 
@@ -71,7 +71,7 @@ def test_every_algorithm_has_a_row() -> None:
 def test_yes_runs_and_no_is_rejected(algorithm: str, feature: str, tmp_path: Path) -> None:
     def attempt() -> None:
         if feature == "GPU":
-            check_run(run_from_dict({"algorithm": algorithm, "device": "cuda"}))
+            complete_run(run_from_dict({"algorithm": algorithm, "device": "cuda"}))
             return
         env, options = request(algorithm, feature)
         small = {"workers": 1, "copies": 2, "backend": "thread", "show": "none", "preset": False}

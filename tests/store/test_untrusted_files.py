@@ -18,7 +18,8 @@ from random_runs import run_of
 import slipstream as ss
 from benchmarks.system import fuzz
 from slipstream.config import archives, arguments
-from slipstream.store import checkpoint, policy_file
+from slipstream.nets import policy_file
+from slipstream.store import checkpoint
 from slipstream.training.assembly.fine_tuning import sb3_zip, torch_archive
 
 
@@ -92,7 +93,7 @@ def test_real_networks_are_within_the_limit(torso: str, tmp_path: Path) -> None:
 
     from slipstream.config.files import run_from_dict
     from slipstream.config.run import UserObjects
-    from slipstream.store.policy_limits import check_sizes
+    from slipstream.nets.policy_limits import check_sizes
     from slipstream.training.assembly.environment import get_description
     from slipstream.training.assembly.network import make_flat_network
 

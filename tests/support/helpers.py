@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 import json
 from collections import defaultdict
@@ -27,6 +28,7 @@ from slipstream.nets.acting import make_compiled_forward
 from slipstream.nets.distributions import Head, sample
 from slipstream.nets.kernels import library
 from slipstream.nets.policy import Policy, flatten, initialize
+from slipstream.nets.torsos.kind import Inputs, list_torsos
 from slipstream.rollout import Forward, Rollout
 from slipstream.store import parameters as stores
 from slipstream.store.counters import ROW
@@ -330,3 +332,11 @@ def kernel_forward(policy: Policy) -> tuple[Forward, Forward]:
     storages = {p.untyped_storage().data_ptr(): p.untyped_storage() for p in policy.parameters()}
     weights = flatten(policy)[0] if len(storages) > 1 else torch.empty(0).set_(*storages.values()).numpy()
     return make_compiled_forward(library.get_library(), weights, policy)
+
+
+def make_image_torso(name: str, shape: tuple[int, ...]) -> Any:
+    """Make a built-in CNN without a background."""
+    return list_torsos()[name].make_module(Inputs(shape), Net())
+
+
+IMAGES = {name: functools.partial(make_image_torso, name) for name in ("nature", "nips", "a3c", "impala")}

@@ -10,7 +10,7 @@ import numpy as np
 from gymnasium import spaces
 from helpers import open_store
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.run import UserObjects
 from slipstream.store.checkpoint import save_checkpoint
@@ -64,7 +64,7 @@ class Arm(Parts):
 
 def run_of(directory: Path, env: str, maker: Any = None, **settings: Any) -> Path:
     """A run with a checkpoint of random weights and statistics: nothing was trained."""
-    run = check_run(run_from_dict({"env": env, "workers": 1, **settings}))
+    run = complete_run(run_from_dict({"env": env, "workers": 1, **settings}))
     layout, weights, parts = store_contents.plan_store(run, UserObjects(maker))
     directory.mkdir()
     rng, spread = np.random.default_rng(0), 0.2 if len(weights) < 100_000 else 0.02
@@ -75,5 +75,7 @@ def run_of(directory: Path, env: str, maker: Any = None, **settings: Any) -> Pat
         if layout.moments:
             n = len(slot.moments) // 2
             slot.moments[:] = [10, *rng.normal(0, 0.1, n), *rng.uniform(1, 20, n)]
-        save_checkpoint(directory, slot, {"config": run_to_dict(run), "parts": parts, "incarnations": {}}, [], 1)
+        save_checkpoint(
+            directory, slot, {"config": run_to_dict(run), "parts": parts.to_dict(), "incarnations": {}}, [], 1
+        )
     return directory

@@ -15,7 +15,7 @@ import slipstream as ss
 from slipstream.experience.replay_buffer.batches import ReplayBatches
 from slipstream.store import recording
 from slipstream.training.session.reporting import Reporting
-from slipstream.training.workers import bursts
+from slipstream.training.workers.updates import bursts
 
 pytestmark = needs_kernels
 SMALL: dict[str, Any] = {

@@ -14,7 +14,7 @@ import pytest
 import torch
 from harness import until
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Split
 from slipstream.config.run import Run, UserObjects
@@ -39,7 +39,7 @@ def asked(env: str = "tests/Noise-v0", wait: float = 5.0, batch: int = 0, **more
     """A run with two actors and an inference server."""
     split = {"inference": "server", "inference_wait": wait, "inference_batch": batch}
     base: dict[str, Any] = {"env": env, "algorithm": "impala", "workers": 2, "copies": 3, "split": split}
-    return check_run(run_from_dict({**base, "algo": {"rollout_steps": 9}, **more}))
+    return complete_run(run_from_dict({**base, "algo": {"rollout_steps": 9}, **more}))
 
 
 class Place:
@@ -249,7 +249,7 @@ def test_a_question_of_a_killed_actor_or_server_is_not_taken_for_another(tmp_pat
 )
 def test_invalid_options_are_rejected(options: dict[str, Any], message: str) -> None:
     with pytest.raises(ConfigError, match=message):
-        check_run(run_from_dict({"algorithm": "impala", "workers": 1, **options}))
+        complete_run(run_from_dict({"algorithm": "impala", "workers": 1, **options}))
 
 
 # -- other devices -------------------------------------------------------------------------------------
@@ -258,6 +258,6 @@ def test_invalid_options_are_rejected(options: dict[str, Any], message: str) -> 
 def test_a_device_that_is_not_there_is_named_with_what_is() -> None:
     if torch.cuda.is_available():
         pytest.skip("there is a GPU")
-    run = check_run(run_from_dict({"workers": 1, "device": "cuda:3"}))
+    run = complete_run(run_from_dict({"workers": 1, "device": "cuda:3"}))
     with pytest.raises(ConfigError, match=r"device: 'cuda:3' is not here.*; here is: cpu$"):
         store_contents.plan_store(run, UserObjects())

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 from helpers import collector
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.board_games.rows import Boards, make
@@ -25,14 +25,22 @@ from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.torch_network import make_network
-from slipstream.training.self_play import opponents as selfplay
-from slipstream.training.self_play.opponents import (
+from slipstream.training.features.self_play import opponents as selfplay
+from slipstream.training.features.self_play.opponents import (
     MIN_WEIGHT_FRACTION,
     OPPONENTS_PER_ROLLOUT,
     Opponents,
     prioritize_opponents,
 )
-from slipstream.training.self_play.pool import DECAY_GAMES, PRIOR_DRAWS, SCALE, Pool, Tally, list_files, result_to_score
+from slipstream.training.features.self_play.pool import (
+    DECAY_GAMES,
+    PRIOR_DRAWS,
+    SCALE,
+    Pool,
+    Tally,
+    list_files,
+    result_to_score,
+)
 
 pytest.importorskip("pyspiel")
 TTT = "openspiel:tic_tac_toe"
@@ -129,7 +137,7 @@ def test_games_with_and_without_an_opponent_in_one_rollout():
 
 def a_run(**options: Any) -> Run:
     values = {"env": TTT, "algorithm": "a3c", "self_play": "uniform", "workers": 1, "copies": 16, "total_steps": 3200}
-    return check_run(run_from_dict({**values, "net": {"hidden": [16]}, **options}))
+    return complete_run(run_from_dict({**values, "net": {"hidden": [16]}, **options}))
 
 
 def member(run: Run, room: Path, number: int, seed: int) -> None:
@@ -148,7 +156,7 @@ def opponents(room: Path, run: Run, members: Sequence[int] = (0,)) -> tuple[Boar
         member(run, room, number, number)
     env = make_environment(run, UserObjects(), run.copies, np.random.SeedSequence(3))
     assert isinstance(env, Boards)
-    rival = selfplay.join(run, UserObjects(), env, room, 0, 0)
+    rival = join_pool(run, UserObjects(), env, room, 0, 0)
     assert rival is not None
     return env, rival
 
@@ -292,7 +300,7 @@ def test_saved_and_restored_games_continue_alike(tmp_path, kind):
     values, arrays = env.save()
     arrays = {k: np.array(v) for k, v in arrays.items()}
     again = make_environment(run, UserObjects(), run.copies, np.random.SeedSequence(9))
-    other = selfplay.join(run, UserObjects(), again, tmp_path / "pool", 5, 5)
+    other = join_pool(run, UserObjects(), again, tmp_path / "pool", 5, 5)
     again.reset()
     again.restore(values, arrays)
     assert other is not None
@@ -306,7 +314,7 @@ def test_saved_and_restored_games_continue_alike(tmp_path, kind):
         np.testing.assert_array_equal(rival.number, other.number)
     (tmp_path / "pool" / f"{100:012d}.safetensors").unlink()
     with pytest.raises(ValueError, match="the pool was random, greedy, 0, 100 and is random, greedy, 0"):
-        selfplay.join(run, UserObjects(), again, tmp_path / "pool", 0, 0).restore(  # type: ignore[union-attr]
+        join_pool(run, UserObjects(), again, tmp_path / "pool", 0, 0).restore(
             values["rival"], {k[6:]: v for k, v in arrays.items() if k.startswith("rival.")}
         )
 
@@ -459,3 +467,8 @@ def test_a_forbidden_action_has_no_probability_and_is_never_chosen_in_a_million_
         assert (probability[~mask[:1000]] == 0).all()
         np.testing.assert_allclose((probability * mask[:1000]).sum(1), 1, rtol=1e-5)
         assert torch.isfinite(entropy).all()
+
+
+def join_pool(run: Run, objects: UserObjects, env: Any, room: Path, worker: int, incarnation: int) -> Any:
+    env.rival = selfplay.Opponents(run, objects, env, room, worker, incarnation)
+    return env.rival

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.watch import health
 from slipstream.watch.health import Health
@@ -34,7 +34,7 @@ Change = Callable[[int], dict[str, Any]]
 
 def said(change: Change, seconds: int = 400, actions: Any = DISCRETE, **options: Any) -> list[tuple[int, str, str]]:
     """(second, name, sentence) of the alarms of a run with a line a second, which `change` makes of an ordinary one."""
-    run = check_run(run_from_dict({"workers": 2, **options}))
+    run = complete_run(run_from_dict({"workers": 2, **options}))
     ill = Health(run, actions)
     return [(t, *alarm) for t in range(seconds) for alarm in ill.poll({"wall": float(t), **LINE, **change(t)})]
 
@@ -164,7 +164,7 @@ def test_a_learning_rate_that_ends_before_the_run() -> None:
 
 
 def test_long_runs_keep_few_lines() -> None:
-    ill = Health(check_run(run_from_dict({"workers": 2})), DISCRETE)
+    ill = Health(complete_run(run_from_dict({"workers": 2})), DISCRETE)
     ill.alarms.clear()
     for t in range(20_000):
         ill.poll({"wall": float(t), **LINE})

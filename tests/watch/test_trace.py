@@ -14,7 +14,7 @@ import pytest
 from helpers import assert_wellformed
 
 from slipstream.commands import trace
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict, save_config
 from slipstream.errors import ConfigError
 from slipstream.store import timing
@@ -202,6 +202,6 @@ def option_exists(option: str) -> bool:
 def test_no_budget_of_what_is_no_run(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="no run there"):
         budget.budget(tmp_path)
-    save_config(check_run(run_from_dict({"workers": 1})), tmp_path / "config.yaml")
+    save_config(complete_run(run_from_dict({"workers": 1})), tmp_path / "config.yaml")
     with pytest.raises(ConfigError, match="train with --trace"):
         budget.budget(tmp_path)

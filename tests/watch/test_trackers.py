@@ -16,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import slipstream as ss
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict, save_config
 from slipstream.errors import ConfigError
 from slipstream.watch.log import Log, read
@@ -201,4 +201,4 @@ def arguments(pid: str) -> str:
 def test_a_tracker_that_is_not_installed_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("slipstream.config.options.find_spec", lambda name: None)
     with pytest.raises(ConfigError, match=r"watch.mlflow: needs mlflow: pip install 'slipstream-rl\[mlflow\]'"):
-        check_run(run_from_dict({"env": "CartPole-v1", "watch": {"mlflow": "experiment"}}))
+        complete_run(run_from_dict({"env": "CartPole-v1", "watch": {"mlflow": "experiment"}}))

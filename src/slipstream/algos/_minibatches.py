@@ -10,6 +10,7 @@ import numpy as np
 
 from slipstream.returns import normalized
 from slipstream.rollout import Array, Rollout, stacked
+from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
     from slipstream.nets.kernels.policy import CompiledPolicy
@@ -123,6 +124,7 @@ def _scale_advantages(advantage: Array, networks: Sequence[slice | Array], stand
     return scaled
 
 
+@compiled_twin("algos/compiled/ppo.py:minibatch")
 def minibatch(data: dict[str, Array], part: int) -> dict[str, Array]:
     """Select one minibatch of the prepared data: the columns in row `part` of its order."""
     chosen = data["order"][part]

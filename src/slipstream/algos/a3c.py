@@ -13,11 +13,17 @@ from typing import TYPE_CHECKING, Any, Literal
 import numpy as np
 
 from slipstream.algos import former_names, impala, tensor_loss
-from slipstream.config.ranges import check_ranges
+from slipstream.config import derivation
+from slipstream.config.declarations import check_declared_ranges, option
+from slipstream.config.derivation import Derived, Options
+from slipstream.config.facts import Facts
+from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
+from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
 from slipstream.errors import ConfigError
 from slipstream.returns import gae, normalized
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
+from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -42,54 +48,40 @@ SEARCH = {  # search space: (low, high), or a list of choices
 class Hyperparameters:
     """Hyperparameters of A3C."""
 
-    rollout_steps: int = 16
+    rollout_steps: int = option(16, AT_LEAST_ONE)
     """Steps of each environment in a rollout."""
-    gamma: float = 0.99
+    gamma: float = option(0.99, FRACTION)
     """Discount factor."""
-    gae_lambda: float = 1.0
+    gae_lambda: float = option(1.0, FRACTION)
     """Lambda of generalized advantage estimation (GAE); 1 gives n-step returns."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
+    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
-    learning_rate: float = 7e-4
+    learning_rate: float = option(7e-4, NOT_NEGATIVE)
     """Initial learning rate."""
     learning_rate_schedule: Shape = "linear"
     """Decay of the learning rate over environment steps."""
-    epsilon: float = 1e-5
+    epsilon: float = option(1e-5, NOT_NEGATIVE, acts_if=(HAS_EPSILON,))
     """The optimizer's epsilon."""
-    rmsprop_decay: float = 0.99
+    rmsprop_decay: float = option(0.99, FRACTION, acts_if=(USES_RMSPROP,))
     """RMSProp's decay rate."""
-    entropy: float = 0.01
+    entropy: float = option(0.01, NOT_NEGATIVE)
     """Entropy coefficient."""
     entropy_schedule: Shape = "constant"
     """Decay of the entropy coefficient over environment steps."""
-    schedule_steps: int = 0
+    schedule_steps: int = option(0, NOT_NEGATIVE, acts_if=(HAS_SCHEDULES,))
     """The step at which decaying schedules reach 0; 0: total_steps."""
-    value_coefficient: float = 0.5
+    value_coefficient: float = option(0.5, NOT_NEGATIVE)
     """Value loss coefficient."""
-    max_gradient_norm: float = 0.5
+    max_gradient_norm: float = option(0.5, NOT_NEGATIVE)
     """Global norm to which each gradient is clipped; 0: no clipping."""
     normalize_advantages: bool = False
     """Standardize the advantages."""
-    hindsight: int = 0
+    hindsight: int = option(0, NOT_NEGATIVE)
     """Number of HER-relabelled copies that are added to each rollout."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
-        check_ranges(
-            self,
-            "algo.",
-            at_least_one=("rollout_steps",),
-            fractions=("gamma", "gae_lambda", "rmsprop_decay"),
-            not_negative=(
-                "learning_rate",
-                "epsilon",
-                "entropy",
-                "value_coefficient",
-                "max_gradient_norm",
-                "schedule_steps",
-                "hindsight",
-            ),
-        )
+        check_declared_ranges(self, "algo.")
         if self.hindsight and self.normalize_advantages:
             raise ConfigError("algo.normalize_advantages: True is incompatible with algo.hindsight")
 
@@ -99,6 +91,14 @@ class Hyperparameters:
         return impala.Hyperparameters(trace_lambda=self.gae_lambda, **{name: getattr(self, name) for name in same})
 
 
+def derive_defaults(facts: Facts, asked: Options) -> Derived:
+    """Derive the options for an environment without a preset."""
+    if asked.get("algo.hindsight"):
+        return derivation.derive_short_rollouts(facts, {})
+    return derivation.derive_short_rollouts(facts, {"algo.gae_lambda": 0.9})
+
+
+@compiled_twin("algos/compiled/policy_gradient.py:differentiate_a3c")
 @tensor_loss
 def loss(
     hyper: Hyperparameters, policy: Policy, rollout: RolloutTensors, steps: int, horizon: int

@@ -22,9 +22,13 @@ from slipstream.algos.ppo import (
     standardize,
     too_far,
 )
-from slipstream.config.ranges import check_ranges
+from slipstream.config.declarations import option
+from slipstream.config.derivation import Derived, Options
+from slipstream.config.facts import Facts
+from slipstream.config.ranges import NOT_NEGATIVE
 from slipstream.returns import vtrace
 from slipstream.rollout import Array, Rollout
+from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
     from slipstream.nets.policy import Policy
@@ -61,17 +65,18 @@ class Hyperparameters(ppo.Hyperparameters):
     decoupled: bool = field(default=False, kw_only=True)
     """With policy lag, clip against the policy before the batch's updates and weight by importance, rather than clip
     against the behaviour policy. It suits small steps."""
-    rho_bar: float = 1.0
+    rho_bar: float = option(1.0, NOT_NEGATIVE)
     """V-trace's bound on the importance weights of TD errors and of the policy gradient."""
-    c_bar: float = 1.0
+    c_bar: float = option(1.0, NOT_NEGATIVE)
     """V-trace's bound on the importance weights of the trace."""
 
-    def check(self) -> None:
-        """Raise ConfigError where a value is out of range."""
-        super().check()
-        check_ranges(self, "algo.", not_negative=("rho_bar", "c_bar"))
+
+def derive_defaults(facts: Facts, asked: Options) -> Derived:
+    """Derive PPO's options, for one learner."""
+    return ppo.derive_defaults(facts, asked, usual_rule="lock")
 
 
+@compiled_twin("algos/compiled/ppo.py:prepare_off_policy")
 def prepare(
     hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.random.Generator, magnet: Policy | None = None
 ) -> dict[str, Array]:

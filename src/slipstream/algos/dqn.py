@@ -6,6 +6,7 @@ target network lives in the parameter store, so it is published atomically with 
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
@@ -13,9 +14,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.algos import former_names, tensor_loss
-from slipstream.config.ranges import check_ranges
-from slipstream.errors import ConfigError
+from slipstream.config import derivation
+from slipstream.config.declarations import check_declared_ranges, excludes, option, requires
+from slipstream.config.derivation import Derived, Options
+from slipstream.config.facts import Facts
+from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
+from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK, Range
 from slipstream.schedule import Shape
+from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -25,10 +31,13 @@ if TYPE_CHECKING:
 
 DEFAULTS_OF = "dqn"
 SPLIT = True  # separate actors and a learner
+FRUGAL = True  # it suits a small budget of expensive steps
 REPLAY = True  # the learner samples from a replay buffer
 ENSEMBLE = True  # supports an ensemble of Q-heads
 BONUS = True  # adds the exploration bonus to the Q-values itself
 NEVER = np.float32(-np.inf)  # the Q-value of a masked action
+IS_LINEAR = excludes("run.algo.explore", "algo.explore is ladder", among=("ladder",))
+IS_LADDER = requires("run.algo.explore", "algo.explore is linear", among=("ladder",))
 SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-5, 3e-3),
     "n_step": [1, 3, 5],
@@ -45,71 +54,79 @@ SEARCH = {  # search space: (low, high), or a list of choices
 class Hyperparameters:
     """Hyperparameters of DQN."""
 
-    rollout_steps: int = 4
+    rollout_steps: int = option(4, AT_LEAST_ONE)
     """Steps of each environment between an actor's weight updates."""
-    n_step: int = 1
+    n_step: int = option(1, AT_LEAST_ONE)
     """Length of the n-step returns."""
-    gamma: float = 0.99
+    gamma: float = option(0.99, FRACTION)
     """Discount factor."""
     double: bool = True
     """Use double Q-learning (van Hasselt et al. 2016)."""
     dueling: bool = False
     """Use the dueling architecture (Wang et al. 2016)."""
-    quantiles: int = 0
+    quantiles: int = option(0, Range(0, math.inf, "is negative; 0 learns none"), fixed=True)
     """Number of quantiles for distributional Q-learning (QR-DQN, Dabney et al. 2018); 0: none."""
     huber: bool = True
     """Use the Huber loss; otherwise the squared error, or plain quantile regression with quantiles."""
-    target_every: int = 500
+    target_every: int = option(500, AT_LEAST_ONE)
     """Number of updates between target network updates."""
-    tau: float = 1.0
+    tau: float = option(1.0, POLYAK)
     """Polyak averaging coefficient of the target network; 1 is a hard copy."""
     explore: Literal["linear", "ladder"] = "linear"
     """Epsilon-greedy schedule: linear decay, or a fixed epsilon for each environment (Ape-X's ladder)."""
-    explore_start: float = 1.0
+    explore_start: float = option(1.0, FRACTION, acts_if=(IS_LINEAR,))
     """Initial epsilon of the linear schedule."""
-    explore_end: float = 0.05
+    explore_end: float = option(0.05, FRACTION, acts_if=(IS_LINEAR,))
     """Final epsilon of the linear schedule."""
-    explore_steps: int = 10_000
+    explore_steps: int = option(10_000, NOT_NEGATIVE, acts_if=(IS_LINEAR,))
     """Environment steps over which epsilon decays."""
-    ladder_base: float = 0.4
+    ladder_base: float = option(0.4, FRACTION, acts_if=(IS_LADDER,))
     """Base of the ladder: environment i of N has epsilon = base^(1 + alpha i / (N - 1))."""
-    ladder_alpha: float = 7.0
+    ladder_alpha: float = option(7.0, NOT_NEGATIVE, acts_if=(IS_LADDER,))
     """Alpha of the ladder."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
+    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
-    learning_rate: float = 5e-4
+    learning_rate: float = option(5e-4, NOT_NEGATIVE)
     """Initial learning rate."""
     learning_rate_schedule: Shape = "constant"
     """Decay of the learning rate over environment steps."""
-    schedule_steps: int = 0
+    schedule_steps: int = option(0, NOT_NEGATIVE, acts_if=(HAS_SCHEDULES,))
     """The step at which decaying schedules reach 0; 0: total_steps."""
-    epsilon: float = 1e-5
+    epsilon: float = option(1e-5, NOT_NEGATIVE, acts_if=(HAS_EPSILON,))
     """The optimizer's epsilon."""
-    rmsprop_decay: float = 0.99
+    rmsprop_decay: float = option(0.99, FRACTION, acts_if=(USES_RMSPROP,))
     """RMSProp's decay rate."""
-    max_gradient_norm: float = 10.0
+    max_gradient_norm: float = option(10.0, NOT_NEGATIVE)
     """Global norm to which each gradient is clipped; 0: no clipping."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
-        check_ranges(
-            self,
-            "algo.",
-            at_least_one=("rollout_steps", "n_step", "target_every"),
-            fractions=("gamma", "rmsprop_decay", "explore_start", "explore_end", "ladder_base", "tau"),
-            not_negative=(
-                "learning_rate",
-                "epsilon",
-                "max_gradient_norm",
-                "schedule_steps",
-                "explore_steps",
-                "ladder_alpha",
-            ),
-        )
-        if self.quantiles < 0:
-            raise ConfigError(f"algo.quantiles: {self.quantiles} is negative; 0 learns none")
-        if self.tau == 0:
-            raise ConfigError("algo.tau: 0 would keep the target network as it began; the maximum is 1")
+        check_declared_ranges(self, "algo.")
+
+
+def derive_defaults(facts: Facts, asked: Options) -> Derived:
+    """Derive the options for an environment without a preset."""
+    options, _ = derivation.derive_off_policy(facts, asked)
+    relabels = (options | asked).get("replay.hindsight", "none") != "none"
+    options["algo.n_step"] = 1 if relabels or facts.two_players else 3
+    options["algo.explore_steps"] = min(100_000, derivation.get_step_budget(asked) // 5)
+    if facts.images or facts.two_players:
+        return options, []
+    options["workers"] = 1
+    options["replay.samples_per_insert"] = 16.0
+    options["algo.huber"] = False
+    options["algo.learning_rate_schedule"] = "linear"
+    options["algo.explore_end"] = 0.02
+    if not {"algo.target_every", "algo.tau"} & set(asked):
+        options["algo.target_every"] = 1
+        options["algo.tau"] = 0.02
+    if not {"replay.alpha", "replay.beta"} & set(asked):
+        options["replay.kind"] = "uniform"
+    if not derivation.has_few_steps(facts, asked, derivation.VERY_FEW_STEPS):
+        return options, []
+    options["replay.samples_per_insert"] = 256.0  # two updates for each step
+    options["algo.dueling"] = True
+    return derivation.adapt_to_few_steps(facts, asked, options)
 
 
 def target_update(hyper: Hyperparameters, since: int) -> float:
@@ -128,6 +145,7 @@ def explore(
     return np.full(len(copies), hyper.explore_start + (hyper.explore_end - hyper.explore_start) * done, np.float32)
 
 
+@compiled_twin("algos/compiled/q_learning.py:differentiate_dqn")
 @tensor_loss
 def loss(
     hyper: Hyperparameters,

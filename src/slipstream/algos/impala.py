@@ -13,11 +13,17 @@ from typing import TYPE_CHECKING, Literal
 import numpy as np
 
 from slipstream.algos import former_names, tensor_loss
-from slipstream.config.ranges import check_ranges
+from slipstream.config import derivation
+from slipstream.config.declarations import check_declared_ranges, option
+from slipstream.config.derivation import Derived, Options
+from slipstream.config.facts import Facts
+from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
+from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
 from slipstream.errors import ConfigError
 from slipstream.returns import vtrace
 from slipstream.rollout import Rollout
 from slipstream.schedule import Shape, scheduled
+from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -43,64 +49,56 @@ SEARCH = {  # search space: (low, high), or a list of choices
 class Hyperparameters:
     """Hyperparameters of IMPALA."""
 
-    rollout_steps: int = 20
+    rollout_steps: int = option(20, AT_LEAST_ONE)
     """Steps of each environment in a rollout."""
-    gamma: float = 0.99
+    gamma: float = option(0.99, FRACTION)
     """Discount factor."""
-    rho_bar: float = 1.0
+    rho_bar: float = option(1.0, NOT_NEGATIVE)
     """V-trace's bound on the importance weights of TD errors and of the policy gradient."""
-    c_bar: float = 1.0
+    c_bar: float = option(1.0, NOT_NEGATIVE)
     """V-trace's bound on the importance weights of the trace."""
-    trace_lambda: float = 1.0
+    trace_lambda: float = option(1.0, FRACTION)
     """V-trace's lambda; 1 is the paper's."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
+    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
-    learning_rate: float = 5e-4
+    learning_rate: float = option(5e-4, NOT_NEGATIVE)
     """Initial learning rate."""
     learning_rate_schedule: Shape = "linear"
     """Decay of the learning rate over environment steps."""
-    epsilon: float = 1e-5
+    epsilon: float = option(1e-5, NOT_NEGATIVE, acts_if=(HAS_EPSILON,))
     """The optimizer's epsilon."""
-    rmsprop_decay: float = 0.99
+    rmsprop_decay: float = option(0.99, FRACTION, acts_if=(USES_RMSPROP,))
     """RMSProp's decay rate."""
-    entropy: float = 0.01
+    entropy: float = option(0.01, NOT_NEGATIVE)
     """Entropy coefficient."""
     entropy_schedule: Shape = "constant"
     """Decay of the entropy coefficient over environment steps."""
-    schedule_steps: int = 0
+    schedule_steps: int = option(0, NOT_NEGATIVE, acts_if=(HAS_SCHEDULES,))
     """The step at which decaying schedules reach 0; 0: total_steps."""
-    value_coefficient: float = 0.5
+    value_coefficient: float = option(0.5, NOT_NEGATIVE)
     """Value loss coefficient."""
-    max_gradient_norm: float = 0.5
+    max_gradient_norm: float = option(0.5, NOT_NEGATIVE)
     """Global norm to which each gradient is clipped; 0: no clipping."""
-    hindsight: int = 0
+    hindsight: int = option(0, NOT_NEGATIVE)
     """Number of HER-relabelled copies that are added to each rollout."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
-        check_ranges(
-            self,
-            "algo.",
-            at_least_one=("rollout_steps",),
-            fractions=("gamma", "trace_lambda", "rmsprop_decay"),
-            not_negative=(
-                "learning_rate",
-                "epsilon",
-                "entropy",
-                "value_coefficient",
-                "max_gradient_norm",
-                "schedule_steps",
-                "rho_bar",
-                "c_bar",
-                "hindsight",
-            ),
-        )
+        check_declared_ranges(self, "algo.")
         if self.rho_bar < self.c_bar:
             raise ConfigError(
                 f"algo.c_bar: {self.c_bar} is more than rho_bar {self.rho_bar} (Espeholt et al., sec. 4.1)"
             )
 
 
+def derive_defaults(facts: Facts, asked: Options) -> Derived:
+    """Derive the options for an environment without a preset."""
+    if asked.get("algo.hindsight"):
+        return derivation.derive_short_rollouts(facts, {})
+    return derivation.derive_short_rollouts(facts, {"algo.trace_lambda": 0.9})
+
+
+@compiled_twin("algos/compiled/policy_gradient.py:differentiate_impala")
 @tensor_loss
 def loss(
     hyper: Hyperparameters, policy: Policy, rollout: RolloutTensors, steps: int, horizon: int

@@ -13,11 +13,16 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.algos import former_names, tensor_loss
-from slipstream.config.ranges import check_ranges
-from slipstream.errors import ConfigError
+from slipstream.config import derivation
+from slipstream.config.declarations import check_declared_ranges, option
+from slipstream.config.derivation import Derived, Options
+from slipstream.config.facts import Facts
+from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
+from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK
 from slipstream.returns import n_step_returns
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape
+from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -41,50 +46,47 @@ SEARCH = {  # search space: (low, high), or a list of choices
 class Hyperparameters:
     """Hyperparameters of asynchronous n-step Q-learning."""
 
-    rollout_steps: int = 8
+    rollout_steps: int = option(8, AT_LEAST_ONE)
     """Steps of each environment in a rollout."""
     sarsa: bool = False
     """Use expected Sarsa's target, the expectation under the epsilon-greedy policy, instead of the maximum."""
-    gamma: float = 0.99
+    gamma: float = option(0.99, FRACTION)
     """Discount factor."""
     dueling: bool = False
     """Use the dueling architecture (Wang et al. 2016)."""
-    target_every: int = 100
+    target_every: int = option(100, AT_LEAST_ONE)
     """Number of updates between target network updates."""
-    tau: float = 1.0
+    tau: float = option(1.0, POLYAK)
     """Polyak averaging coefficient of the target network; 1 is a hard copy."""
-    explore_steps: int = 20_000
+    explore_steps: int = option(20_000, NOT_NEGATIVE)
     """Environment steps over which epsilon decays."""
-    explore_end: float | None = None
+    explore_end: float | None = option(None, FRACTION)
     """Final epsilon; none: 0.1, 0.01 or 0.5 by environment, as in the paper."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
+    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
-    learning_rate: float = 1e-3
+    learning_rate: float = option(1e-3, NOT_NEGATIVE)
     """Initial learning rate."""
     learning_rate_schedule: Shape = "linear"
     """Decay of the learning rate over environment steps."""
-    schedule_steps: int = 0
+    schedule_steps: int = option(0, NOT_NEGATIVE, acts_if=(HAS_SCHEDULES,))
     """The step at which decaying schedules reach 0; 0: total_steps."""
-    epsilon: float = 1e-5
+    epsilon: float = option(1e-5, NOT_NEGATIVE, acts_if=(HAS_EPSILON,))
     """The optimizer's epsilon."""
-    rmsprop_decay: float = 0.99
+    rmsprop_decay: float = option(0.99, FRACTION, acts_if=(USES_RMSPROP,))
     """RMSProp's decay rate."""
-    max_gradient_norm: float = 10.0
+    max_gradient_norm: float = option(10.0, NOT_NEGATIVE)
     """Global norm to which each gradient is clipped; 0: no clipping."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
-        check_ranges(
-            self,
-            "algo.",
-            at_least_one=("rollout_steps", "target_every"),
-            fractions=("gamma", "rmsprop_decay", "tau"),
-            not_negative=("learning_rate", "epsilon", "max_gradient_norm", "schedule_steps", "explore_steps"),
-        )
-        if self.tau == 0:
-            raise ConfigError("algo.tau: 0 would keep the target network as it began; the maximum is 1")
-        if self.explore_end is not None and not 0 <= self.explore_end <= 1:
-            raise ConfigError(f"algo.explore_end: {self.explore_end} is not between 0 and 1")
+        check_declared_ranges(self, "algo.")
+
+
+def derive_defaults(facts: Facts, asked: Options) -> Derived:
+    """Derive the options for an environment without a preset."""
+    if facts.images or facts.two_players:
+        return {}, []
+    return {"algo.learning_rate": 2e-3, "algo.explore_steps": min(20_000, derivation.get_step_budget(asked) // 5)}, []
 
 
 def target_update(hyper: Hyperparameters, since: int) -> float:
@@ -104,6 +106,7 @@ def explore(
     return np.asarray(1 + (last - 1) * done, np.float32)
 
 
+@compiled_twin("algos/compiled/q_learning.py:differentiate_nstep_q")
 @tensor_loss
 def loss(
     hyper: Hyperparameters, policy: Policy, rollout: RolloutTensors, steps: int, horizon: int, target: Policy

@@ -12,7 +12,7 @@ towards a slowly moving copy of the policy make self-play converge in games of h
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
@@ -23,10 +23,16 @@ from slipstream.algos._minibatches import advantage_sums as advantage_sums
 from slipstream.algos._minibatches import into_minibatches as into_minibatches
 from slipstream.algos._minibatches import minibatch as minibatch
 from slipstream.algos._minibatches import standardize as standardize
-from slipstream.config.ranges import check_ranges
+from slipstream.config import derivation
+from slipstream.config.declarations import check_declared_ranges, option, requires
+from slipstream.config.derivation import Derived, Options
+from slipstream.config.facts import Facts
+from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
+from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
 from slipstream.returns import gae, normalized
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
+from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -55,53 +61,55 @@ SEARCH = {  # search space: (low, high), or a list of choices
 class Hyperparameters:
     """Hyperparameters of PPO."""
 
-    rollout_steps: int = 128
+    rollout_steps: int = option(128, AT_LEAST_ONE)
     """Steps of each environment in a rollout."""
-    epochs: int = 4
+    epochs: int = option(4, AT_LEAST_ONE)
     """Number of passes over each rollout or batch."""
-    minibatches: int = 4
+    minibatches: int = option(4, AT_LEAST_ONE)
     """Number of minibatches in each epoch; a recurrent policy's are whole environments."""
-    gamma: float = 0.99
+    gamma: float = option(0.99, FRACTION)
     """Discount factor."""
-    gae_lambda: float = 0.95
+    gae_lambda: float = option(0.95, FRACTION)
     """Lambda of generalized advantage estimation (GAE); 1 gives n-step returns."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
+    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
-    learning_rate: float = 3e-4
+    learning_rate: float = option(3e-4, NOT_NEGATIVE)
     """Initial learning rate."""
     learning_rate_schedule: Shape = "linear"
     """Decay of the learning rate over environment steps."""
-    epsilon: float = 1e-5
+    epsilon: float = option(1e-5, NOT_NEGATIVE, acts_if=(HAS_EPSILON,))
     """The optimizer's epsilon."""
-    rmsprop_decay: float = 0.99
+    rmsprop_decay: float = option(0.99, FRACTION, acts_if=(USES_RMSPROP,))
     """RMSProp's decay rate."""
-    clip_range: float = 0.2
+    clip_range: float = option(0.2, NOT_NEGATIVE)
     """PPO's clipping parameter: the probability ratio is clipped to [1 - clip_range, 1 + clip_range]."""
     clip_schedule: Shape = "constant"
     """Decay of the clip range over environment steps."""
-    value_clip: float = 0.0
+    value_clip: float = option(0.0, NOT_NEGATIVE)
     """Clipping range of the value function; 0: no clipping."""
-    target_kl: float = 0.0
+    target_kl: float = option(0.0, NOT_NEGATIVE)
     """Stop the epochs early when the approximate KL divergence exceeds 1.5 times this value; 0: never."""
-    entropy: float = 0.0
+    entropy: float = option(0.0, NOT_NEGATIVE)
     """Entropy coefficient."""
     entropy_schedule: Shape = "constant"
     """Decay of the entropy coefficient over environment steps."""
-    schedule_steps: int = 0
+    schedule_steps: int = option(0, NOT_NEGATIVE, acts_if=(HAS_SCHEDULES,))
     """The step at which decaying schedules reach 0; 0: total_steps."""
-    value_coefficient: float = 0.5
+    value_coefficient: float = option(0.5, NOT_NEGATIVE)
     """Value loss coefficient."""
-    max_gradient_norm: float = 0.5
+    max_gradient_norm: float = option(0.5, NOT_NEGATIVE)
     """Global norm to which each gradient is clipped; 0: no clipping."""
     normalize_advantages: bool = True
     """Standardize the advantages."""
     normalize_over: Literal["minibatch", "rollout"] = "minibatch"
     """Whether advantages are standardized in each minibatch or over the rollout, which suits sparse rewards."""
-    magnet: float = field(default=0.0, kw_only=True)
+    magnet: float = option(0.0, NOT_NEGATIVE, kw_only=True)
     """Coefficient of KL(policy || magnet), where the magnet is a slowly moving copy of the policy (MMD); 0: none."""
-    magnet_tau: float = field(default=0.005, kw_only=True)
+    magnet_tau: float = option(
+        0.005, FRACTION, acts_if=(requires("run.algo.magnet", "algo.magnet is 0"),), kw_only=True
+    )
     """Polyak coefficient of the magnet, per update."""
-    desired_kl: float = field(default=0.0, kw_only=True)
+    desired_kl: float = option(0.0, NOT_NEGATIVE, kw_only=True)
     """Lower the learning rate, down to 1 % of its schedule, while the KL divergence from the behaviour policy at the
     end of a batch exceeds this value, and raise it again below; 0: follow the schedule."""
     decoupled: bool | None = field(default=None, kw_only=True)
@@ -110,25 +118,98 @@ class Hyperparameters:
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
-        check_ranges(
-            self,
-            "algo.",
-            at_least_one=("rollout_steps", "epochs", "minibatches"),
-            fractions=("gamma", "gae_lambda", "rmsprop_decay", "magnet_tau"),
-            not_negative=(
-                "learning_rate",
-                "epsilon",
-                "entropy",
-                "value_coefficient",
-                "max_gradient_norm",
-                "schedule_steps",
-                "clip_range",
-                "value_clip",
-                "target_kl",
-                "magnet",
-                "desired_kl",
-            ),
-        )
+        check_declared_ranges(self, "algo.")
+
+
+def derive_defaults(facts: Facts, asked: Options, usual_rule: str = "sync") -> Derived:
+    """Derive the options for an environment without a preset; `config/batch.py` adapts them to the workers."""
+    if facts.game:
+        return _derive_for_game(facts, asked, usual_rule)
+    options = _derive_batch(facts, asked, usual_rule) | _derive_step_size(facts, asked)
+    if not (facts.dimensions or facts.images or asked.get("init")):
+        # At this learning rate a discrete policy would otherwise be deterministic before its critic is accurate.
+        options["algo.entropy"] = 0.05
+        options["algo.entropy_schedule"] = "linear"
+    if facts.dimensions:
+        # The noise has a norm of 1, but at least 0.5 in each dimension.
+        options["net.log_std"] = round(math.log(1 / min(4, facts.dimensions)) / 2, 2)
+        options["correlated_noise"] = 0.3
+        if facts.sparse is None and not facts.images:  # a distant reward needs the longer traces of the default
+            options["algo.gae_lambda"] = 0.9
+    used = options | asked
+    if not used["algo.desired_kl"]:
+        return options, []
+    rate = used["algo.learning_rate"]
+    return options, [
+        f"learning rate at most {rate:g}, lower while the KL divergence exceeds {used['algo.desired_kl']:g}"
+    ]
+
+
+def _derive_batch_size(asked: Options, images: bool = False) -> int:
+    """The batch grows with the budget. 15/16 of a power of two also divides among 3, 5, 6, 10 and 12 workers."""
+    size = derivation.round_to_power_of_two(3 * math.sqrt(derivation.get_step_budget(asked)), 512, 8192)
+    if images:
+        size = 1024
+    return size // 16 * 15
+
+
+def _derive_batch(facts: Facts, asked: Options, usual_rule: str) -> Options:
+    environments = 8  # of all workers together
+    batch = _derive_batch_size(asked, facts.images)
+    workers = derivation.count_reference_workers(asked)
+    copies = min(facts.most_copies or environments, environments // workers // facts.agents)
+    copies = max(1, asked.get("copies", copies))
+    rows = copies * facts.agents
+    steps = max(1, asked.get("algo.rollout_steps", max(15, math.ceil(batch / (workers * rows)))))
+    update = asked.get("update", usual_rule)
+    samples = steps * rows
+    if update == "sync":  # the workers' minibatches are then one
+        samples *= workers
+    minibatch = max(30, min(240, batch // 4), batch // 8)
+    return {
+        "update": update,
+        "copies": copies,
+        "algo.rollout_steps": steps,
+        "algo.minibatches": max(1, samples // minibatch),
+    }
+
+
+def _derive_step_size(facts: Facts, asked: Options) -> Options:
+    options = {"algo.epochs": 10, "algo.learning_rate": 3e-3, "algo.desired_kl": 0.03, "algo.entropy": 0.01}
+    if facts.images:
+        options["algo.epochs"] = 4
+        options["algo.desired_kl"] = 0.02
+        if facts.features >= 1_000:  # the CNN of a smaller grid is small enough for an MLP's learning rate
+            options["algo.learning_rate"] = 5e-4
+    if asked.get("init") and not asked.get("teacher"):  # trained weights are only fine-tuned
+        options["algo.learning_rate"] = 3e-4
+    if facts.actions == "gaussian":  # its entropy has no maximum, so a bonus would grow it without end
+        options["algo.entropy"] = 0.0
+    return options
+
+
+def _derive_for_game(facts: Facts, asked: Options, usual_rule: str) -> Derived:
+    """Play many games at once, as moves are cheap, and with entropy, so that the games stay varied."""
+    budget = derivation.get_step_budget(asked)
+    workers = derivation.count_reference_workers(asked)
+    copies = max(1, asked.get("copies", _derive_batch_size(asked) // (workers * 30)))
+    options = _derive_batch(replace(facts, agents=1), asked | {"copies": copies, "workers": workers}, usual_rule)
+    options |= _derive_step_size(facts, asked)
+    options |= {"algo.epochs": 4, "algo.gae_lambda": 0.9, "algo.desired_kl": 0.0, "algo.learning_rate": 2e-3}
+    lines = [f"self-play in {workers * copies} games: for a budget of {budget:,} moves"]
+    if facts.mixed_strategies:
+        options |= {"algo.minibatches": 4, "algo.normalize_over": "rollout", "algo.magnet": 0.2}
+        options["algo.learning_rate"] = float(f"{min(3e-3, 1.3 / math.sqrt(budget)):.1g}")
+        if facts.discrete:  # the entropy stays: as it decays to 0, the policy becomes exploitable again
+            options["algo.entropy"] = 0.1
+        lines.append("magnetic mirror descent (algo.magnet), as information is hidden; its policy is sampled")
+        return options, lines
+    options |= {"algo.minibatches": 8, "algo.normalize_advantages": False}
+    if facts.discrete:  # beside advantages in units of the result, entropy counts most where no move matters
+        options["algo.entropy"] = float(f"{min(0.2, 2 / (facts.length or 200)):.1g}")
+        moves = f"random games have about {facts.length:.0f} moves" if facts.length else "no random game ended"
+        lines.append(f"entropy {options['algo.entropy']:g}: {moves}")
+    return options, lines
 
 
 def magnet_update(hyper: Hyperparameters) -> float | None:
@@ -136,6 +217,7 @@ def magnet_update(hyper: Hyperparameters) -> float | None:
     return hyper.magnet_tau if hyper.magnet else None
 
 
+@compiled_twin("algos/compiled/ppo.py:prepare")
 def prepare(
     hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.random.Generator, magnet: Policy | None = None
 ) -> dict[str, Array]:
@@ -173,7 +255,7 @@ def prepare(
 
 def old_policies(hyper: Hyperparameters, rollout: Rollout, log_prob: Array) -> dict[str, Array]:
     """Return the log-probabilities of the behaviour policy, and `log_prob` as the proximal policy's if that differs."""
-    if rollout.log_prob is None or hyper.decoupled is None:  # `check_run` sets it where PPO has a learner
+    if rollout.log_prob is None or hyper.decoupled is None:  # `complete_run` sets it where PPO has a learner
         return {"log_prob": log_prob}
     return {"log_prob": rollout.log_prob, **({"proximal": log_prob} if hyper.decoupled else {})}
 
@@ -194,6 +276,7 @@ def log_probs_and_values(policy: Policy, rollout: Rollout) -> tuple[Array, Array
     return log_probs, values
 
 
+@compiled_twin("algos/compiled/ppo.py:differentiate")
 @tensor_loss
 def loss(
     hyper: Hyperparameters, policy: Policy, batch: dict[str, Tensor], steps: int, horizon: int

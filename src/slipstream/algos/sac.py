@@ -7,7 +7,7 @@ losses use the same version of the weights; each one's gradient reaches only its
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import reduce
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -15,10 +15,16 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.algos import former_names, tensor_loss
+from slipstream.config import derivation
 from slipstream.config.contracts import Critics
-from slipstream.config.ranges import check_ranges
+from slipstream.config.declarations import check_declared_ranges, option
+from slipstream.config.derivation import Derived, Options
+from slipstream.config.facts import Facts
+from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
+from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK, POSITIVE
 from slipstream.errors import ConfigError
 from slipstream.schedule import Shape
+from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -61,77 +67,66 @@ SEARCH = {  # search space: (low, high), or a list of choices
 class Hyperparameters:
     """Hyperparameters of SAC."""
 
-    rollout_steps: int = 8
+    rollout_steps: int = option(8, AT_LEAST_ONE)
     """Steps of each environment between an actor's weight updates."""
-    n_step: int = 1
+    n_step: int = option(1, AT_LEAST_ONE)
     """Length of the n-step returns."""
-    gamma: float = 0.99
+    gamma: float = option(0.99, FRACTION)
     """Discount factor."""
-    tau: float = 0.005
+    tau: float = option(0.005, POLYAK)
     """Polyak averaging coefficient of the target network; 1 is a hard copy."""
-    critics: int = 2
+    critics: int = option(2, AT_LEAST_ONE, fixed=True)
     """Number of Q-networks."""
-    chosen: int = 0
+    chosen: int = option(0, NOT_NEGATIVE)
     """Number of Q-networks that are sampled for each target (REDQ, Chen et al. 2021); 0: all."""
-    layer_norm: bool = False
+    layer_norm: bool = option(False, fixed=True)
     """Use layer normalization in the Q-networks, which stabilizes high replay ratios (Hiraoka et al. 2022)."""
-    temperature: float = 0.0
+    temperature: float = option(0.0, NOT_NEGATIVE)
     """A fixed entropy coefficient alpha; 0: learn it from `target_entropy`."""
-    initial_temperature: float = field(default=1.0, kw_only=True)
+    initial_temperature: float = option(1.0, POSITIVE, kw_only=True)
     """Initial value of the learned entropy coefficient; about the size of a reward."""
     target_entropy: float | None = None
     """Target entropy; none: minus the dimension of the action."""
-    random_steps: int = 1_000
+    random_steps: int = option(1_000, NOT_NEGATIVE)
     """Environment steps with uniformly random actions at the start."""
-    random_share: float = 0.0
+    random_share: float = option(0.0, FRACTION)
     """Fraction of uniformly random actions after random_steps."""
     lowest_reward: float | None = None
     """The lowest reward, if known: target Q-values are clipped below at min(it, 0) / (1 - gamma)."""
     highest_reward: float | None = None
     """The highest reward, if known: target Q-values are clipped above at max(it, 0) / (1 - gamma)."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
+    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
-    learning_rate: float = 3e-4
+    learning_rate: float = option(3e-4, NOT_NEGATIVE)
     """Initial learning rate."""
     learning_rate_schedule: Shape = "constant"
     """Decay of the learning rate over environment steps."""
-    schedule_steps: int = 0
+    schedule_steps: int = option(0, NOT_NEGATIVE, acts_if=(HAS_SCHEDULES,))
     """The step at which decaying schedules reach 0; 0: total_steps."""
-    epsilon: float = 1e-8
+    epsilon: float = option(1e-8, NOT_NEGATIVE, acts_if=(HAS_EPSILON,))
     """The optimizer's epsilon."""
-    rmsprop_decay: float = 0.99
+    rmsprop_decay: float = option(0.99, FRACTION, acts_if=(USES_RMSPROP,))
     """RMSProp's decay rate."""
-    max_gradient_norm: float = 0.0
+    max_gradient_norm: float = option(0.0, NOT_NEGATIVE)
     """Global norm to which each gradient is clipped; 0: no clipping."""
-    weight_decay: float = 0.0
+    weight_decay: float = option(0.0, NOT_NEGATIVE)
     """Decoupled weight decay of the layers' weights (AdamW)."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
-        check_ranges(
-            self,
-            "algo.",
-            at_least_one=("rollout_steps", "n_step", "critics"),
-            fractions=("gamma", "rmsprop_decay", "tau", "random_share"),
-            not_negative=(
-                "learning_rate",
-                "epsilon",
-                "max_gradient_norm",
-                "schedule_steps",
-                "temperature",
-                "random_steps",
-                "chosen",
-                "weight_decay",
-            ),
-        )
-        if self.tau == 0:
-            raise ConfigError("algo.tau: 0 would keep the target network as it began; the maximum is 1")
-        if not self.initial_temperature > 0:
-            raise ConfigError(f"algo.initial_temperature: {self.initial_temperature} is not a positive number")
+        check_declared_ranges(self, "algo.")
         check_rewards(self.lowest_reward, self.highest_reward)
         check_decay(self.weight_decay, self.learning_rate)
         if self.chosen > self.critics:
             raise ConfigError(f"algo.chosen: {self.chosen} is more than the {self.critics} critics there are")
+
+
+def derive_defaults(facts: Facts, asked: Options) -> Derived:
+    """Derive the options for an environment without a preset."""
+    options, lines = derivation.derive_off_policy(facts, asked)
+    if asked.get("normalize_rewards", True) and "reward_scale" not in asked:
+        options["algo.initial_temperature"] = 0.05  # normalized rewards are about 0.1
+    return options, lines
 
 
 def check_decay(weight_decay: float, learning_rate: float) -> None:
@@ -166,6 +161,7 @@ def explore(
     return np.full(len(copies), 1.0 if steps < hyper.random_steps else hyper.random_share, np.float32)
 
 
+@compiled_twin("algos/compiled/sac.py:differentiate")
 @tensor_loss
 def loss(
     hyper: Hyperparameters, policy: ActorCritic, batch: BatchTensors, steps: int, horizon: int, target: ActorCritic

@@ -15,11 +15,16 @@ from slipstream.algos import former_names, tensor_loss
 from slipstream.algos.sac import PRESETS as SAC
 from slipstream.algos.sac import REPLAY, SPLIT, TURNS, check_decay, check_rewards, clip_to_value_range, explore
 from slipstream.algos.sac import SEARCH as SAC_SEARCH
+from slipstream.config import derivation
 from slipstream.config.contracts import Critics
-from slipstream.config.ranges import check_ranges
-from slipstream.errors import ConfigError
+from slipstream.config.declarations import check_declared_ranges, option
+from slipstream.config.derivation import Derived, Options
+from slipstream.config.facts import Facts
+from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
+from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK
 from slipstream.rollout import Array
 from slipstream.schedule import Shape
+from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -48,77 +53,63 @@ TANH_SATURATION = 4.0  # beyond this, the derivative of tanh is at most about 0.
 class Hyperparameters:
     """Hyperparameters of TD3."""
 
-    rollout_steps: int = 8
+    rollout_steps: int = option(8, AT_LEAST_ONE)
     """Steps of each environment between an actor's weight updates."""
-    n_step: int = 1
+    n_step: int = option(1, AT_LEAST_ONE)
     """Length of the n-step returns."""
-    gamma: float = 0.99
+    gamma: float = option(0.99, FRACTION)
     """Discount factor."""
-    tau: float = 0.005
+    tau: float = option(0.005, POLYAK)
     """Polyak averaging coefficient of the target network; 1 is a hard copy."""
-    critics: int = 2
+    critics: int = option(2, AT_LEAST_ONE, fixed=True)
     """Number of Q-networks."""
-    layer_norm: bool = False
+    layer_norm: bool = option(False, fixed=True)
     """Use layer normalization in the Q-networks, which stabilizes high replay ratios (Hiraoka et al. 2022)."""
-    noise: float = 0.1
+    noise: float = option(0.1, NOT_NEGATIVE)
     """Standard deviation of the Gaussian exploration noise; actions lie in [-1, 1]."""
-    target_noise: float = 0.2
+    target_noise: float = option(0.2, NOT_NEGATIVE)
     """Standard deviation of the target policy smoothing noise."""
-    target_noise_clip: float = 0.5
+    target_noise_clip: float = option(0.5, NOT_NEGATIVE)
     """Bound of the target policy smoothing noise."""
-    policy_every: int = 2
+    policy_every: int = option(2, AT_LEAST_ONE)
     """Number of critic updates for each update of the actor and the target networks."""
-    random_steps: int = 1_000
+    random_steps: int = option(1_000, NOT_NEGATIVE)
     """Environment steps with uniformly random actions at the start."""
-    random_share: float = 0.0
+    random_share: float = option(0.0, FRACTION)
     """Fraction of uniformly random actions after random_steps."""
-    action_cost: float = 0.0
+    action_cost: float = option(0.0, NOT_NEGATIVE)
     """Penalty on the mean square of the actor's outputs before tanh, against saturation."""
     lowest_reward: float | None = None
     """The lowest reward, if known: target Q-values are clipped below at min(it, 0) / (1 - gamma)."""
     highest_reward: float | None = None
     """The highest reward, if known: target Q-values are clipped above at max(it, 0) / (1 - gamma)."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
+    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
-    learning_rate: float = 1e-3
+    learning_rate: float = option(1e-3, NOT_NEGATIVE)
     """Initial learning rate."""
     learning_rate_schedule: Shape = "constant"
     """Decay of the learning rate over environment steps."""
-    schedule_steps: int = 0
+    schedule_steps: int = option(0, NOT_NEGATIVE, acts_if=(HAS_SCHEDULES,))
     """The step at which decaying schedules reach 0; 0: total_steps."""
-    epsilon: float = 1e-8
+    epsilon: float = option(1e-8, NOT_NEGATIVE, acts_if=(HAS_EPSILON,))
     """The optimizer's epsilon."""
-    rmsprop_decay: float = 0.99
+    rmsprop_decay: float = option(0.99, FRACTION, acts_if=(USES_RMSPROP,))
     """RMSProp's decay rate."""
-    max_gradient_norm: float = 0.0
+    max_gradient_norm: float = option(0.0, NOT_NEGATIVE)
     """Global norm to which each gradient is clipped; 0: no clipping."""
-    weight_decay: float = 0.0
+    weight_decay: float = option(0.0, NOT_NEGATIVE)
     """Decoupled weight decay of the layers' weights (AdamW)."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
-        check_ranges(
-            self,
-            "algo.",
-            at_least_one=("rollout_steps", "n_step", "critics", "policy_every"),
-            fractions=("gamma", "rmsprop_decay", "tau", "random_share"),
-            not_negative=(
-                "learning_rate",
-                "epsilon",
-                "max_gradient_norm",
-                "schedule_steps",
-                "noise",
-                "target_noise",
-                "target_noise_clip",
-                "random_steps",
-                "action_cost",
-                "weight_decay",
-            ),
-        )
-        if self.tau == 0:
-            raise ConfigError("algo.tau: 0 would keep the target network as it began; the maximum is 1")
+        check_declared_ranges(self, "algo.")
         check_rewards(self.lowest_reward, self.highest_reward)
         check_decay(self.weight_decay, self.learning_rate)
+
+
+def derive_defaults(facts: Facts, asked: Options) -> Derived:
+    """Derive the options for an environment without a preset."""
+    return derivation.derive_off_policy(facts, asked)
 
 
 def critics(hyper: Hyperparameters) -> Critics:
@@ -131,6 +122,7 @@ def target_update(hyper: Hyperparameters, since: int) -> float:
     return hyper.tau if since >= hyper.policy_every else 0.0
 
 
+@compiled_twin("algos/compiled/td3.py:differentiate")
 @tensor_loss
 def loss(
     hyper: Hyperparameters, policy: ActorCritic, batch: BatchTensors, steps: int, horizon: int, target: ActorCritic

@@ -21,9 +21,10 @@ from slipstream.algos.sac import (
     target_update,
 )
 from slipstream.config.contracts import Critics
-from slipstream.config.options import on_in_new_runs
-from slipstream.config.ranges import check_ranges
+from slipstream.config.declarations import on_in_new_runs, option
+from slipstream.config.ranges import AT_LEAST_ONE, NOT_NEGATIVE
 from slipstream.errors import ConfigError
+from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -44,6 +45,7 @@ __all__ = [
     "target_update",
 ]
 DEFAULTS_OF = "tqc"
+derive_defaults = sac.derive_defaults
 SEARCH = {**sac.SEARCH, "dropped": [0, 2, 5]}
 
 
@@ -51,9 +53,9 @@ SEARCH = {**sac.SEARCH, "dropped": [0, 2, 5]}
 class Hyperparameters(sac.Hyperparameters):
     """Hyperparameters of TQC."""
 
-    quantiles: int = 25
+    quantiles: int = option(25, AT_LEAST_ONE, fixed=True)
     """Number of quantiles of each critic."""
-    dropped: int = 2
+    dropped: int = option(2, NOT_NEGATIVE)
     """Number of top quantiles per critic that are dropped from the pooled target."""
     mean_of_critics: bool | None = on_in_new_runs()
     """The actor maximizes the mean of all quantiles of all critics (eq. 12), not the smallest critic's mean."""
@@ -61,7 +63,6 @@ class Hyperparameters(sac.Hyperparameters):
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         super().check()
-        check_ranges(self, "algo.", at_least_one=("quantiles",), not_negative=("dropped",))
         if self.dropped >= self.quantiles:
             raise ConfigError(f"algo.dropped: {self.dropped} leaves none of the {self.quantiles} quantiles")
         if self.chosen:
@@ -75,6 +76,7 @@ def critics(hyper: Hyperparameters) -> Critics:
     return Critics(hyper.critics, hyper.quantiles, layer_norm=hyper.layer_norm)
 
 
+@compiled_twin("algos/compiled/tqc.py:differentiate")
 @tensor_loss
 def loss(
     hyper: Hyperparameters, policy: ActorCritic, batch: BatchTensors, steps: int, horizon: int, target: ActorCritic

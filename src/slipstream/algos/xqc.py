@@ -12,8 +12,13 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from slipstream.algos import tensor_loss
 from slipstream.algos.sac import explore, target_update
+from slipstream.config import derivation
 from slipstream.config.contracts import Critics
-from slipstream.config.ranges import check_ranges
+from slipstream.config.declarations import check_declared_ranges, option
+from slipstream.config.derivation import Derived, Options
+from slipstream.config.facts import Facts
+from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
+from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK, POSITIVE, at_least
 from slipstream.errors import ConfigError
 from slipstream.schedule import Shape
 
@@ -26,6 +31,7 @@ if TYPE_CHECKING:
 __all__ = ["PRESETS", "REPLAY", "SPLIT", "TURNS", "Hyperparameters", "critics", "explore", "loss", "target_update"]
 DEFAULTS_OF = "xqc"
 SPLIT = True  # separate actors and a learner
+FRUGAL = True  # it suits a small budget of expensive steps
 REPLAY = True  # the learner samples from a replay buffer
 TURNS = True  # the replay buffer handles agents that wait for their turn
 PRESETS: dict[str, dict[str, Any]] = {
@@ -61,67 +67,68 @@ SEARCH = {  # search space: (low, high), or a list of choices
 class Hyperparameters:
     """Hyperparameters of XQC."""
 
-    rollout_steps: int = 8
+    rollout_steps: int = option(8, AT_LEAST_ONE)
     """Steps of each environment between an actor's weight updates."""
-    n_step: int = 1
+    n_step: int = option(1, AT_LEAST_ONE)
     """Length of the n-step returns."""
-    gamma: float = 0.99
+    gamma: float = option(0.99, FRACTION)
     """Discount factor."""
-    tau: float = 0.01
+    tau: float = option(0.01, POLYAK)
     """Polyak averaging coefficient of the target network; 1 is a hard copy."""
-    critics: int = 2
+    critics: int = option(2, AT_LEAST_ONE, fixed=True)
     """Number of Q-networks."""
-    critic_hidden: tuple[int, ...] = (256, 256, 256)
+    critic_hidden: tuple[int, ...] = option((256, 256, 256), fixed=True)
     """Widths of the Q-networks' hidden layers; net.hidden is the policy's."""
-    atoms: int = 101
+    atoms: int = option(101, at_least(2), fixed=True)
     """Number of returns in the categorical distribution."""
-    support: float = 5.0
+    support: float = option(5.0, POSITIVE, fixed=True)
     """The atoms span [-support, support]; normalize_rewards scales the returns into it."""
-    policy_delay: int = 3
+    policy_delay: int = option(3, AT_LEAST_ONE)
     """Number of critic updates for each update of the policy."""
-    initial_temperature: float = 0.01
+    initial_temperature: float = option(0.01, POSITIVE)
     """Initial value of the learned entropy coefficient."""
     target_entropy: float | None = None
     """Target entropy; none: minus half the dimension of the action."""
-    random_steps: int = 1_000
+    random_steps: int = option(1_000, NOT_NEGATIVE)
     """Environment steps with uniformly random actions at the start."""
-    random_share: float = 0.0
+    random_share: float = option(0.0, FRACTION)
     """Fraction of uniformly random actions after random_steps."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
+    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
-    learning_rate: float = 1e-3
+    learning_rate: float = option(1e-3, NOT_NEGATIVE)
     """Initial learning rate."""
     learning_rate_schedule: Shape = (1.0, 0.1)
     """Decay of the learning rate over environment steps."""
-    schedule_steps: int = 0
+    schedule_steps: int = option(0, NOT_NEGATIVE, acts_if=(HAS_SCHEDULES,))
     """The step at which the schedule ends; 0: total_steps."""
-    epsilon: float = 1e-8
+    epsilon: float = option(1e-8, NOT_NEGATIVE, acts_if=(HAS_EPSILON,))
     """The optimizer's epsilon."""
-    rmsprop_decay: float = 0.99
+    rmsprop_decay: float = option(0.99, FRACTION, acts_if=(USES_RMSPROP,))
     """RMSProp's decay rate."""
-    max_gradient_norm: float = 0.0
+    max_gradient_norm: float = option(0.0, NOT_NEGATIVE)
     """Global norm to which each gradient is clipped; 0: no clipping."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
-        check_ranges(
-            self,
-            "algo.",
-            at_least_one=("rollout_steps", "n_step", "critics", "policy_delay"),
-            fractions=("gamma", "rmsprop_decay", "tau", "random_share"),
-            not_negative=("learning_rate", "epsilon", "max_gradient_norm", "schedule_steps", "random_steps"),
-        )
-        for name, value in (
-            ("tau", self.tau),
-            ("initial_temperature", self.initial_temperature),
-            ("support", self.support),
-        ):
-            if not value > 0:
-                raise ConfigError(f"algo.{name}: {value} is not a positive number")
-        if self.atoms < 2:
-            raise ConfigError(f"algo.atoms: {self.atoms} is too small; the minimum is 2")
+        check_declared_ranges(self, "algo.")
         if min(self.critic_hidden, default=0) < 1:
             raise ConfigError(f"algo.critic_hidden: {self.critic_hidden} needs at least one layer, each with units")
+
+
+def derive_defaults(facts: Facts, asked: Options) -> Derived:
+    """Derive the options for an environment without a preset."""
+    options = derivation.derive_relabelling(facts, asked)
+    budget = derivation.get_step_budget(asked)
+    if budget > derivation.VERY_FEW_STEPS:
+        options["net.hidden"] = (256, 256)
+    else:  # there are few updates, so the networks are smaller and the steps larger
+        options["algo.n_step"] = 1 if options else 3
+        options["algo.critic_hidden"] = (128, 128)
+        options["algo.learning_rate"] = 3e-3
+        options["algo.tau"] = 0.03
+        options["algo.policy_delay"] = 2
+        options["algo.random_steps"] = budget // 20
+    return derivation.adapt_to_few_steps(facts, asked, options)
 
 
 def critics(hyper: Hyperparameters) -> Critics:

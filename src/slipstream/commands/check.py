@@ -16,7 +16,7 @@ import gymnasium as gym
 import numpy as np
 
 from slipstream.commands.json_output import put
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_to_dict
 from slipstream.config.plan import Source
@@ -162,7 +162,7 @@ def check_env(
     except _Unusable:
         pass
     else:
-        run = check_run(plan.run)
+        run = complete_run(plan.run)
         outcome.config = run_to_dict(run)
         for text in plan.warnings:
             if "MiB" in text:
@@ -192,7 +192,7 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck) -> Facts:
         warnings.simplefilter("ignore")  # Gymnasium's passive checker repeats its full checker
         run, env = probe.open_environment(run, objects)
         with closing(env):
-            relabels, played = probe.supports_hindsight(env), probe.play(run, objects, env)
+            relabels, played = probe.computes_goal_rewards(env), probe.play(run, objects, env)
             facts = probe.compare_copies(run, objects, env, played, probe.collect_facts(run, played, relabels))
             longer = _play_longer(env, played, np.random.default_rng(derive_seeds(run, Role.EVALUATION, 6)))
         found.measured = _collect_measurements(longer)

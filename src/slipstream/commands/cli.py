@@ -26,7 +26,7 @@ from slipstream.commands.train_options import (
     split_env_argument,
     train_options,
 )
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import load_config
 from slipstream.config.run import EXTERNAL
 from slipstream.errors import ConfigError, Interrupted, SlipstreamError, limit_of, nearest, quote_shell_word
@@ -341,7 +341,7 @@ def _tune_workers(arguments: list[str]) -> int:
 
     options, rest = tuning.parse(arguments)
     tell = (lambda line: None) if options.json else (lambda line: print(line, flush=True))
-    configuration = check_run(train_options(rest)[0])
+    configuration = complete_run(train_options(rest)[0])
     if configuration.cluster:
         join_cluster(configuration)
     with TrialRunner() as runner:

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from slipstream.nets.actor_critic import ActorCritic
-from slipstream.nets.torsos import MLP
+from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
 
 Room = dict[int, list[Array]]  # buffers for the hidden activations, by batch size

@@ -8,7 +8,7 @@ import numpy as np
 
 from slipstream.compat.numpy_backprop import Torso, view_linear_layer
 from slipstream.nets.novelty import Novelty
-from slipstream.nets.torsos import MLP
+from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
 
 

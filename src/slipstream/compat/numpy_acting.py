@@ -13,7 +13,7 @@ from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.cores import LSTM
 from slipstream.nets.policy import Policy
-from slipstream.nets.torsos import MLP
+from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array, Forward
 
 

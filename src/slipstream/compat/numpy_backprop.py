@@ -14,7 +14,7 @@ import numpy as np
 from slipstream.nets import blas
 from slipstream.nets.multi_policy import Network
 from slipstream.nets.policy import Policy
-from slipstream.nets.torsos import MLP
+from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
 
 MAX_WEIGHTS = 300_000

@@ -9,12 +9,12 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
+from slipstream.config.derivation import REFERENCE_WORKERS
 from slipstream.config.registry import find_algorithm, find_rule, get_defaults_name
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 
-REFERENCE_WORKERS = 2  # workers of a configuration that names no number
 MIN_SIMULATORS = 8  # the fewest environments that are opened if they wait off the CPU
 LIGHT_COPIES, LIGHT_STEPS = 8, 60  # a small network acts fastest on this many environments; the shortest rollouts then
 ROUNDS_QUEUE = 2  # with less, an actor often waits while a core is idle
@@ -65,7 +65,7 @@ class BatchPlan:
         if asked == "auto" or run.exclusive or asked < 0 or run.copies < 1 or run.algo.rollout_steps < 1:
             return raise_limits_for_workers(
                 run, self.given
-            ), []  # measured later, nothing to choose, or for `check_run` to refuse
+            ), []  # measured later, nothing to choose, or for `complete_run` to refuse
         if run.waits:
             return self._add_workers_for_simulators(asked, cores)
         if asked:
@@ -285,6 +285,6 @@ def _has_joint_batch(run: Run) -> bool:
 
 def _is_valid_run(run: Run) -> bool:
     with suppress(ConfigError):
-        check_run(run)
+        complete_run(run)
         return True
     return False

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from slipstream.config.options import on_in_new_runs
+from slipstream.config.declarations import on_in_new_runs
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -16,15 +16,15 @@ class Compatibility:
 
     hindsight_info: bool | None = on_in_new_runs()
     """HER passes each step's info to compute_reward, not an empty one."""
-    revised_traffic: bool | None = on_in_new_runs()
+    revised_traffic: bool | None = on_in_new_runs(fixed=True, in_policy=True)
     """SUMO scenarios keep their own times and signal plans, signals observe by stage, and only agents change lanes."""
     whole_batch: bool | None = on_in_new_runs()
     """Synchronous workers normalize, standardize and clip over their joint batch, not each over its own part."""
     whole_signal: bool | None = on_in_new_runs()
     """Final observations stay out of the statistics, and with unit_invariant normalized rewards are not clipped. Early
     batches of a replay buffer are not sampled far ahead."""
-    revised_adapters: bool | None = on_in_new_runs()
+    revised_adapters: bool | None = on_in_new_runs(in_policy=True)
     """Rewards of agents that have left count, and so do JaxMARL's legal moves and time limits, the seeds of OpenSpiel's
     sampled games, and SUMO's NEMA controllers and ramp meters. Duplicated generators are reseeded."""
-    autograd: bool | None = on_in_new_runs()
+    autograd: bool | None = on_in_new_runs(in_policy=True)
     """What the kernels do not cover is differentiated by autograd, not by the derivatives in NumPy."""

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import MISSING, dataclass, field, fields, is_dataclass
 from typing import Any, ClassVar, Self
 
+from slipstream.config.declarations import check_declared_ranges
 from slipstream.errors import ConfigError
 from slipstream.schedule import learning_rate
 
@@ -117,6 +118,10 @@ class Algorithm(Contract):
     """Its returns handle agents that wait for their turn (`rollout.waits`)."""
     ENSEMBLE: bool = False
     """Its loss trains each member of `policy.ensemble`, if there is one."""
+    FRUGAL: bool = field(default=False, kw_only=True)
+    """It suits a small budget of expensive steps, and then gets a derived exploration bonus though it is off-policy."""
+    derive_defaults: Callable[..., tuple[dict[str, Any], list[str]]] | None = field(default=None, kw_only=True)
+    """`derive_defaults(facts, asked) -> (options, lines)`: for an environment without a preset; see derivation.py."""
     DEFAULTS_OF: str = field(default="", kw_only=True)
     """The built-in algorithm whose presets and derived configuration it gets, if it has its hyperparameters."""
     SEARCH: dict[str, Any] = field(default_factory=dict)
@@ -147,7 +152,8 @@ class Algorithm(Contract):
             raise ConfigError(f"{where}: `critics` needs `REPLAY = True`: they learn from the replay buffer")
 
     def check(self, hyper: object) -> None:
-        """Raise ConfigError for hyperparameters out of range, if the algorithm has a `check`."""
+        """Raise ConfigError for hyperparameters outside their declared ranges, or that its own `check` refuses."""
+        check_declared_ranges(hyper, "algo.")
         own = getattr(hyper, "check", None)
         if own is not None:
             own()
@@ -156,6 +162,11 @@ class Algorithm(Contract):
     def takes_tensors(self) -> bool:
         """Whether the loss has the decorator `tensor_loss`; a function that wraps such a loss has not."""
         return hasattr(type(self.loss), "TAKES_TENSORS")
+
+    @property
+    def takes_schedule(self) -> bool:
+        """Whether it corrects for the policy lag of a `split.schedule`."""
+        return not self.REPLAY and (self.SPLIT or self.prepare is not None)
 
     @property
     def by_value(self) -> bool:

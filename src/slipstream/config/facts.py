@@ -122,3 +122,8 @@ class Facts:
     def game(self) -> bool:
         """Whether it is a game in turns, on either path."""
         return self.two_players or self.turns
+
+    @property
+    def discrete(self) -> bool:
+        """Whether all actions are discrete."""
+        return self.actions in ("categorical", "multi")

@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-import dataclasses
-
-from slipstream.config.options import GOSSIP_OPTIONS, QUEUE_OPTIONS, SERVER_OPTIONS
+from slipstream.config.declarations import list_settings
 from slipstream.config.registry import (
-    find_algorithm,
-    find_rule,
     get_hyperparameter_class,
     list_built_in_names,
     shorten_name,
@@ -47,21 +43,12 @@ OTHER_NAMES = {
 
 def list_accepted_options(run: Run) -> list[str]:
     """List the dotted names of the options that the run's algorithm and update rule accept."""
-    algorithm, rule = find_algorithm(run.algorithm), find_rule(run.update)
-    refused = {
-        ("replay.",): not algorithm.REPLAY,
-        ("pool.",): run.self_play == "mirror",
-        ("split.schedule",): algorithm.REPLAY or not (algorithm.SPLIT or algorithm.prepare),
-        ("split.threads", "split.inference"): not run.processes.has_learner,
-        tuple(f"split.{name}" for name in QUEUE_OPTIONS): algorithm.REPLAY or not run.processes.has_learner,
-        ("compress", *(f"rule.{name}" for name in SERVER_OPTIONS)): not rule.served,
-        tuple(f"rule.{name}" for name in GOSSIP_OPTIONS): not rule.replicated,
-    }
-    prefixes = tuple(prefix for group, applies in refused.items() if applies for prefix in group)
-    options: list[str] = []
-    for name, value in vars(run).items():
-        options += [f"{name}.{leaf}" for leaf in vars(value)] if dataclasses.is_dataclass(value) else [name]
-    return [name for name in options if not name.startswith(prefixes)]
+    accepted = []
+    for setting in list_settings(run):
+        hiding = [condition for condition in setting.declaration.needs if condition.hides]
+        if all(condition.holds(run) for condition in hiding):
+            accepted.append(setting.name)
+    return accepted
 
 
 def suggest_options(unknown: str, accepted: list[str]) -> list[str]:

@@ -1,34 +1,62 @@
-"""The sections of a run's options, each a dataclass; `config.Run` is made of them and checks them together."""
+"""The sections of a run's options, each a dataclass of declared options; `Run` is made of them."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, fields, replace
-from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from dataclasses import dataclass
+from typing import Literal
 
-from slipstream.errors import ConfigError
+from slipstream.config.declarations import Condition, excludes, option, requires
+from slipstream.config.declarations import on_in_new_runs as on_in_new_runs  # copies of tqc.py import it from here
+from slipstream.config.ranges import (
+    ABOVE_ZERO,
+    AT_LEAST_ONE,
+    FRACTION,
+    FRACTION_BELOW_ONE,
+    NOT_NEGATIVE,
+    POSITIVE,
+    WIDTHS,
+    Range,
+    at_least,
+)
 
-if TYPE_CHECKING:
-    from _typeshed import DataclassInstance
-
-Group = TypeVar("Group", bound="DataclassInstance")
-SERVER_OPTIONS = ("quorum", "max_staleness", "stale", "pipeline")  # of `Rule`
-GOSSIP_OPTIONS = ("neighbours", "every")
-QUEUE_OPTIONS = ("queue", "batch", "max_lag", "double_buffer")  # of `Split`
-
-
-def on_in_new_runs(documented: bool = False) -> Any:
-    """A compatibility switch: `Run.as_new` turns it on, and a stored run without it computes as when it was stored.
-
-    Help and the reference leave it out unless it is `documented`.
-    """
-    return field(default=None, kw_only=True, metadata={"compatibility": True, "documented": documented})
-
-
-def enable_switches(options: Group) -> Group:
-    """A copy of a dataclass whose compatibility switches are on unless they are False."""
-    names = [f.name for f in fields(options) if f.metadata.get("compatibility")]
-    return replace(options, **{name: getattr(options, name) is not False for name in names})
+SEPARATE_CRITIC = "is for a plain MLP; with a core or your own torso use shared"
+HAS_MLP = requires("built.mlp", "the torso is not an MLP")
+HAS_CNN = requires("built.images", "the torso is an MLP")
+HAS_CORE = excludes("run.net.core", "net.core is none", among=("none",))
+HAS_ATTENTION = requires("run.net.core", "net.core is not attention", among=("attention",))
+FLAT_AGENTS = "is incompatible with hierarchy.every, whose levels have a network each"
+IS_SERVED = requires("run.named_rule.served", "is an option of update: server, not of {run.update!r}", hides=True)
+IS_GOSSIP = requires("run.update_rule.replicated", "is an option of update: gossip, not of {run.update!r}", hides=True)
+CAN_BE_STALE = excludes(
+    "run.update_rule.replicated",
+    "is for stale gradients; under {run.update!r} each is applied to the weights it came from",
+)
+HAS_LEARNER = requires(
+    "run.processes.has_learner",
+    "is an option of algorithms with a learner (impala, appo, and ppo with split.schedule), not of {run.algorithm!r} "
+    "without one",
+    hides=True,
+)
+HAS_QUEUE = excludes(
+    "run.has_replay",
+    "is an option of algorithms that learn from rollouts as they come (impala, appo), not of {run.algorithm!r}, which "
+    "samples from a replay buffer: see replay.batch",
+    hides=True,
+)
+SCHEDULED = "is incompatible with split.schedule: {run.split.schedule}"
+NO_SCHEDULE = excludes("run.split.schedule", SCHEDULED)
+NO_ROUNDS = excludes("run.split.schedule", SCHEDULED, among=("rounds",))
+HAS_INFERENCE_SERVER = requires("run.split.inference", "is an option of split.inference: server", among=("server",))
+ONE_MACHINE = excludes("run.cluster", "needs shared memory or files, so it is incompatible with cluster: {run.cluster}")
+USES_RMSPROP = requires("run.algo.optimizer", "algo.optimizer is {run.algo.optimizer}", among=("rmsprop",))
+HAS_EPSILON = excludes("run.algo.optimizer", "algo.optimizer is sgd", among=("sgd",))
+HAS_SCHEDULES = requires("built.schedules", "every schedule is constant")
+IS_RECURRENT = requires("run.chain", "is an option of recurrent networks; use net.core: lstm")
+HAS_PRIORITIES = excludes("run.replay.kind", "replay.kind is uniform", among=("uniform",))
+RELABELS: tuple[Condition, ...] = (
+    excludes("run.replay.hindsight", "replay.hindsight is none", among=("none",)),
+    requires("built.goals", "the environment has no goals"),
+)
 
 
 @dataclass(frozen=True)
@@ -41,38 +69,62 @@ class Net:
     for images, else mlp."""
     parts: bool | None = on_in_new_runs()
     """Images in Dict and Tuple observations go through CNNs, and the other entries through the MLP."""
-    centre: bool = True
+    centre: bool = option(True, acts_if=(HAS_CNN,))
     """The CNN subtracts each channel's mean from an image."""
-    background: bool | None = on_in_new_runs(documented=True)
+    background: bool | None = on_in_new_runs(documented=True, acts_if=(HAS_CNN,))
     """The CNN subtracts a fixed background, taken from the run's first observations, from every image."""
-    hidden: tuple[int, ...] = (64, 64)
+    hidden: tuple[int, ...] = option((64, 64), WIDTHS, acts_if=(HAS_MLP,))
     """Widths of the MLP's hidden layers."""
-    value_hidden: tuple[int, ...] | None = field(default=None, kw_only=True)
+    value_hidden: tuple[int, ...] | None = option(
+        None, WIDTHS, acts_if=(requires("built.own_critic", "no critic takes its widths from it"),), kw_only=True
+    )
     """The same of a separate value function, or of the Q-networks of sac, td3 and tqc. Default: hidden."""
-    orthogonal: bool = field(default=True, kw_only=True)
+    orthogonal: bool = option(True, kw_only=True)
     """Initialize built-in layers orthogonally, rather than uniformly within 1 / sqrt(inputs) as torch does."""
-    activation: Literal["tanh", "relu", "silu"] = "tanh"
+    activation: Literal["tanh", "relu", "silu"] = option("tanh", acts_if=(HAS_MLP,))
     """Activation function of the MLP."""
-    sparse: bool | None = on_in_new_runs(documented=True)
+    sparse: bool | None = on_in_new_runs(
+        documented=True,
+        acts_if=(
+            requires("run.traits.critics", "{run.algorithm} has no Q-networks"),
+            requires("built.mlp", "the torso is not an MLP of relu units"),
+            requires("run.net.activation", "the torso is not an MLP of relu units", among=("relu",)),
+            requires("run.split.threads", "several split.threads use dense matrix multiplication", among=(1,)),
+        ),
+    )
     """In sac, td3 and tqc, matrix multiplications skip zero ReLU activations."""
     standardize_rnd: bool | None = on_in_new_runs()
     """RND standardizes its inputs by running statistics of its own, where observations are not normalized."""
-    relative_goals: bool = field(default=False, kw_only=True)
+    relative_goals: bool = option(False, kw_only=True)
     """Replace `achieved_goal` by the offset from it to `desired_goal` in the MLP's input."""
     core: Literal["none", "lstm", "attention"] = "none"
     """The recurrent core: an LSTM, or self-attention over the LSTM's recent outputs."""
-    core_size: int = 64
+    core_size: int = option(64, AT_LEAST_ONE, acts_if=(HAS_CORE,))
     """Hidden size of the recurrent core."""
-    fast_lstm: bool | None = on_in_new_runs()
+    fast_lstm: bool | None = on_in_new_runs(acts_if=(HAS_CORE,))
     """Where autograd differentiates the network, its LSTM is still computed by the kernels."""
-    window: int = 16
+    window: int = option(16, AT_LEAST_ONE, acts_if=(HAS_ATTENTION,))
     """Number of timesteps that the attention core attends to, the current one included."""
-    heads: int = 4
+    heads: int = option(4, AT_LEAST_ONE, acts_if=(HAS_ATTENTION,))
     """Number of attention heads."""
-    critic: Literal["auto", "shared", "separate", "central"] = "auto"
+    critic: Literal["auto", "shared", "separate", "central"] = option(
+        "auto",
+        needs=(
+            requires("run.net.core", SEPARATE_CRITIC, among=("none",), only_for=("separate",)),
+            requires("run.net.torso", SEPARATE_CRITIC, among=("auto", "mlp"), only_for=("separate",)),
+            excludes("run.hierarchy.every", FLAT_AGENTS, only_for=("central",)),
+        ),
+    )
     """Whether the value function shares the feature extractor. auto: separate for a plain MLP, else shared. central: a
     centralized critic over all agents' observations (MAPPO)."""
-    log_std: float = 0.0
+    log_std: float = option(
+        0.0,
+        acts_if=(
+            excludes("run.algo.noise", "algo.noise sets the action noise"),
+            excludes("run.traits.critics", "the standard deviation depends on the state"),
+            requires("built.deviations", "actions are discrete"),
+        ),
+    )
     """Initial log standard deviation of continuous actions, in units of half the action range."""
 
     @property
@@ -85,13 +137,26 @@ class Net:
 class Hierarchy:
     """Hierarchical RL in goal-conditioned environments: a high-level policy sets subgoals for a low-level policy."""
 
-    every: int = 0
+    every: int = option(
+        0, NOT_NEGATIVE, needs=(requires("run.traits.TURNS", "is for {able}, not for {run.algorithm!r}"),)
+    )
     """Steps between the subgoals of the high-level policy; 0: no hierarchy."""
-    reach: float = 1.0
+    reach: float = option(1.0, POSITIVE, acts_if=(requires("run.hierarchy.every", "hierarchy.every is 0"),))
     """Largest distance of a subgoal along each axis, in the units of achieved_goal."""
-    lower: str = ""
+    lower: str = option(
+        "",
+        in_policy=False,
+        needs=(
+            requires("run.hierarchy.every", "is for a hierarchical agent: give hierarchy.every, too"),
+            excludes("run.init", "and init both give the low-level policy its weights; use one of them"),
+        ),
+    )
     """A hierarchical run or checkpoint whose low-level policy initializes this run's."""
-    frozen: bool = False
+    frozen: bool = option(
+        False,
+        in_policy=False,
+        needs=(requires("run.hierarchy.lower", "is for a trained lower level: name its run by hierarchy.lower"),),
+    )
     """Freeze the low-level policy that `lower` names, and train only the high-level one."""
 
 
@@ -99,20 +164,20 @@ class Hierarchy:
 class Limits:
     """Timeouts and failure limits."""
 
-    max_restarts: int = 5
+    max_restarts: int = option(5, NOT_NEGATIVE)
     """Number of times a dead or hung worker is restarted before the run fails; 5 minutes of work forgive one."""
-    max_env_failures: int = 20
+    max_env_failures: int = option(20, NOT_NEGATIVE)
     """Number of times a worker recreates an environment that raised before the run fails; every 1,000 steps and
     every minute of work forgive one."""
-    max_nonfinite: int = 20
+    max_nonfinite: int = option(20, NOT_NEGATIVE)
     """Number of consecutive NaN or infinite gradients in one worker before the run fails."""
-    hang_seconds: float = 120.0
+    hang_seconds: float = option(120.0, NOT_NEGATIVE)
     """Seconds without a heartbeat, as in a single step or reset, after which a worker is restarted."""
-    lock_seconds: float = 5.0
+    lock_seconds: float = option(5.0, NOT_NEGATIVE)
     """Seconds for which a lock holder, server or learner may be suspended before it is restarted."""
-    max_seconds: float = 0.0
+    max_seconds: float = option(0.0, NOT_NEGATIVE)
     """Stop after this many seconds of training, or sooner if the start was slow; 0: never. See also time_budget."""
-    stop_seconds: float = 6.0
+    stop_seconds: float = option(6.0, NOT_NEGATIVE)
     """Seconds that workers get to finish their rollouts when the run stops."""
 
 
@@ -120,7 +185,7 @@ class Limits:
 class Watch:
     """Logging, checkpoints and videos."""
 
-    every: float = 1.0
+    every: float = option(1.0, NOT_NEGATIVE)
     """Seconds between lines of metrics.jsonl and TensorBoard."""
     tensorboard: bool = True
     """Write TensorBoard events."""
@@ -128,140 +193,131 @@ class Watch:
     """The Weights & Biases project that gets the metrics."""
     mlflow: str = ""
     """The MLflow experiment that gets the metrics."""
-    histograms_every: float = 30.0
+    histograms_every: float = option(
+        30.0, NOT_NEGATIVE, acts_if=(requires("run.watch.tensorboard", "watch.tensorboard is false"),)
+    )
     """Seconds between weight and gradient histograms; 0: none."""
-    checkpoint_every: float = 60.0
+    checkpoint_every: float = option(60.0, NOT_NEGATIVE)
     """Seconds between checkpoints; 0: only at the end."""
-    keep_checkpoints: int = 3
+    keep_checkpoints: int = option(3, NOT_NEGATIVE)
     """Number of checkpoints to keep."""
-    video_every: int = field(default=0, kw_only=True)
+    video_every: int = option(0, NOT_NEGATIVE, kw_only=True)
     """Environment steps between videos of one episode, written to videos/; 0: none."""
-    max_staleness: float = 0.0
+    max_staleness: float = option(0.0, NOT_NEGATIVE)
     """Mean staleness above which an alarm is raised; 0: four times the gradients that can be in flight."""
-
-    def check(self) -> None:
-        """Raise ConfigError where a tracker is not installed."""
-        for name, wanted in (("wandb", self.wandb), ("mlflow", self.mlflow)):
-            if wanted and find_spec(name) is None:
-                raise ConfigError(f"watch.{name}: needs {name}: pip install 'slipstream-rl[{name}]'")
-        if self.video_every and find_spec("imageio_ffmpeg") is None:
-            raise ConfigError("watch.video_every: needs imageio-ffmpeg: pip install 'slipstream-rl[video]'")
 
 
 @dataclass(frozen=True)
 class Rule:
     """Options of the update rule; on the command line also `--update.NAME`."""
 
-    quorum: int = 1
+    quorum: int = option(1, AT_LEAST_ONE, needs=(IS_SERVED,))
     """Number of gradients that the parameter server averages into one update."""
-    max_staleness: int | None = None
+    max_staleness: int | None = option(None, at_least(0), needs=(IS_SERVED,))
     """Under `server`, the rollouts by which a worker may lead the slowest one; none: unbounded."""
-    stale: Literal["accept", "scale", "drop"] = "accept"
+    stale: Literal["accept", "scale", "drop"] = option("accept", needs=(IS_SERVED,))
     """What the parameter server does with a stale gradient: accept it, scale it by 1 / (1 + staleness), or drop it."""
-    pipeline: int = 0
+    pipeline: int = option(0, at_least(0), needs=(IS_SERVED,))
     """Number of a worker's gradients that may be in flight to the parameter server. 0: 2 if several workers run fully
     asynchronously, else 1."""
-    neighbours: Literal["random", "ring"] = field(default="random", kw_only=True)
+    neighbours: Literal["random", "ring"] = option("random", needs=(IS_GOSSIP,), kw_only=True)
     """Gossip topology: average with a random worker, or with the two ring neighbours in turn."""
-    every: int = field(default=1, kw_only=True)
+    every: int = option(1, AT_LEAST_ONE, needs=(IS_GOSSIP,), kw_only=True)
     """Number of a worker's updates between gossip averages."""
-    staleness_scaling: bool = False
+    staleness_scaling: bool = option(False, needs=(CAN_BE_STALE,))
     """Divide the learning rate by 1 + staleness (Zhang et al. 2015, arXiv 1511.05950)."""
-    delay_compensation: Literal["none", "constant", "adaptive"] = "none"
+    delay_compensation: Literal["none", "constant", "adaptive"] = option("none", needs=(CAN_BE_STALE,))
     """First-order correction of stale gradients (DC-ASGD, Zheng et al. 2017, arXiv 1609.08326)."""
-    delay_lambda: float = 0.04
+    delay_lambda: float = option(
+        0.04,
+        NOT_NEGATIVE,
+        acts_if=(excludes("run.rule.delay_compensation", "rule.delay_compensation is none", among=("none",)),),
+    )
     """DC-ASGD's lambda (constant) or lambda_0 (adaptive)."""
-    delay_momentum: float = 0.95
+    delay_momentum: float = option(
+        0.95,
+        FRACTION_BELOW_ONE,
+        acts_if=(
+            requires("run.rule.delay_compensation", "rule.delay_compensation is not adaptive", among=("adaptive",)),
+        ),
+    )
     """Decay of the mean square in adaptive DC-ASGD."""
 
     def under_way(self, workers: int) -> int:
         """The number of gradients that each worker may have in flight: `pipeline`, or its default."""
         return self.pipeline or (2 if workers > 1 and self.quorum == 1 and self.max_staleness is None else 1)
 
-    def check(self) -> None:
-        """Raise ConfigError where a value is out of range."""
-        for name, low in [("quorum", 1), ("pipeline", 0), ("every", 1), ("max_staleness", 0)]:
-            value = getattr(self, name)
-            if value is not None and value < low:
-                raise ConfigError(f"rule.{name}: {value} is too small; the minimum is {low}")
-        if not self.delay_lambda >= 0:
-            raise ConfigError(f"rule.delay_lambda: {self.delay_lambda} is negative")
-        if not 0 <= self.delay_momentum < 1:
-            raise ConfigError(f"rule.delay_momentum: {self.delay_momentum} is not between 0 and 1")
-
 
 @dataclass(frozen=True)
 class Split:
     """Actor-learner options, for the algorithms with a separate learner."""
 
-    schedule: Literal["rounds", "independent"] | None = field(default=None, kw_only=True)
+    schedule: Literal["rounds", "independent"] | None = option(
+        None,
+        needs=(
+            requires("run.traits.takes_schedule", "is for ppo, appo and impala, not for {run.algorithm!r}", hides=True),
+            requires(
+                "run.update",
+                "has one learner, so it is incompatible with update: {run.update}; use one of them",
+                among=("lock",),
+            ),
+            excludes(
+                "run.cluster", "needs shared memory; on a cluster use split.schedule: independent", only_for=("rounds",)
+            ),
+        ),
+        kw_only=True,
+    )
     """How actors fill the batches of ppo (which then has a learner), appo or impala. rounds: one rollout of each, so a
     seed gives the same run. independent: whichever are ready, and nothing waits for a slow actor."""
-    queue: int = 1
+    queue: int = option(1, AT_LEAST_ONE, needs=(HAS_LEARNER, HAS_QUEUE))
     """Number of rollouts of each actor that may wait for the learner while the actor collects the next."""
-    batch: int = 1
+    batch: int = option(1, AT_LEAST_ONE, needs=(HAS_LEARNER, HAS_QUEUE, NO_ROUNDS))
     """Number of rollouts in each batch of the learner."""
-    max_lag: int = 64
+    max_lag: int = option(64, AT_LEAST_ONE, needs=(HAS_LEARNER, HAS_QUEUE, NO_SCHEDULE))
     """Largest policy lag, in updates; the learner waits for slow actors to keep it."""
-    threads: int = 1
+    threads: int = option(1, AT_LEAST_ONE, needs=(HAS_LEARNER,))
     """Number of threads of the learner and of the inference server."""
-    double_buffer: bool = False
+    double_buffer: bool = option(False, needs=(HAS_LEARNER, HAS_QUEUE, NO_SCHEDULE))
     """Select actions for half of an actor's environments while the other half steps (Atari only)."""
-    inference: Literal["local", "server"] = "local"
+    inference: Literal["local", "server"] = option(
+        "local",
+        needs=(
+            HAS_LEARNER,
+            NO_ROUNDS,
+            ONE_MACHINE,
+            excludes(
+                "run.explore", "is incompatible with explore: ucb: it returns only the ensemble's mean", among=("ucb",)
+            ),
+        ),
+    )
     """Where actors' forward passes run: in each actor, or batched in an inference server on `device`."""
-    inference_batch: int = 0
+    inference_batch: int = option(0, NOT_NEGATIVE, needs=(HAS_INFERENCE_SERVER, HAS_LEARNER))
     """Largest number of observations in a forward pass of the inference server; 0: no limit."""
-    inference_wait: float = 0.001
+    inference_wait: float = option(0.001, NOT_NEGATIVE, needs=(HAS_INFERENCE_SERVER, HAS_LEARNER))
     """Seconds for which the inference server waits for more observations."""
-
-    def check(self) -> None:
-        """Raise ConfigError where a value is out of range, or meant for an inference server and there is none."""
-        for name in ("queue", "batch", "max_lag", "threads"):
-            if getattr(self, name) < 1:
-                raise ConfigError(f"split.{name}: {getattr(self, name)} is too small; the minimum is 1")
-        for name in ("inference_batch", "inference_wait"):
-            if not getattr(self, name) >= 0:
-                raise ConfigError(f"split.{name}: {getattr(self, name)} is negative")
-            if self.inference == "local" and getattr(self, name) != getattr(Split(), name):
-                raise ConfigError(f"split.{name}: {getattr(self, name)} is an option of split.inference: server")
 
 
 @dataclass(frozen=True)
 class Pool:
     """The opponent pool of self-play, for `self_play` other than mirror."""
 
-    every: int = 0
+    every: int = option(0, NOT_NEGATIVE)
     """Environment steps between snapshots that join the pool; 0: total_steps / 32."""
-    share: float = 0.5
+    share: float = option(
+        0.5, Range(ABOVE_ZERO, 1, "is not more than 0 and at most 1; without a pool use self_play: mirror")
+    )
     """Fraction of the games that are played against the pool; the rest are mirror games."""
-    weighting: Literal["hard", "even"] = "hard"
+    weighting: Literal["hard", "even"] = option(
+        "hard",
+        needs=(
+            requires("run.self_play", "is an option of self_play: pfsp, not of {run.self_play!r}", among=("pfsp",)),
+        ),
+    )
     """PFSP weight of an opponent against which the policy scores p: (1-p)^2 (hard) or p(1-p) (even)."""
     anchors: tuple[str, ...] = ("random",)
     """Fixed opponents in the pool: `random` (rating 0), `greedy`, `mcts:K`, `perfect`."""
-    epsilon: float = 0.05
+    epsilon: float = option(0.05, FRACTION)
     """Epsilon-greedy rate of pool opponents under value-based algorithms."""
-
-    def check(self, self_play: str) -> None:
-        """Raise ConfigError where a value is out of range, or meant for a run with a pool."""
-        if self_play == "mirror":
-            for name, value in vars(self).items():
-                if value != getattr(Pool(), name):
-                    raise ConfigError(
-                        f"pool.{name}: {value} is an option of self_play: latest, uniform or pfsp, not mirror"
-                    )
-            return
-        if self.every < 0:
-            raise ConfigError(f"pool.every: {self.every} is negative")
-        if not 0 < self.share <= 1:
-            raise ConfigError(
-                f"pool.share: {self.share} is not more than 0 and at most 1; without a pool use self_play: mirror"
-            )
-        if not 0 <= self.epsilon <= 1:
-            raise ConfigError(f"pool.epsilon: {self.epsilon} is not between 0 and 1")
-        if self.weighting != Pool().weighting and self_play != "pfsp":
-            raise ConfigError(
-                f"pool.weighting: {self.weighting!r} is an option of self_play: pfsp, not of {self_play!r}"
-            )
 
 
 @dataclass(frozen=True)
@@ -278,78 +334,46 @@ class Replay:
 
     kind: str = "prioritized"
     """How transitions are sampled: `uniform`, `prioritized`, or a sampler of your own."""
-    capacity: int = 100_000
+    capacity: int = option(100_000, AT_LEAST_ONE, fixed=False)
     """Size of the replay buffer, in transitions of all actors."""
-    place: str = ""
+    place: str = option("", fixed=False)
     """A directory on disk for a replay buffer that is larger than RAM; empty: shared memory."""
-    batch: int = 64
+    batch: int = option(64, AT_LEAST_ONE)
     """Batch size, in transitions."""
-    sequence: int = 16
+    sequence: int = option(16, AT_LEAST_ONE, needs=(IS_RECURRENT,))
     """Length of the training sequences of a recurrent policy."""
-    burn_in: int = 4
+    burn_in: int = option(4, NOT_NEGATIVE, needs=(IS_RECURRENT,))
     """Steps before each sequence that only update the hidden state."""
-    start: int = 1_000
+    start: int = option(1_000, AT_LEAST_ONE)
     """Environment steps before learning starts."""
-    samples_per_insert: float = 8.0
+    samples_per_insert: float = option(8.0, NOT_NEGATIVE)
     """Replay ratio: times each transition is sampled, on average. The faster side waits; 0: neither does."""
-    updates_per_step: float = field(default=0.0, kw_only=True)
+    updates_per_step: float = option(0.0, NOT_NEGATIVE, kw_only=True)
     """Gradient updates for each environment step; 0: use samples_per_insert."""
-    throttle: bool = field(default=True, kw_only=True)
+    throttle: bool = option(True, fixed=False, kw_only=True)
     """Actors wait for a learner that is behind the replay ratio. Without it the ratio is an upper bound, and the
     learner makes as many updates as the time allows."""
-    alpha: float = 0.6
+    alpha: float = option(0.6, NOT_NEGATIVE, acts_if=(HAS_PRIORITIES,))
     """Priority exponent of prioritized replay; 0 is uniform."""
-    beta: float = 0.4
+    beta: float = option(0.4, FRACTION, acts_if=(HAS_PRIORITIES,))
     """Initial importance-sampling exponent of prioritized replay, annealed to 1."""
-    hindsight: Literal["none", "auto", "future", "final", "episode"] = field(default="none", kw_only=True)
+    hindsight: Literal["none", "auto", "future", "final", "episode"] = option("none", kw_only=True)
     """HER's goal selection strategy (Andrychowicz et al. 2017). auto: future if the environment is goal-conditioned."""
-    relabelled: float = field(default=0.8, kw_only=True)
+    relabelled: float = option(0.8, FRACTION, acts_if=RELABELS, kw_only=True)
     """Fraction of each batch that HER relabels; 0.8 gives four relabelled transitions per original one."""
-    moved: bool = field(default=False, kw_only=True)
+    moved: bool = option(False, acts_if=RELABELS, kw_only=True)
     """With HER, undersample episodes whose achieved goal ends where it started, as when the object never moved."""
-    filtered: bool = field(default=False, kw_only=True)
+    filtered: bool = option(False, acts_if=RELABELS, kw_only=True)
     """With HER, undersample transitions that start at their goal."""
-    demonstrations: str = field(default="", kw_only=True)
+    demonstrations: str = option("", kw_only=True)
     """Demonstrations to mix into each batch: a .csv or .npz file, a DataFrame, or a Minari dataset."""
-    demonstrated: float = field(default=0.25, kw_only=True)
+    demonstrated: float = option(0.25, FRACTION, kw_only=True)
     """Fraction of each batch that comes from the demonstrations."""
     clip_demonstrations: bool | None = on_in_new_runs()
     """The rewards of demonstrations are clipped where the environment's are."""
     list_cells: bool | None = on_in_new_runs()
     """While few cells hold a transition, uniform replay samples from a list of them instead of by rejection."""
-    learners: int = 1
+    learners: int = option(1, NOT_NEGATIVE, fixed=False)
     """Number of learner processes; 0: two if there are two cores."""
-    save_mib: int = 1024
+    save_mib: int = option(1024, NOT_NEGATIVE, fixed=False)
     """Largest replay buffer, in MiB, that is saved in checkpoints; a larger one starts empty after a resume."""
-
-    def check(self) -> None:
-        """Raise ConfigError where a value is out of range."""
-        for name in ("capacity", "batch", "start", "sequence"):
-            if getattr(self, name) < 1:
-                raise ConfigError(f"replay.{name}: {getattr(self, name)} is too small; the minimum is 1")
-        for name in ("samples_per_insert", "updates_per_step", "alpha", "save_mib", "burn_in", "learners"):
-            if not getattr(self, name) >= 0:
-                raise ConfigError(f"replay.{name}: {getattr(self, name)} is negative")
-        for name in ("beta", "relabelled", "demonstrated"):
-            if not 0 <= getattr(self, name) <= 1:
-                raise ConfigError(f"replay.{name}: {getattr(self, name)} is not between 0 and 1")
-        if self.start > self.capacity:
-            raise ConfigError(
-                f"replay.start: {self.start} is more than replay.capacity {self.capacity}: it would never be reached"
-            )
-
-    def check_sequences(self, rollout_steps: int) -> None:
-        """Validate the sequence options; `rollout_steps` is 0 for a feed-forward network."""
-        if not rollout_steps:
-            for name in ("sequence", "burn_in"):
-                if getattr(self, name) != getattr(Replay(), name):
-                    raise ConfigError(
-                        f"replay.{name}: {getattr(self, name)} is an option of recurrent networks; use net.core: lstm"
-                    )
-        elif self.sequence < rollout_steps:
-            raise ConfigError(
-                f"replay.sequence: {self.sequence} is less than algo.rollout_steps {rollout_steps}, at which sequences "
-                "begin: some steps would never be learned from"
-            )
-        elif self.batch % self.sequence:
-            raise ConfigError(f"replay.batch: {self.batch} transitions are not whole sequences of {self.sequence}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.plan import Plan
 from slipstream.config.resolver import resolve_again
@@ -38,7 +38,7 @@ def list_candidates(plan: Plan, actions: str) -> dict[str, Json]:
         run_from_dict({"algorithm": "ppo"} | nest_options(options))  # a misspelt option must not pass for a conflict
         options = {option: value for option, value in options.items() if option not in fixed}
         with suppress(ConfigError):
-            if (run := check_run(resolve_again(plan, options).run)) not in runs:
+            if (run := complete_run(resolve_again(plan, options).run)) not in runs:
                 runs.append(run)
                 candidates[name] = options
     return candidates

@@ -13,39 +13,9 @@ import typing
 from collections.abc import Iterator
 from contextlib import suppress
 
+from slipstream.config.declarations import Declaration, read_declarations
 from slipstream.config.run import Run
 
-GROUPS = {  # of the options that are not nested; the rest of them are "general"
-    "environment": (
-        "env",
-        "env_kwargs",
-        "copies",
-        "exclusive",
-        "keep_open",
-        "time_limit",
-        "policies",
-        "agent_id",
-        "self_play",
-        "normalize_observations",
-        "normalize_epsilon",
-        "stagger",
-        "autoreset",
-        "normalize_rewards",
-        "unit_invariant",
-        "reward_scale",
-    ),
-    "evaluation": (
-        "target_return",
-        "target_window",
-        "evaluate_every",
-        "evaluate_episodes",
-        "evaluate_env_kwargs",
-        "evaluate_target",
-        "evaluate_patience",
-        "verdict",
-        "against",
-    ),
-}
 TITLES = {
     "general": "Algorithm, budget, workers, devices and exploration.",
     "environment": "The environment, its agents and normalization.",
@@ -100,10 +70,11 @@ def list_options(group: object, prefix: str = "") -> Iterator[Option]:
 
 def group_options(run: Run) -> dict[str, tuple[str, list[Option]]]:
     """Each group's title and options."""
-    home = {name: group for group, names in GROUPS.items() for name in names}
-    by_group = {
-        g: (title, [o for o in list_options(run) if home.get(o.name, "general") == g]) for g, title in TITLES.items()
-    }
+    by_group: dict[str, tuple[str, list[Option]]] = {group: (title, []) for group, title in TITLES.items()}
+    declarations = read_declarations(Run)
+    for option in list_options(run):
+        group = declarations.get(option.name, Declaration()).group
+        by_group[group][1].append(option)
     for name, value in vars(run).items():
         if dataclasses.is_dataclass(value):
             by_group[name] = read_field_docs(Run)[name], list(list_options(value, f"{name}."))

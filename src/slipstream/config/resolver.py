@@ -12,16 +12,17 @@ from dataclasses import replace
 from itertools import pairwise
 
 from slipstream.config import defaults
-from slipstream.config.batch import REFERENCE_WORKERS, BatchPlan
-from slipstream.config.checks import check_run
-from slipstream.config.cloning import choose_cloning_options
+from slipstream.config.batch import BatchPlan
+from slipstream.config.completion import complete_run
+from slipstream.config.derivation import REFERENCE_WORKERS, count_reference_workers
 from slipstream.config.facts import Access, Facts, Machine
+from slipstream.config.features import list_features
 from slipstream.config.files import run_from_dict
 from slipstream.config.memory import fit_into_memory
 from slipstream.config.options import Split
 from slipstream.config.plan import Origin, Plan, Source, list_values
 from slipstream.config.presets import find_derived_preset, find_preset, find_preset_for_options, has_preset
-from slipstream.config.registry import get_defaults_name, list_built_in_names
+from slipstream.config.registry import list_built_in_names
 from slipstream.config.request import Request, find_foreign_options, is_exclusive
 from slipstream.config.run import Run
 from slipstream.config.time_limits import estimate_speed, get_time_limit, shorten_rollouts
@@ -36,7 +37,7 @@ LAYOUT_OPTIONS = ("split.schedule", "update", "workers", "copies", "algo.rollout
 
 
 def resolve(request: Request, access: Access, facts: Facts | None, machine: Machine) -> Plan:
-    """Make the plan of a request; `facts` are needed if `is_derived`. The caller passes its run to `check_run`.
+    """Make the plan of a request; `facts` are needed if `is_derived`. `finalize_plan` completes it.
 
     Stating a value that the plan already has changes nothing.
 
@@ -134,7 +135,7 @@ def _ignore_redundant_options(blank: Plan, stated: Json, full: Plan) -> Plan:
 def _find_objection(plan: Plan) -> str:
     """Return why the plan's options are invalid, or an empty text."""
     try:
-        check_run(plan.run)
+        complete_run(plan.run)
     except ConfigError as error:
         return str(error)
     return ""
@@ -161,13 +162,19 @@ def _record_stated_origins(plan: Plan) -> Plan:
 
 def _build_plan(blank: Plan, stated: Json) -> Plan:
     """Make the plan of exactly these stated options."""
-    plan, request = _layer_options(blank, stated), blank.request
-    if not plan.run.teacher or (request.base is not None and request.base.teacher == plan.run.teacher):
-        return plan
-    chosen = choose_cloning_options(plan.run, plan.facts, plan.access.own_torso)
-    chosen = {name: value for name, value in chosen.items() if name not in request.inherited | stated}
-    origins = dict.fromkeys(chosen, Origin(Source.DERIVED, "to start from a clone"))
-    return replace(plan, run=run_from_dict(nest_options(chosen), plan.run), origins=plan.origins | origins)
+    plan = _layer_options(blank, stated)
+    request = blank.request
+    settled = []  # a whole configuration has the options of its own features
+    if request.base is not None:
+        settled = [type(feature) for feature in list_features(request.base)]
+    for feature in list_features(plan.run):
+        if type(feature) in settled:
+            continue
+        chosen = feature.choose_options(plan.facts, plan.access.own_torso)
+        chosen = {name: value for name, value in chosen.items() if name not in request.inherited | stated}
+        origins = dict.fromkeys(chosen, Origin(Source.DERIVED, feature.REASON))
+        plan = replace(plan, run=run_from_dict(nest_options(chosen), plan.run), origins=plan.origins | origins)
+    return plan
 
 
 def _layer_options(blank: Plan, stated: Json) -> Plan:
@@ -297,7 +304,7 @@ def _derive_plan(plan: Plan, facts: Facts, options: Json) -> Plan:
                 return candidate
             refused.append(candidate)
         ruled_out = ruled_out or f"; {algorithm} is ruled out ({objection})"
-    # Either `check_run` or the unknown hyperparameter tells the user what is wrong.
+    # Either `complete_run` or the unknown hyperparameter tells the user what is wrong.
     return refused[0] if refused else _derive_for_algorithm(plan, facts, options, "ppo", "the default")
 
 
@@ -322,18 +329,18 @@ def _derive_for_algorithm(plan: Plan, facts: Facts, options: Json, algorithm: st
     """Lay the options over the derived configuration of one algorithm."""
     derived = defaults.derive(algorithm, facts, options, plan.access.own_torso)
     own = flatten_options(find_preset("", algorithm))  # what the algorithm says of any environment
-    layers = [
-        (own, dict.fromkeys(own, Origin(Source.PRESET, "from the algorithm's file"))),
-        (derived.options, {name: Origin(Source.DERIVED, why) for name, why in derived.reasons.items()}),
-    ]
-    (below, below_origins), (above, above_origins) = layers[
-        :: 1 if get_defaults_name(algorithm) in defaults.TUNED else -1
-    ]
+    below = own
+    below_origins = dict.fromkeys(own, Origin(Source.PRESET, "from the algorithm's file"))
+    above = derived.options
+    above_origins = {name: Origin(Source.DERIVED, why) for name, why in derived.reasons.items()}
+    if defaults.find_defaults_rule(algorithm) is None:  # the general rules know less than the algorithm's own preset
+        below, above = above, below
+        below_origins, above_origins = above_origins, below_origins
     unset = {name for name in ("waits", "step_cost") if options.get(name) is None}
     values = below | above | {name: value for name, value in options.items() if name not in unset}
     run = run_from_dict(nest_options(values | {"env": plan.request.env, "algorithm": algorithm}))
     plan = _set_run(plan, run, below_origins | above_origins | {"algorithm": Origin(Source.DERIVED, reason)})
-    tuned_workers, workers = (below | above).get("workers"), defaults.count_reference_workers(options)
+    tuned_workers, workers = (below | above).get("workers"), count_reference_workers(options)
     division = BatchPlan(
         plan.run,
         frozenset(options),

@@ -6,13 +6,15 @@ dataclass whose type depends on `algorithm`.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Literal
 
 from slipstream.config.compatibility import Compatibility
-from slipstream.config.contracts import UpdateRule
-from slipstream.config.options import Chain, enable_switches, on_in_new_runs
+from slipstream.config.contracts import Algorithm, UpdateRule
+from slipstream.config.declarations import enable_switches, excludes, on_in_new_runs, option, requires
+from slipstream.config.options import FLAT_AGENTS, ONE_MACHINE, Chain
 from slipstream.config.options import Hierarchy as Hierarchy
 from slipstream.config.options import Limits as Limits
 from slipstream.config.options import Net as Net
@@ -22,135 +24,239 @@ from slipstream.config.options import Rule as Rule
 from slipstream.config.options import Split as Split
 from slipstream.config.options import Watch as Watch
 from slipstream.config.process_layout import ProcessLayout, Topology
+from slipstream.config.ranges import AT_LEAST_ONE, BELOW_ONE, FINITE, POSITIVE, Range, at_least
 from slipstream.config.registry import find_algorithm, find_rule, get_hyperparameter_class
 
 EXTERNAL = "external"  # the `env` of a run whose experience comes from a program that owns its loop
+MAX_WORKERS = 1024  # far more than a machine has cores, so a larger number is a typing error
+
+IS_FLAT = excludes("run.hierarchy.every", FLAT_AGENTS)
+NO_EVALUATIONS = "needs evaluations: set evaluate_every"
+EVALUATES = requires("run.evaluate_every", NO_EVALUATIONS)
+NO_FINAL_OBSERVATIONS = "keeps no final observations, which a replay buffer and HER need"
+NO_VERDICT_EPISODES = "the verdict plays no episode; after training, use `slipstream eval RUN --against`"
+NOT_GAUSSIAN = "it is for on-policy Gaussian policies"
 
 
 @dataclass(frozen=True)
 class Run(Compatibility):
     """The whole configuration of a run."""
 
-    env: str = "CartPole-v1"
+    env: str = option("CartPole-v1", group="environment", fixed=True)
     """The environment: a Gymnasium id, `file.py:Name` or `module:Name` of a class or function, or `module:Id`."""
-    env_kwargs: dict[str, Any] = field(default_factory=dict)
+    env_kwargs: dict[str, Any] = option({}, group="environment")
     """Keyword arguments of the environment's constructor."""
-    algorithm: str = "a3c"
+    algorithm: str = option("a3c", fixed=True, in_policy=True)
     """The algorithm: ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, or a file of your own."""
     update: str = "lock"
     """The update rule, by which gradients become new weights: lock, sync, server, gossip or hogwild."""
-    compress: str = "none"
+    compress: str = option(
+        "none",
+        needs=(
+            requires(
+                "run.update_rule.served",
+                "needs update: server; under {run.update!r} gradients are not sent anywhere",
+                hides=True,
+            ),
+        ),
+    )
     """Gradient compression under the rule `server`: float16, bfloat16, int8, `qsgd:BITS` or `topk:FRACTION`."""
-    workers: int | Literal["auto"] = 0
+    workers: int | Literal["auto"] = option(
+        0, Range(0, MAX_WORKERS, f"is not between 0 and the maximum of {MAX_WORKERS}")
+    )
     """Number of workers, or of actors where there is a learner. 0: as many as help, up to one for each core; auto:
     measure and choose."""
-    copies: int = 8
+    copies: int = option(8, AT_LEAST_ONE, group="environment", in_policy=True)
     """Number of parallel environments in each worker."""
-    exclusive: bool | None = field(default=None, kw_only=True)
+    exclusive: bool | None = option(None, group="environment", in_policy=True, kw_only=True)
     """Whether the environment can be open only once, as a robot can. Default: yes if workers and copies are given as
     1."""
-    keep_open: bool | None = field(default=None, kw_only=True)
+    keep_open: bool | None = option(None, group="environment", kw_only=True)
     """Construct an exclusive environment once, for both random play and training. Default: yes if `exclusive` is
     given as an argument."""
-    waits: bool | None = field(default=None, kw_only=True)
+    waits: bool | None = option(None, kw_only=True)
     """Whether the environment's steps wait off the CPU, as for a simulator in another program; each environment then
     gets a worker of its own. Default: measured, for an environment without a preset."""
-    processes_per_worker: int = field(default=1, kw_only=True, metadata={"documented": False})
+    processes_per_worker: int = option(1, documented=False, kw_only=True)
     """The processes into which each of the user's workers was divided, because its environments wait."""
-    step_cost: Literal["cheap", "expensive"] | None = field(default=None, kw_only=True)
+    step_cost: Literal["cheap", "expensive"] | None = option(None, kw_only=True)
     """The cost of an environment step, for the derived configuration. expensive: random play before training is short,
     and a small budget gets xqc or dqn. Default: measured; expensive from 5 ms."""
-    backend: Literal["process", "thread"] = "process"
+    backend: Literal["process", "thread"] = option("process", needs=(ONE_MACHINE,))
     """Whether workers are processes or threads."""
-    cluster: str = field(default="", kw_only=True)
+    cluster: str = option(
+        "",
+        needs=(
+            requires(
+                "run.can_distribute",
+                "is incompatible with update: {run.update!r}, as that needs shared memory; a cluster supports "
+                "algorithms with a learner (impala, appo, dqn, sac, td3, tqc, xqc), and a3c and ppo with update: "
+                "server, sync or gossip",
+            ),
+        ),
+        kw_only=True,
+    )
     """Address of a Ray cluster for the workers: `auto`, HOST:PORT or ray://HOST:PORT."""
-    self_play: Literal["mirror", "latest", "uniform", "pfsp"] = "mirror"
+    self_play: Literal["mirror", "latest", "uniform", "pfsp"] = option(
+        "mirror", group="environment", needs=(ONE_MACHINE,)
+    )
     """The opponent in board games: the policy itself (mirror), or past versions from a pool: the latest, uniformly, or
     by prioritized fictitious self-play (pfsp)."""
-    policies: str = "shared"
+    policies: str = option("shared", group="environment", needs=(IS_FLAT,), fixed=True, in_policy=True)
     """Parameter sharing among agents: `shared`, `per-kind`, `per-agent`, or NAME=PATTERN,... over the agents' names."""
-    agent_id: bool = False
+    agent_id: bool = option(False, group="environment", needs=(IS_FLAT,), fixed=True, in_policy=True)
     """Append a one-hot agent id to each observation of a multi-agent environment."""
-    seed: int = 0
+    seed: int = option(0, at_least(0), fixed=True, in_policy=True)
     """The seed from which all other seeds are derived."""
-    init: str = field(default="", kw_only=True)
+    init: str = option("", fixed=True, kw_only=True)
     """What the run starts from: the weights of a run, checkpoint, policy file or Stable-Baselines3 zip; or the clone of
     a controller (`file.py:NAME`, or a function or class in Python) or of a log (.csv, .npz, or a DataFrame)."""
-    teacher: Literal["controller", "log"] | None = field(default=None, kw_only=True, metadata={"documented": False})
+    teacher: Literal["controller", "log"] | None = option(None, documented=False, kw_only=True)
     """What `init` names, if that is cloned."""
-    cloning_steps: int = field(default=0, kw_only=True, metadata={"documented": False})
+    cloning_steps: int = option(0, documented=False, kw_only=True)
     """The first steps of the run, in which the controller is cloned."""
-    total_steps: int = 1_000_000
+    total_steps: int = option(1_000_000, at_least(0))
     """Environment steps to train for, over all workers."""
-    time_budget: float | str = field(default=0.0, kw_only=True)
+    time_budget: float | str = option(0.0, kw_only=True)
     """Wall time of the whole call, as seconds or as 90s, 10m or 1h30m. The measured speed decides the steps, and
     several configurations are tried where the time allows. 0: none."""
-    time_limit: int = field(default=0, kw_only=True)
+    time_limit: int = option(
+        0, Range(0, math.inf, "is negative; 0 leaves episodes as they are"), group="environment", kw_only=True
+    )
     """Truncate training episodes after this many steps; evaluation episodes stay whole. 0: no limit."""
-    stagger: int = field(default=0, kw_only=True)
+    stagger: int = option(0, at_least(0), group="environment", kw_only=True)
     """End the environments' first episodes at evenly spread times within this many steps, so that a batch has every
     phase of long episodes of equal length. Those episodes are not reported. 0: no."""
-    autoreset: Literal["next_step", "same_step"] = field(default="next_step", kw_only=True)
+    autoreset: Literal["next_step", "same_step"] = option(
+        "next_step",
+        group="environment",
+        needs=(
+            excludes("run.has_replay", NO_FINAL_OBSERVATIONS),
+            excludes("run.algo.hindsight", NO_FINAL_OBSERVATIONS),
+        ),
+        kw_only=True,
+    )
     """When a single-agent Gymnasium environment is reset in training. With same_step every timestep of a rollout is a
     step; it is not for a replay buffer or HER, which need the final observations."""
-    target_return: float | None = None
+    target_return: float | None = option(None, group="evaluation")
     """Stop when the mean return of the last `target_window` episodes reaches this value."""
-    target_window: int = 100
+    target_window: int = option(100, AT_LEAST_ONE, group="evaluation")
     """Number of episodes in the mean return."""
-    population: int = field(default=1, kw_only=True)
+    population: int = option(
+        1,
+        AT_LEAST_ONE,
+        needs=(excludes("run.cluster", "is incompatible with cluster: {run.cluster}; use one of them"),),
+        kw_only=True,
+    )
     """Number of members for population-based training (PBT); 1: none."""
-    population_every: int = field(default=0, kw_only=True)
+    population_every: int = option(0, at_least(0), kw_only=True)
     """Environment steps of each PBT member between selections; 0: a tenth of total_steps."""
-    evaluate_every: int = field(default=0, kw_only=True)
+    evaluate_every: int = option(0, at_least(0), group="evaluation", kw_only=True)
     """Environment steps between evaluations; the best policy is kept as checkpoints/best. 0: none."""
-    evaluate_episodes: int = field(default=10, kw_only=True)
+    evaluate_episodes: int = option(10, AT_LEAST_ONE, group="evaluation", kw_only=True)
     """Number of episodes in each evaluation."""
-    evaluate_env_kwargs: dict[str, Any] = field(default_factory=dict, kw_only=True)
+    evaluate_env_kwargs: dict[str, Any] = option(
+        {}, group="evaluation", needs=(requires("run.plays_evaluations", NO_EVALUATIONS),), kw_only=True
+    )
     """Arguments that override env_kwargs in evaluations and in the verdict, such as test data."""
-    evaluate_target: float | None = field(default=None, kw_only=True)
+    evaluate_target: float | None = option(None, group="evaluation", needs=(EVALUATES,), kw_only=True)
     """Stop when the mean return of an evaluation reaches this value."""
-    evaluate_patience: int = field(default=0, kw_only=True)
+    evaluate_patience: int = option(0, at_least(0), group="evaluation", needs=(EVALUATES,), kw_only=True)
     """Stop after this many evaluations without a new best; 0: never."""
-    verdict: bool | None = on_in_new_runs(documented=True)
+    verdict: bool | None = on_in_new_runs(documented=True, group="evaluation")
     """Evaluate the final policy on fresh episodes, beside random play and constant actions; otherwise the verdict uses
     the training episodes. Default: yes, but never for an exclusive or external environment."""
-    against: str = field(default="", kw_only=True)
+    against: str = option(
+        "",
+        group="evaluation",
+        needs=(
+            excludes(
+                "run.env", "cannot play an external environment, which only its own program can step", among=(EXTERNAL,)
+            ),
+            excludes("run.exclusive", f"is not played: with an exclusive environment {NO_VERDICT_EPISODES}"),
+            excludes("run.verdict", f"is not played: with verdict: false {NO_VERDICT_EPISODES}", among=(False,)),
+        ),
+        kw_only=True,
+    )
     """Your own rule, with which the verdict compares the policy: a controller (`file.py:NAME`, or a function, class or
     object in Python), a run or a policy file. Training does not use it."""
-    normalize_observations: bool = False
+    normalize_observations: bool = option(False, group="environment", fixed=True, in_policy=True)
     """Standardize observations by their running mean and standard deviation."""
-    normalize_epsilon: float = field(default=0.0, kw_only=True)
+    normalize_epsilon: float = option(
+        0.0, Range(0, FINITE, "is negative or NaN"), group="environment", in_policy=True, kw_only=True
+    )
     """Epsilon of observation normalization, which divides by sqrt(variance + epsilon^2)."""
-    observation_offset: tuple[float, ...] = field(default=(), kw_only=True, metadata={"documented": False})
+    observation_offset: tuple[float, ...] = option((), fixed=True, in_policy=True, documented=False, kw_only=True)
     """Offset subtracted from each feature in float64, before the conversion to float32."""
-    observation_scale: tuple[float, ...] = field(default=(), kw_only=True, metadata={"documented": False})
+    observation_scale: tuple[float, ...] = option((), fixed=True, in_policy=True, documented=False, kw_only=True)
     """Factor of each feature, applied after observation_offset."""
-    normalize_rewards: bool = False
+    normalize_rewards: bool = option(False, group="environment", fixed=True, in_policy=True)
     """Divide rewards by the running standard deviation of the discounted return."""
-    unit_invariant: bool = field(default=False, kw_only=True)
+    unit_invariant: bool = option(False, group="environment", fixed=True, in_policy=True, kw_only=True)
     """Normalize without absolute thresholds, and from the first rollout on, so that units have no effect."""
-    reward_scale: float = 1.0
+    reward_scale: float = option(1.0, POSITIVE, group="environment", fixed=True, in_policy=True)
     """Factor of the rewards that are learned from, after clipping and normalization. Reported returns stay raw."""
-    explore: Literal["none", "counts", "rnd", "ucb"] = field(default="none", kw_only=True)
+    explore: Literal["none", "counts", "rnd", "ucb"] = option(
+        "none",
+        needs=(
+            requires(
+                "run.traits.ENSEMBLE",
+                "is for algorithms that learn an ensemble of values ({able}), not for {run.algorithm!r}; "
+                "all algorithms support counts and rnd",
+                only_for=("ucb",),
+            ),
+            excludes(
+                "run.algo.quantiles", "is incompatible with algo.quantiles: {run.algo.quantiles}", only_for=("ucb",)
+            ),
+        ),
+        fixed=True,
+        in_policy=True,
+        kw_only=True,
+    )
     """Exploration method for sparse rewards: visit counts, random network distillation (rnd), or an ensemble's upper
     confidence bound (ucb, for dqn)."""
-    explore_bonus: float = field(default=0.0, kw_only=True)
+    explore_bonus: float = option(
+        0.0,
+        Range(0, FINITE, "is not a positive number"),
+        acts_if=(excludes("run.explore", "explore is none", among=("none",)),),
+        kw_only=True,
+    )
     """Weight of the exploration bonus; 0: the method's default (counts 0.1, rnd 0.5, ucb 1)."""
-    explore_until: float | None = field(default=None, kw_only=True)
+    explore_until: float | None = option(
+        None, acts_if=(requires("run.explore", "explore is not counts", among=("counts",)),), kw_only=True
+    )
     """The bonus of counts fades as episodes exceed this return: by a factor of e for every 20. It also falls to 0
     in the third quarter of total_steps. None: it stays."""
-    explore_ranges: tuple[float, ...] = field(default=(), kw_only=True, metadata={"documented": False})
+    explore_ranges: tuple[float, ...] = option((), documented=False, kw_only=True)
     """The lowest value of each feature in random play, then the highest; counts tells states apart on that scale."""
-    correlated_noise: float = field(default=0.0, kw_only=True)
+    correlated_noise: float = option(
+        0.0,
+        Range(0, BELOW_ONE, "is not a fraction from 0 to below 1"),
+        acts_if=(requires("built.deviations", NOT_GAUSSIAN), excludes("run.traits.explore", NOT_GAUSSIAN)),
+        kw_only=True,
+    )
     """Fraction of the variance of a Gaussian policy's action noise that is correlated over about 20 steps; for
     on-policy algorithms."""
     record: bool = True
     """Record the order of updates in schedule.bin, for deterministic replay."""
-    trace: bool = False
+    trace: bool = option(False, needs=(ONE_MACHINE,))
     """Record a timeline of every worker, for `slipstream trace`."""
-    check_reads: bool = False
+    check_reads: bool = option(
+        False,
+        needs=(
+            excludes(
+                "run.update_rule.in_place",
+                "contradicts update: {run.update}, whose reads may mix versions by design (its metrics count "
+                "overlapped reads); use update: lock",
+            ),
+            excludes(
+                "run.update_rule.replicated",
+                "is for weights that all share; under {run.update} each worker has its own",
+            ),
+        ),
+    )
     """Verify a checksum of the weights at every read."""
-    kernels: bool | None = on_in_new_runs(documented=True)
+    kernels: bool | None = on_in_new_runs(documented=True, in_policy=True)
     """Compute the optimizer, and the networks that they cover, with compiled kernels rather than torch. Default: yes in
     new runs."""
     precision: Literal["float32", "bfloat16", "auto"] = "float32"
@@ -161,23 +267,43 @@ class Run(Compatibility):
     device: str = "cpu"
     """Device for learning and the inference server: `cpu`, `cuda`, `cuda:N`, `mps`, or `auto` for a GPU that
     works, if the network is large enough to gain from it."""
-    net: Net = Net()  # noqa: RUF009
+    net: Net = option(Net(), fixed=True, in_policy=True)
     """Network architecture."""
-    algo: Any = None
+    algo: Any = option(None, in_policy=True)
     """Hyperparameters of the algorithm."""
-    rule: Rule = Rule()  # noqa: RUF009
+    rule: Rule = option(Rule())
     """Options of the update rule."""
-    split: Split = Split()  # noqa: RUF009
+    split: Split = option(Split())
     """Actor-learner options."""
-    replay: Replay = Replay()  # noqa: RUF009
+    replay: Replay = option(
+        Replay(),
+        needs=(
+            requires(
+                "run.has_replay",
+                "is an option of algorithms with a replay buffer (dqn, sac, td3, tqc, xqc), not of {run.algorithm!r}",
+                hides=True,
+            ),
+        ),
+        fixed=True,
+    )
     """Replay buffer, HER and demonstrations."""
-    pool: Pool = Pool()  # noqa: RUF009
+    pool: Pool = option(
+        Pool(),
+        needs=(
+            excludes(
+                "run.self_play",
+                "is an option of self_play: latest, uniform or pfsp, not mirror",
+                among=("mirror",),
+                hides=True,
+            ),
+        ),
+    )
     """Opponent pool of self-play."""
-    hierarchy: Hierarchy = field(default=Hierarchy(), kw_only=True)
+    hierarchy: Hierarchy = option(Hierarchy(), fixed=True, in_policy=True, kw_only=True)
     """Hierarchical RL."""
-    limits: Limits = Limits()  # noqa: RUF009
+    limits: Limits = option(Limits())
     """Timeouts and failure limits."""
-    watch: Watch = Watch()  # noqa: RUF009
+    watch: Watch = option(Watch())
     """Logging, checkpoints and videos."""
 
     def __reduce__(self) -> Any:
@@ -191,8 +317,33 @@ class Run(Compatibility):
         return int(self.workers)
 
     @property
+    def traits(self) -> Algorithm:
+        """The algorithm that `algorithm` names."""
+        return find_algorithm(self.algorithm)
+
+    @property
+    def first_step(self) -> int:
+        """The step at which reinforcement learning begins; those before it make the initial policy."""
+        return self.cloning_steps
+
+    @property
+    def plays_evaluations(self) -> bool:
+        """Whether the policy is evaluated during training or after it."""
+        return bool(self.evaluate_every or self.verdict)
+
+    @property
+    def can_distribute(self) -> bool:
+        """Whether its workers can do without shared memory."""
+        return bool(self.processes.hubs) or self.update_rule.replicated
+
+    @property
+    def named_rule(self) -> UpdateRule:
+        """The update rule that `update` names, also where a cluster uses another in its place."""
+        return find_rule(self.update)
+
+    @property
     def update_rule(self) -> UpdateRule:
-        """The update rule that `update` names."""
+        """The update rule that the run uses."""
         return find_rule("server" if self.server_waits else self.update)
 
     @property

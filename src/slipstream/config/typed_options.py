@@ -10,7 +10,6 @@ class NetOptions(TypedDict, total=False):
     """The options of `net`."""
 
     torso: str
-    parts: bool | None
     centre: bool
     background: bool | None
     hidden: Sequence[int]
@@ -18,15 +17,16 @@ class NetOptions(TypedDict, total=False):
     orthogonal: bool
     activation: Literal["tanh", "relu", "silu"]
     sparse: bool | None
-    standardize_rnd: bool | None
     relative_goals: bool
     core: Literal["none", "lstm", "attention"]
     core_size: int
-    fast_lstm: bool | None
     window: int
     heads: int
     critic: Literal["auto", "shared", "separate", "central"]
     log_std: float
+    parts: bool | None
+    standardize_rnd: bool | None
+    fast_lstm: bool | None
 
 
 class RuleOptions(TypedDict, total=False):
@@ -79,10 +79,10 @@ class ReplayOptions(TypedDict, total=False):
     filtered: bool
     demonstrations: object
     demonstrated: float
-    clip_demonstrations: bool | None
-    list_cells: bool | None
     learners: int
     save_mib: int
+    clip_demonstrations: bool | None
+    list_cells: bool | None
 
 
 class PoolOptions(TypedDict, total=False):
@@ -203,12 +203,6 @@ class AlgoOptions(TypedDict, total=False):
 class TrainOptions(TypedDict, total=False):
     """The options of `train`."""
 
-    hindsight_info: bool | None
-    revised_traffic: bool | None
-    whole_batch: bool | None
-    whole_signal: bool | None
-    revised_adapters: bool | None
-    autograd: bool | None
     env_kwargs: Mapping[str, object]
     algorithm: str | PathLike[str] | ModuleType
     update: str
@@ -218,7 +212,6 @@ class TrainOptions(TypedDict, total=False):
     exclusive: bool | None
     keep_open: bool | None
     waits: bool | None
-    processes_per_worker: int
     step_cost: Literal["cheap", "expensive"] | None
     backend: Literal["process", "thread"]
     cluster: str
@@ -227,8 +220,6 @@ class TrainOptions(TypedDict, total=False):
     agent_id: bool
     seed: int
     init: object
-    teacher: Literal["controller", "log"] | None
-    cloning_steps: int
     total_steps: int
     time_budget: float | str
     time_limit: int
@@ -247,15 +238,12 @@ class TrainOptions(TypedDict, total=False):
     against: str
     normalize_observations: bool
     normalize_epsilon: float
-    observation_offset: Sequence[float]
-    observation_scale: Sequence[float]
     normalize_rewards: bool
     unit_invariant: bool
     reward_scale: float
     explore: Literal["none", "counts", "rnd", "ucb"]
     explore_bonus: float
     explore_until: float | None
-    explore_ranges: Sequence[float]
     correlated_noise: float
     record: bool
     trace: bool
@@ -273,6 +261,18 @@ class TrainOptions(TypedDict, total=False):
     hierarchy: HierarchyOptions
     limits: LimitsOptions
     watch: WatchOptions
+    hindsight_info: bool | None
+    revised_traffic: bool | None
+    whole_batch: bool | None
+    whole_signal: bool | None
+    revised_adapters: bool | None
+    autograd: bool | None
+    processes_per_worker: int
+    teacher: Literal["controller", "log"] | None
+    cloning_steps: int
+    observation_offset: Sequence[float]
+    observation_scale: Sequence[float]
+    explore_ranges: Sequence[float]
     num_envs: int
     n_envs: int
     num_workers: int

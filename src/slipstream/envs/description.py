@@ -23,7 +23,6 @@ from slipstream.envs.core.spaces import (
 )
 from slipstream.envs.multi_agent.policy_mapping import Part
 from slipstream.envs.multi_agent.rows import Agents, Seen
-from slipstream.envs.wrappers.hierarchy import Levels, TwoLevels
 from slipstream.errors import format_one_line
 from slipstream.nets.distributions import Head
 from slipstream.nets.images import choose_default_torso, is_large_image
@@ -103,6 +102,11 @@ class Description:
         return 1 if self.team is None else len(self.team.ids)
 
     @property
+    def has_levels(self) -> bool:
+        """Whether its agents are the levels of a single one."""
+        return self.team is not None and self.team.levels is not None
+
+    @property
     def turns(self) -> bool:
         """Whether it is a game in turns with a row for each player."""
         return self.team is not None and self.team.turns
@@ -159,23 +163,16 @@ class Description:
         """Make a stand-in for one copy of a team, which has only spaces and can encode observations and actions."""
         assert self.team is not None
         team, seeds = self.team, np.random.SeedSequence(0)
-        if team.levels:
-            spaces_only: Any = SimpleNamespace(
-                observation_space=self.observation_space, action_space=self.action_space, metadata={}
-            )
-            levels = TwoLevels(spaces_only, *team.levels)
-            made: Agents = Levels(lambda: levels, 1, seeds, 0, team.seen)
-        else:
-            of = dict(zip(team.ids, team.spaces, strict=True))
-            parallel = SimpleNamespace(
-                possible_agents=team.ids,
-                observation_space=lambda a: of[a][0],
-                action_space=lambda a: of[a][1],
-                global_state_size=team.state,
-                turns=team.turns,
-                mixed_strategies=team.mixed_strategies,
-            )
-            made = Agents(lambda: parallel, 1, seeds, 0, team.seen)
+        of = dict(zip(team.ids, team.spaces, strict=True))
+        parallel = SimpleNamespace(
+            possible_agents=team.ids,
+            observation_space=lambda a: of[a][0],
+            action_space=lambda a: of[a][1],
+            global_state_size=team.state,
+            turns=team.turns,
+            mixed_strategies=team.mixed_strategies,
+        )
+        made = Agents(lambda: parallel, 1, seeds, 0, team.seen)
         made.parts, made.head = team.groups, self.head
         return made
 
@@ -216,12 +213,11 @@ def describe(env: Any) -> Description:
     if isinstance(env, Agents):
         each = tuple((e.space, d.space) for e, d in zip(env.encoders, env.decoders, strict=True))
         team = Team(tuple(env.ids), each, env.seen, env.parts, tuple(env.network.tolist()))
-        if not isinstance(env, Levels):
+        levels = env.describe_levels()
+        if levels is None:
             team = replace(team, state=env.view.state, turns=env.turns, mixed_strategies=env.mixed_strategies)
             return Description(*each[0], team=team, **form)
-        level = env.level
-        team = replace(team, levels=(level.every, float(level.reach)))
-        return Description(level.env.observation_space, level.env.action_space, team=team, **form)
+        return Description(levels[1], levels[2], team=replace(team, levels=levels[0]), **form)
     kept = getattr(env, "kept_info", None)
     return Description(
         env.encoder.space,

@@ -24,7 +24,6 @@ from slipstream.envs.turn_based import aec, spiel
 from slipstream.envs.turn_based.alternating import Alternating, DeclaredGame
 from slipstream.envs.turn_based.game import TurnGame
 from slipstream.envs.turn_based.rows import Turns
-from slipstream.envs.wrappers import hierarchy
 from slipstream.envs.wrappers.time_limit import Shortened
 from slipstream.errors import ConfigError, EnvArgumentError
 from slipstream.rollout import Environment
@@ -34,6 +33,14 @@ Rendered = tuple[
     Copies | agents.Agents | boards.Boards, float | None
 ]  # one environment that renders, and its frames a second
 ATARI_FPS = 60.0  # of the console, of which an environment step is `frame_skip` frames
+
+
+@dataclass(frozen=True)
+class Wrapping:
+    """`make(factory, copies, seeds, kwargs, failures)`, and the option that asks for it."""
+
+    option: str
+    make: Callable[..., Environment]
 
 
 @dataclass(frozen=True)
@@ -48,7 +55,7 @@ class Request:
         first_index: `env_index` of the first one.
         exclusive: the environment exists once.
         time_limit: steps after which episodes are truncated; 0: none but its own.
-        levels: `hierarchy.every` and `hierarchy.reach`, for a hierarchical agent.
+        wrapping: makes the batch from single environments, in the place of their family.
         discrete: the algorithm needs discrete actions, which traffic can offer.
         former_signals: see `traffic.make`.
         revised_adapters: see `Run`.
@@ -66,7 +73,7 @@ class Request:
     first_index: int = 0
     exclusive: bool = False
     time_limit: int = 0
-    levels: tuple[int, float] | None = None
+    wrapping: Wrapping | None = None
     discrete: bool = False
     former_signals: Callable[..., Any] | None = None
     outputs: Path | None = None
@@ -140,9 +147,9 @@ def make(request: Request) -> Environment:
     family = find_family(request.env)
     if request.time_limit and not family.wraps:
         raise _make_time_limit_error(request)
-    made = make_single(request) if request.levels else family.make(request)
+    made = make_single(request) if request.wrapping else family.make(request)
     if isinstance(made, agents.Agents):
-        made.counts_late = request.revised_adapters and not request.levels
+        made.counts_late = request.revised_adapters and not request.wrapping
     if isinstance(made, Copies):
         made.same_step = request.same_step
     elif request.same_step:
@@ -220,9 +227,10 @@ def make_single(r: Request) -> Environment:
     """Environments that are made one by one; the first one tells whether they are multi-agent."""
     one, first = agents.peek_first_environment(Distinct(find_factory(r.env), r.first_index, r.exclusive), r.kwargs)
     if isinstance(first, gymnasium.vector.VectorEnv):
-        if r.time_limit or r.levels:
+        if r.time_limit or r.wrapping:
             close(first)
-            raise ConfigError(f"{'hierarchy.every' if r.levels else 'time_limit'}: is not for a vectorized environment")
+            option = r.wrapping.option if r.wrapping else "time_limit"
+            raise ConfigError(f"{option}: is not for a vectorized environment")
         batch = Native(lambda: one(**r.kwargs), first.num_envs, r.seeds, r.failures, r.images_apart)
         return FirstOfBatch(batch) if r.copies == 1 else batch
     several = pettingzoo_envs.is_pettingzoo_env(first)
@@ -230,8 +238,8 @@ def make_single(r: Request) -> Environment:
         if several:
             raise _make_time_limit_error(r)
         one = Shortened(one, r.time_limit)
-    if r.levels:
-        return hierarchy.make(one, r.copies, r.seeds, r.kwargs, r.failures, *r.levels)
+    if r.wrapping:
+        return r.wrapping.make(one, r.copies, r.seeds, r.kwargs, r.failures)
     if aec.find_aec_env(first) is not None:
         return _make_aec(r, lambda: aec.AecGame(one(**r.kwargs)), aec.AecGame(first).alternating)
     if several:

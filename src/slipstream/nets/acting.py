@@ -22,7 +22,7 @@ from slipstream.nets.kernels.parameters import Parameters
 from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.nets.pieces import Piece
 from slipstream.nets.policy import Policy
-from slipstream.nets.torsos import MLP
+from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array, Forward
 
 Acting = Callable[[Policy], tuple[Forward, Forward]]

@@ -10,8 +10,10 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from slipstream.rollout import Array
+from slipstream.twins import compiled_twin
 
 
+@compiled_twin("nets/kernels/c/layers.h")
 def _silu(x: Array) -> Array:
     """x sigmoid(x) (Elfwing et al. 2017, arXiv 1702.03118), by tanh, which does not overflow."""
     x *= 0.5

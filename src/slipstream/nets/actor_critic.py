@@ -21,7 +21,8 @@ from slipstream.nets.categorical_critics import CategoricalCritics, Layers, Stat
 from slipstream.nets.distributions import LOG_STD, Head
 from slipstream.nets.images import Parts
 from slipstream.nets.policy import Policy, locate_parameters, make_torso
-from slipstream.nets.torsos import MLP
+from slipstream.nets.torsos.mlp.module import MLP
+from slipstream.twins import compiled_twin
 
 
 class ActorCritic(Policy):
@@ -100,6 +101,7 @@ class ActorCritic(Policy):
         params: Tensor = self.pi(x.float())
         return params if self.noise is None else torch.cat([params, self.noise.expand_as(params)], -1)
 
+    @compiled_twin("nets/kernels/actor_critic.py")
     def q_values(
         self, obs: Tensor, action: Tensor, frozen: bool = False, statistics: Sequence[Statistics] | None = None
     ) -> Tensor:

@@ -17,6 +17,7 @@ import torch
 from torch import Tensor, nn
 
 from slipstream.nets.transfers import move, upload
+from slipstream.twins import compiled_twin
 
 # Computes what `LSTM.forward` returns by other means, or returns None to leave that to torch.
 Accelerator = Callable[[nn.LSTM, Tensor, Tensor, Tensor, bool], tuple[Tensor, Tensor] | None]
@@ -44,6 +45,7 @@ class LSTM(nn.Module):
         self.size = self.out_features = size
         self.state_size = 2 * size  # hidden and cell values side by side
 
+    @compiled_twin("nets/kernels/lstm.py")
     def forward(self, x: Tensor, state: Tensor, starts: Tensor, carry: bool = True) -> tuple[Tensor, Tensor]:
         """Outputs `[T, B, size]` and the state after the last step."""
         inside = len(starts) > 1 and bool(starts[1:].any())

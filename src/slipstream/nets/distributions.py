@@ -14,6 +14,7 @@ from typing import Any, Literal
 import numpy as np
 
 from slipstream.rollout import Array
+from slipstream.twins import compiled_twin
 
 MASKED = -1e9  # finite, so that masked rows give no NaN
 LOG_STD = -20.0, 2.0  # bounds of the log standard deviations that a network gives (Haarnoja et al. 2018)
@@ -83,6 +84,7 @@ def _split_mean_and_log_std(params: Array) -> tuple[Array, Array]:
     return params[..., :n], params[..., n:]
 
 
+@compiled_twin("nets/kernels/distributions.py")
 def sample(head: Head, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
     """Sample actions `[B, ...]` from parameters `[B, P]` (Gumbel-max for discrete actions)."""
     if head.kind in ("gaussian", "squashed", "noisy"):

@@ -9,8 +9,10 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from slipstream.nets.distributions import MASKED, Head
+from slipstream.twins import compiled_twin
 
 
+@compiled_twin("nets/kernels/distributions.py")
 def log_prob_and_entropy(
     head: Head, params: Tensor, action: Tensor, mask: Tensor | None = None
 ) -> tuple[Tensor, Tensor]:

@@ -5,13 +5,11 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-from slipstream.config.convolutions import CONVOLUTIONS
 from slipstream.errors import ConfigError
 
 MIN_CNN_SIDE = 36  # pixels a side below which the convolutions have nothing left
 MIN_IMAGE_SIDE = 5  # pixels a side below which nothing is an image
 MAX_CHANNELS = 16
-TORSOS = (*CONVOLUTIONS, "impala", "small", "codes", "board")  # those of torsos.py that take images
 
 
 def find_image_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:

@@ -117,17 +117,5 @@ class MultiPolicy(nn.Module):
         """The offset of each network's weights in the flat vector."""
         return tuple(accumulate((locate_parameters(one)[1] for one in self.each[:-1]), initial=0))
 
-    def clip(self, gradient: Tensor, norm: float, most: float) -> float:
-        """Scale the part of each network in the flat gradient to a norm of at most `most`; returns the norm of all.
-
-        So no network's learning depends on the others.
-        """
-        parts = torch.split(gradient, [locate_parameters(one)[1] for one in self.each])
-        norms = [float(torch.linalg.vector_norm(part)) for part in parts]
-        for part, own in zip(parts, norms, strict=True):
-            if own > most:
-                part.mul_(most / own)
-        return math.hypot(*(min(own, most) for own in norms))
-
 
 Network = Policy | MultiPolicy

@@ -23,7 +23,11 @@ from slipstream.nets.distributions import Head
 from slipstream.nets.images import Parts, is_large_image
 from slipstream.nets.novelty import Members, Novelty
 from slipstream.nets.pieces import GAINS, Piece, lay_out_parameters
-from slipstream.nets.torsos import CNNS, MLP, NAMES, OURS, Joined, keep_background
+from slipstream.nets.torsos.joined import Joined
+from slipstream.nets.torsos.kind import Inputs, Torso, list_torsos
+from slipstream.nets.torsos.module import TorsoModule
+from slipstream.store.clipping import clip_gradient
+from slipstream.twins import compiled_twin
 
 IMAGES_PER_PASS = 256  # images per forward pass without gradients; more would not fit the cache
 
@@ -61,8 +65,10 @@ class Policy(nn.Module):
         self.precision = "float32"
         self.compiled: dict[str, Callable[[Tensor], Tensor]] = {}
         self.torso = make_torso(shape if self.own is None else (own,), net, torso, parts)
-        plain = isinstance(self.torso, MLP) and net.core == "none"
-        separate = net.critic in ("separate", "central") or (net.critic == "auto" and plain)
+        separate = net.critic in ("separate", "central")
+        if net.critic == "auto" and net.core == "none" and torso is None and parts is None:
+            kind = _find_kind(shape, net)
+            separate = kind is not None and kind.has_own_critic
         self.value_torso = make_torso(shape, replace(net, hidden=net.critic_widths), torso, parts) if separate else None
         features = self.torso.out_features
         self.core = make_core(features, net)
@@ -94,7 +100,7 @@ class Policy(nn.Module):
     @property
     def own_torso(self) -> bool:
         """Whether the torso is the user's, which may have dropout or other layers that depend on the mode."""
-        return not isinstance(self.torso, OURS)
+        return not isinstance(self.torso, TorsoModule)
 
     def set_training_mode(self, on: bool) -> None:
         """Put the torsos in `train()` mode, or in `eval()` mode, in which they act and compute targets."""
@@ -114,6 +120,7 @@ class Policy(nn.Module):
         """Width of the recurrent state of one row."""
         return self.core.state_size if self.core is not None else 0
 
+    @compiled_twin("nets/kernels/policy.py")
     def forward(
         self, obs: Tensor, state: Tensor, starts: Tensor, carry: bool = True, whole: bool = False
     ) -> tuple[tuple[Tensor, Tensor], Tensor]:
@@ -165,10 +172,9 @@ class Policy(nn.Module):
         return ()
 
     def clip(self, gradient: Tensor, norm: float, most: float) -> float:
-        """Scale a flat gradient of this norm to `most`, and return that."""
-        scaled = gradient.numpy()  # the same memory; torch's own operation takes three times as long
-        scaled *= np.float32(most / norm)
-        return most
+        """Scale a flat gradient of this norm to at most `most`, and return its new norm."""
+        clip_gradient(gradient.numpy(), norm, most)
+        return min(norm, most)
 
     def compile_learning(self) -> None:
         """Learn with compiled torsos from now on; each is compiled at its first call, and sees weights change.
@@ -213,30 +219,12 @@ def make_torso(
         ConfigError: it cannot be imported, has no `out_features`, or does not fit the observations.
     """
     if parts is not None:
-        joined = Joined(parts, net.torso, net.hidden, net.activation)
-        for picture, seen in zip(joined.pictures, parts.pictures, strict=True):
-            _prepare_images(picture, seen, net)
-        return joined
+        return Joined(parts, net)
     if provided is None:
-        name = net.torso if net.torso != "auto" else "nature" if is_large_image(shape) else "mlp"
-        if name == "mlp":
-            return MLP(shape, net.hidden, net.activation)
-        if name in CNNS:
-            torso: Any = CNNS[name](shape)
-            _prepare_images(torso, shape, net)
-            return torso
-        path, _, attribute = net.torso.replace(":", ".").rpartition(".")
-        try:
-            provided = getattr(importlib.import_module(path), attribute)
-            if not callable(provided):
-                raise ValueError("not callable")
-        except (ImportError, ValueError, AttributeError) as e:
-            near = nearest(net.torso, NAMES)
-            hint = f" Did you mean {near[0]}?" if near else ""
-            raise ConfigError(
-                f"net.torso: {net.torso!r} is neither one of {', '.join(NAMES)} nor an importable "
-                f"'package.module.Torso' ({e}).{hint}"
-            ) from None
+        kind = _find_kind(shape, net)
+        if kind is not None:
+            return kind.make_module(Inputs(shape), net)
+        provided = _import_torso(net.torso)
     torso = provided(shape)
     if not isinstance(torso, nn.Module) or not hasattr(torso, "out_features"):
         raise ConfigError(f"net.torso: {net.torso} must return an nn.Module with an attribute out_features")
@@ -244,11 +232,27 @@ def make_torso(
     return torso
 
 
-def _prepare_images(torso: Any, shape: tuple[int, ...], net: Net) -> None:
-    """Configure a torso's image preprocessing."""
-    torso.centre = net.centre
-    if net.background:
-        keep_background(torso, shape)
+def _find_kind(shape: tuple[int, ...], net: Net) -> Torso | None:
+    """Return the built-in torso that `net.torso` names, or None for the user's."""
+    if net.torso != "auto":
+        return list_torsos().get(net.torso)
+    return list_torsos()["nature" if is_large_image(shape) else "mlp"]
+
+
+def _import_torso(name: str) -> Callable[..., Any]:
+    path, _, attribute = name.replace(":", ".").rpartition(".")
+    try:
+        factory: Callable[..., Any] = getattr(importlib.import_module(path), attribute)
+        if not callable(factory):
+            raise ValueError("not callable")
+    except (ImportError, ValueError, AttributeError) as error:
+        names = ["auto", *list_torsos()]
+        hint = "".join(f" Did you mean {near}?" for near in nearest(name, names)[:1])
+        raise ConfigError(
+            f"net.torso: {name!r} is neither one of {', '.join(names)} nor an importable 'package.module.Torso' "
+            f"({error}).{hint}"
+        ) from None
+    return factory
 
 
 def initialize(policy: Policy, seed: int) -> None:
@@ -258,7 +262,7 @@ def initialize(policy: Policy, seed: int) -> None:
     the user's keep their own initialization, drawn from the same seed.
     """
     generator = torch.Generator().manual_seed(seed)
-    plain = isinstance(policy.torso, OURS)
+    plain = isinstance(policy.torso, TorsoModule)
     for name, p in policy.named_parameters():
         part = name.partition(".")[0]
         ours = part in GAINS or (plain and "torso." in name)

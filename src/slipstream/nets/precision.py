@@ -53,7 +53,7 @@ def _rehearse(policy: Policy) -> None:
     import torch
 
     from slipstream.nets.images import is_large_image
-    from slipstream.nets.torsos import Joined
+    from slipstream.nets.torsos.joined import Joined
 
     seen = is_large_image(policy.shape) or isinstance(policy.torso, Joined)
     kind = torch.uint8 if seen else torch.float32  # images as floats: compiled again when seen

@@ -1,7 +1,4 @@
-"""Rule `lock`: each worker applies its own gradient, holding the lock (A3C).
-
-The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
-"""
+"""Rule `lock`: each worker applies its own gradient, holding the lock (A3C)."""
 
 from __future__ import annotations
 
@@ -12,6 +9,7 @@ from slipstream.store.contribution import Contribution, count
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
+from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
     from slipstream.store.optimizer import SharedOptimizer
@@ -31,6 +29,7 @@ class Rule:
         self.store.row[Counter.BYTES_DOWN] += into.weights.nbytes
         return self.store.read(into)
 
+    @compiled_twin("nets/kernels/c/store.h")
     def push(self, contribution: Contribution) -> None:
         """Apply a gradient to the newest version, which may be later than the one it came from."""
         with self.store.update(lazy=True) as slot:

@@ -2,8 +2,6 @@
 
 Whoever completes the round applies it. A worker that leaves or dies is not waited for, and one that
 joins takes part from the round it has pulled.
-
-The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
 """
 
 from __future__ import annotations
@@ -17,6 +15,7 @@ from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import MESSAGE_HEAD, Snapshot, Word, as_memoryview
 from slipstream.store.parameters import Store
 from slipstream.store.wakeup import Spinner
+from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
     from slipstream.store.optimizer import SharedOptimizer
@@ -44,6 +43,7 @@ class Rule:
         self.store.row[Counter.BYTES_DOWN] += into.weights.nbytes
         return self.store.read(into)
 
+    @compiled_twin("nets/kernels/c/store.h")
     def push(self, contribution: Contribution) -> None:
         """Offer a gradient to the round and wait until that is applied."""
         store, row = self.store, self.store.row

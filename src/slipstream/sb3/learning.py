@@ -23,10 +23,11 @@ from slipstream.sb3.vec_env import DummyVecEnv, can_copy_to_workers
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.calling_thread import CallingThread
+from slipstream.training.new_run import finalize_plan, open_run
+from slipstream.training.pending import Pending, finish
 from slipstream.training.segments import Segments
 from slipstream.training.session.planning import make_plan, make_request
 from slipstream.training.session.result import summarize
-from slipstream.training.train import Pending, finish, open_run
 
 MAY_CHANGE = (
     "algo.",
@@ -169,6 +170,7 @@ class Learning:
             settings["init"] = os.fspath(model.trained.save(room / "model.safetensors", {}))
         settings["env_kwargs"] = self.env.env_kwargs if ours and name == self.env.name else {}
         plan = make_plan(read_request(name, settings, Run()), objects)
+        plan = finalize_plan(plan, objects, None)
         return open_run(plan, objects, self._choose_directory(), self.segments)
 
     def _make_stand_in(self, settings: Json) -> Any:

@@ -19,7 +19,7 @@ from zlib import crc32
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.devices import list_working_gpus
 from slipstream.config.machine import describe_machine
 from slipstream.config.request import read_request
@@ -28,6 +28,7 @@ from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.envs.core.spaces import list_leaf_paths
 from slipstream.envs.external import StandIn
 from slipstream.errors import ArgumentError, ConfigError, explain_read_errors
+from slipstream.nets.policy_file import PolicyFile
 from slipstream.sb3 import callbacks, original, saving
 from slipstream.sb3.learning import Learning
 from slipstream.sb3.networks import get_policy_name
@@ -35,7 +36,6 @@ from slipstream.sb3.policy_view import PolicyView
 from slipstream.sb3.unsupported import explain_unknown_arguments, make_unsupported_error, refuse, refuse_any
 from slipstream.sb3.vec_env import DummyVecEnv, to_vec_env
 from slipstream.schedule import POINTS, sample_schedule
-from slipstream.store.policy_file import PolicyFile
 from slipstream.training.assembly.fine_tuning import sb3_zip
 from slipstream.training.callbacks import Progress
 from slipstream.training.session.planning import make_plan
@@ -209,7 +209,7 @@ class Model:
         objects = UserObjects(torso=torso, stand_in=partial(StandIn, self.observation_space, self.action_space))
         name = self.env.name if isinstance(self.env, DummyVecEnv) else ""
         settings["env_kwargs"] = self.env.env_kwargs if name else {}
-        return check_run(make_plan(read_request(name or EXTERNAL, settings, Run()), objects).run), objects
+        return complete_run(make_plan(read_request(name or EXTERNAL, settings, Run()), objects).run), objects
 
     @property
     def n_envs(self) -> int:

@@ -13,10 +13,10 @@ from slipstream.config.files import write_file
 from slipstream.config.values import Json, flatten_options
 from slipstream.envs.description import Description, space_from_dict
 from slipstream.envs.external import StandIn
+from slipstream.nets import policy_file
+from slipstream.nets.policy_file import SUFFIX, PolicyFile
+from slipstream.nets.policy_limits import BASE_ALLOWANCE, LAYER_OVERHEAD, MAX_RATIO
 from slipstream.schedule import sample_schedule, scheduled
-from slipstream.store import policy_file
-from slipstream.store.policy_file import SUFFIX, PolicyFile
-from slipstream.store.policy_limits import BASE_ALLOWANCE, LAYER_OVERHEAD, MAX_RATIO
 from slipstream.training.assembly.fine_tuning import sb3_zip, source
 from slipstream.training.trained.policy import Policy
 

@@ -1,7 +1,4 @@
-"""A worker's contribution: a gradient with its metadata, and its accounting.
-
-The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
-"""
+"""A worker's contribution: a gradient with its metadata, and its accounting."""
 
 from __future__ import annotations
 
@@ -15,6 +12,7 @@ from numpy.typing import NDArray
 from slipstream.rollout import Source
 from slipstream.store.counters import STALENESS_BINS, Counter
 from slipstream.store.layout import Stage
+from slipstream.twins import compiled_twin
 
 NO_SUMS = np.zeros(0)
 
@@ -130,6 +128,7 @@ class Contribution:
         return self.samples if self.weight < 0 else self.weight
 
 
+@compiled_twin("training/workers/updates/bursts.py")
 def count(row: Any, contribution: Contribution, staleness: int) -> None:
     """Book one push in its worker's row."""
     row[Counter.STEPS] += contribution.samples

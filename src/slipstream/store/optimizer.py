@@ -1,7 +1,4 @@
-"""The shared optimizer: turns contributions into the next version of a slot's weights, moments and target network.
-
-The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
-"""
+"""The shared optimizer: turns contributions into the next version of a slot's weights, moments and target network."""
 
 from __future__ import annotations
 
@@ -14,11 +11,12 @@ from numpy.typing import NDArray
 
 from slipstream.config.run import Rule
 from slipstream.store import step_size
+from slipstream.store.clipping import clip_gradient, count_clipping
 from slipstream.store.contribution import Contribution
-from slipstream.store.counters import Counter
 from slipstream.store.layout import Header, Slot, Stage, as_memoryview
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each
+from slipstream.twins import compiled_twin
 
 Gradient = NDArray[np.float32]
 TargetUpdate = Callable[[int], float]
@@ -155,6 +153,7 @@ class SharedOptimizer:
             if any(part.start <= first < part.stop for part in awake):
                 weights[first:end] *= kept
 
+    @compiled_twin("nets/kernels/c/store.h")
     def apply(self, slot: Slot, contributions: list[Contribution], learning_rate: Callable[[int], float]) -> bool:
         """Make a slot the next version: one step with the mean gradient, weighted by rows.
 
@@ -266,11 +265,8 @@ class SharedOptimizer:
         parts = np.split(mean, self.networks) if self.networks else [mean]
         norms = [self.arithmetic.norm(part) for part in parts]
         for part, norm in zip(parts, norms, strict=True):
-            if 0 < most < norm:
-                part *= np.float32(most / norm)
-        self.row[Counter.GRADIENT_NORM] += workers * math.hypot(*norms)
-        self.row[Counter.GRADIENT_NORM_CLIPPED] += workers * math.hypot(*(min(n, most or n) for n in norms))
-        self.row[Counter.CLIPPED] += workers * (0 < most < max(norms))
+            clip_gradient(part, norm, most)
+        count_clipping(self.row, norms, most, workers)
 
     def dropped(self, version: int, contribution: Contribution) -> bool:
         """Whether a gradient is too old to be averaged into the version after `version`."""

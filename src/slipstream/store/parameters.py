@@ -8,8 +8,6 @@ and a writer killed anywhere leaves the published version as it was.
 
 A tick is one such transaction. Most make a version; one whose gradient was not finite makes none.
 This file knows nothing of torch, so that the supervising process need not load it.
-
-The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
 """
 
 from __future__ import annotations
@@ -59,6 +57,7 @@ from slipstream.system.shared_memory import Segment as Segment
 from slipstream.system.shared_memory import list_segment_directories, map_file
 from slipstream.system.shared_memory import sweep as sweep
 from slipstream.system.wakeup import Bell
+from slipstream.twins import compiled_twin
 
 
 def create(
@@ -251,6 +250,7 @@ class Store:
 
     # -- writing ---------------------------------------------------------------------------------
 
+    @compiled_twin("nets/kernels/c/store.h")
     @contextmanager
     def update(self, lazy: bool = False) -> Iterator[Slot]:
         """Hold the lock over a copy of the current slot, and publish the copy on leaving.

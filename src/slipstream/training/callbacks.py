@@ -7,7 +7,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from slipstream.config.checks import check_resumed, check_run
+from slipstream.config.checks import check_resumed
+from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.values import Json, nest_options
 from slipstream.errors import ConfigError, abbreviate_value, nearest
@@ -117,7 +118,7 @@ class Progress:
         """
         context = self.context
         changes = {**(context.next_options or {}), **nest_options(settings)}
-        check_resumed(context.run, check_run(run_from_dict(changes, context.run)))
+        check_resumed(context.run, complete_run(run_from_dict(changes, context.run)))
         context.next_options, context.stop_reason = changes, "to continue with other options"
 
 

@@ -14,8 +14,8 @@ from slipstream.rollout import Environment
 from slipstream.store.counters import Counter, Phase
 from slipstream.training.callbacks import Progress
 from slipstream.training.live_run import LiveRun
+from slipstream.training.pending import Pending
 from slipstream.training.session.result import Result
-from slipstream.training.train import Pending
 from slipstream.training.workers.actor import Actor, act
 from slipstream.training.workers.job import Job
 from slipstream.training.workers.lifecycle import Life, run_lifecycle

@@ -18,9 +18,10 @@ from slipstream.config.typed_options import TrainOptions
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.training.callbacks import Callback, Callbacks, Progress
+from slipstream.training.new_run import begin
+from slipstream.training.pending import Pending, finish
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
-from slipstream.training.train import Pending, begin, finish
 from slipstream.watch.digits import format_figure
 
 if TYPE_CHECKING:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from slipstream.config.batch import raise_limits_for_workers
 from slipstream.config.checks import check_resumed, check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.plan import Plan
@@ -30,7 +31,9 @@ from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session.conclusion import add_verdict, allot_seconds
 from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result
+from slipstream.training.session.resumption import Resumption
 from slipstream.training.session.session import Session
+from slipstream.training.session.start import Start
 from slipstream.training.session.worker_trials import choose_workers
 from slipstream.training.workers.job import Job
 
@@ -58,8 +61,8 @@ class Segments:
 
     def start(self, run: Run, objects: UserObjects, directory: Path, plan: Plan | None = None) -> Segments:
         """Open a new run."""
-        context = Context(run, objects, directory, first_step=run.cloning_steps, facts=plan.facts if plan else None)
-        self.session = Session(context, self.show, self.launcher, [self.callbacks], plan=plan)
+        context = Context(run, objects, directory, first_step=run.first_step, facts=plan.facts if plan else None)
+        self.session = Session(Start(context, plan), self.show, self.launcher, [self.callbacks])
         self.callbacks.bind(context)
         return self
 
@@ -83,7 +86,8 @@ class Segments:
         context = Context(new, objects, directory, loaded, previous, first_step=loaded.state["steps"])
         if previous is not None:
             context.seconds_before, context.first_step, previous.previous = previous.seconds, previous.first_step, None
-        self.session = Session(context, self.show, self.launcher, [self.callbacks], changes=list_differences(old, new))
+        start = Resumption(context, loaded, list_differences(old, new))
+        self.session = Session(start, self.show, self.launcher, [self.callbacks])
         self.callbacks.bind(context)
         return self
 
@@ -136,7 +140,7 @@ def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: P
     # Only the limits follow the workers: the batch of a stored run keeps its options.
     new = raise_limits_for_workers(new, frozenset(asked)) if new.workers != old.workers else new
     cores = join_cluster(new) if new.cluster else 0
-    return check_run(dataclasses.replace(new, workers=new.workers or cores))
+    return complete_run(dataclasses.replace(new, workers=new.workers or cores))
 
 
 def join_cluster(run: Run) -> int:
@@ -150,6 +154,6 @@ def choose_fastest_workers(with_workers: Callable[[int], Run], objects: UserObje
 
     def train(run: Run, directory: Path) -> Result:
         directory.mkdir()
-        return Session(Context(run, objects, directory), "none", None).run()
+        return Session(Start(Context(run, objects, directory)), "none", None).run()
 
-    return check_run(with_workers(choose_workers(train, lambda workers: check_run(with_workers(workers)))))
+    return complete_run(with_workers(choose_workers(train, lambda workers: complete_run(with_workers(workers)))))

@@ -85,4 +85,4 @@ def test_the_work_follows_the_changed_pixels() -> None:
     obs = np.zeros((2, 4, 84, 84), np.uint8)
     obs[1, 2, 40, 41] = 1
     compiled.forward(obs)
-    assert [len(stage.windows) - 2 for stage in compiled.convolutions.kept[2]] == [2 * 2, 3 * 3]
+    assert [len(stage.windows) - 2 for stage in compiled.encoder.kept[2]] == [2 * 2, 3 * 3]

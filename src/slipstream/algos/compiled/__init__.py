@@ -2,27 +2,31 @@
 
 from __future__ import annotations
 
+import importlib
+from collections.abc import Callable
 from dataclasses import replace
+from typing import Any
 
-from slipstream.algos.compiled import policy_gradient, ppo, q_learning, sac, td3, tqc
 from slipstream.config.contracts import Algorithm
+from slipstream.config.registry import list_built_in_names
 
-GRADIENTS = {
-    "a3c": policy_gradient.differentiate_a3c,
-    "impala": policy_gradient.differentiate_impala,
-    "ppo": ppo.differentiate,
-    "appo": ppo.differentiate,
-    "dqn": q_learning.differentiate_dqn,
-    "nstep_q": q_learning.differentiate_nstep_q,
-    "sac": sac.differentiate,
-    "td3": td3.differentiate,
-    "tqc": tqc.differentiate,
-}
+
+def has_kernels(algorithm: Algorithm) -> bool:
+    """Tell whether an algorithm is a built-in one whose loss has a compiled twin. A copy may have another loss."""
+    return algorithm.name in list_built_in_names("algorithm") and hasattr(algorithm.loss, "compiled_twin")
 
 
 def get_compiled_algorithm(algorithm: Algorithm) -> Algorithm:
-    """A built-in algorithm whose `prepare`, `minibatch` and `differentiate` take a compiled network."""
+    """Return a built-in algorithm whose `prepare`, `minibatch` and `differentiate` take a compiled network."""
     if algorithm.prepare is not None:
-        prepare = ppo.prepare_off_policy if algorithm.SPLIT else ppo.prepare
-        algorithm = replace(algorithm, prepare=prepare, minibatch=ppo.minibatch)
-    return replace(algorithm, differentiate=GRADIENTS[algorithm.name])  # type: ignore[arg-type]
+        algorithm = replace(
+            algorithm, prepare=_import_twin(algorithm.prepare), minibatch=_import_twin(algorithm.minibatch)
+        )
+    return replace(algorithm, differentiate=_import_twin(algorithm.loss))
+
+
+def _import_twin(function: object) -> Callable[..., Any]:
+    file, _, name = vars(function)["compiled_twin"].partition(":")
+    module = importlib.import_module("slipstream." + file.removesuffix(".py").replace("/", "."))
+    twin: Callable[..., Any] = vars(module)[name]
+    return twin

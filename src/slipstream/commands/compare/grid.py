@@ -27,7 +27,7 @@ from slipstream.commands.compare.one_run import collect, describe_machine, read_
 from slipstream.commands.compare.statistics import Comparison, Measured, require
 from slipstream.commands.compare.target import choose_common_target
 from slipstream.commands.parsing import parse_options
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.presets import find_preset
 from slipstream.config.registry import find_algorithm, find_rule, list_built_in_names, parse_compression
 from slipstream.config.run import Run
@@ -279,7 +279,7 @@ def check(job: Job, resolve: Resolve) -> Run:
     """
     cell = job.cell
     try:
-        run = check_run(resolve(job.arguments[1:]))
+        run = complete_run(resolve(job.arguments[1:]))
     except ConfigError as e:
         raise ConfigError(f"{cell.label}: {e}") from None
     for name, ours in (

@@ -25,7 +25,7 @@ from slipstream.errors import ConfigError, RunFailed
 from slipstream.experience.normalizer import CLIP
 from slipstream.nets.cores import LSTM
 from slipstream.nets.relative_goals import GAIN
-from slipstream.nets.torsos import MLP
+from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
 
 TEMPLATE = Path(__file__).with_name("policy.h.in")
@@ -172,9 +172,8 @@ def write(s: Standalone, path: Path, about: Json) -> None:
     """
     net = s.network
     if type(net.torso) is not MLP or not (net.core is None or type(net.core) is LSTM):
-        raise ConfigError(
-            f"format: c takes MLPs, with or without an LSTM, not CNNs, attention or custom torsos{OTHERS}"
-        )
+        other = net.core if type(net.torso) is MLP else net.torso
+        raise ConfigError(f"format: c takes MLPs, with or without an LSTM, not {type(other).__name__}{OTHERS}")
     if s.dueling and net.value_torso is not None:
         raise ConfigError(f"format: c takes no dueling network whose value has a torso of its own{OTHERS}")
     source, name = Source(), make_identifier(about["name"])

@@ -18,7 +18,7 @@ from slipstream.config.machine import use_one_thread
 from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, unknown
-from slipstream.store.policy_file import SUFFIX
+from slipstream.nets.policy_file import SUFFIX
 from slipstream.system.files import replace_path
 from slipstream.version import __version__
 

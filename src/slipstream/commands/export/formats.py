@@ -28,7 +28,7 @@ from slipstream.experience.normalizer import CLIP
 from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import MASKED
-from slipstream.nets.torsos import MLP
+from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
 
 Arrays = Sequence[Array]

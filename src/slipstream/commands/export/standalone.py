@@ -29,7 +29,7 @@ from slipstream.experience.normalizer import CLIP
 from slipstream.nets.cores import LSTM
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.heads import q_values
-from slipstream.nets.torsos import Convolutions
+from slipstream.nets.torsos.module import TorsoModule
 from slipstream.rollout import Array
 from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.trained.policy import Policy
@@ -57,7 +57,7 @@ def list_inputs(space: Space, name: str = "observation") -> list[Input]:
 def encode(space: Space, parts: Iterator[Tensor], apart: bool = False) -> Tensor:
     """Encode a structured observation as `[B, width]`, as `Observations.encode` does.
 
-    `apart`: images come last and as they are, as `nets.torsos.Joined` takes them.
+    `apart`: images come last and as they are, as `nets.torsos.joined.Joined` takes them.
     """
     if apart:
         each = [(leaf, next(parts)) for leaf in list_leaves(space)]
@@ -133,8 +133,8 @@ class Standalone(nn.Module):
         for part in self.network.modules():
             if isinstance(part, LSTM):
                 part.accelerator = None  # only torch operations can be exported
-            if isinstance(part, Convolutions):
-                part.exact_mean = policy.compiled
+            if isinstance(part, TorsoModule):
+                part.prepare_export(policy.compiled)
         if self.encoder.parts is not None:  # see `encode`
             self.network.shape = (count_features(self.space),)
         self.masks, self.memory = masks, self.network.state_size > 0

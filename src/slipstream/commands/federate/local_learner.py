@@ -17,15 +17,15 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.machine import limit_to_one_thread
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 from slipstream.store.layout import Header
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.training.assembly import store_contents
+from slipstream.training.assembly.run_parts import RunParts
 from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.evaluation.evaluate import measure
@@ -68,11 +68,11 @@ def make_local_run(run: Run) -> Run:
             f"explore: {run.explore} is incompatible with federated devices, as it would reveal the states that "
             "they visited"
         )
-    return check_run(replace(run, workers=1, update="lock", compress="none", record=False))
+    return complete_run(replace(run, workers=1, update="lock", compress="none", record=False))
 
 
 @contextmanager
-def open_store(run: Run, objects: UserObjects) -> Iterator[tuple[Store, Arrays, Json]]:
+def open_store(run: Run, objects: UserObjects) -> Iterator[tuple[Store, Arrays, RunParts]]:
     """A parameter store of the run's network, the arrays a federation begins with, and a description of the parts."""
     layout, weights, parts = store_contents.plan_store(run, objects)
     room = Path(tempfile.mkdtemp(prefix="slipstream-"))
@@ -80,7 +80,7 @@ def open_store(run: Run, objects: UserObjects) -> Iterator[tuple[Store, Arrays, 
     try:
         initialize(segment.path, layout, weights)
         with closing(Store(segment.path, 0)) as store:
-            moments = to_averageable_moments(store_contents.make_initial_moments(run, parts), parts["moment_sizes"])
+            moments = to_averageable_moments(store_contents.make_initial_moments(run, parts), parts.moment_sizes)
             arrays: Arrays = {"weights": weights, "moments": moments}
             yield store, arrays, parts
     finally:
@@ -114,7 +114,7 @@ def learn(
     limit_to_one_thread()
     returns: list[float] = []
     with open_store(run, objects) as (store, _, parts), tempfile.TemporaryDirectory(prefix="slipstream-") as room:
-        begin(store, arrays, parts["moment_sizes"], {Header.STEPS: turn * steps})
+        begin(store, arrays, parts.moment_sizes, {Header.STEPS: turn * steps})
         slot = store.current
         for name, value in optimizer.items():
             if name in slot.optimizer and slot.optimizer[name].shape == value.shape:
@@ -136,7 +136,7 @@ def learn(
         slot = store.current
         made: Arrays = {
             "weights": slot.weights.copy(),
-            "moments": to_averageable_moments(slot.moments, parts["moment_sizes"]),
+            "moments": to_averageable_moments(slot.moments, parts.moment_sizes),
         }
         kept = {name: np.array(value) for name, value in slot.optimizer.items()}
         return Learned(made, kept, slot.steps - turn * steps, returns)
@@ -155,7 +155,7 @@ def begin(store: Store, arrays: Arrays, sizes: tuple[int, ...], header: dict[Hea
 
 def evaluate(run: Run, objects: UserObjects, arrays: Arrays, episodes: int) -> list[float]:
     """Returns of the global policy in this device's environment."""
-    sizes = store_contents.plan_store(run, objects)[2]["moment_sizes"]
+    sizes = store_contents.plan_store(run, objects)[2].moment_sizes
     held = {"weights": arrays["weights"], "moments": to_mergeable_moments(arrays["moments"], sizes)}
     loaded: Any = SimpleNamespace(path=Path("federation"), state={"steps": 0, "version": 0}, arrays=held)
     return measure(Policy(run, objects, loaded), run, episodes).returns

@@ -79,7 +79,7 @@ class Rounds:
         f, run = self.federation, local_learner.make_local_run(self.run)
         with local_learner.open_store(run, self.objects) as (store, first, parts):
             self.store, self.parts, self.begun = store, parts, time.perf_counter()
-            self.writer = Writer(self.directory, self.run.watch, parts["pieces"], None, self.log)
+            self.writer = Writer(self.directory, self.run.watch, parts.pieces, None, self.log)
             while len(list(grid.get_node_ids())) < f.clients:
                 self.say(f"waiting for devices: {len(list(grid.get_node_ids()))} of {f.clients} are there")
                 time.sleep(3)
@@ -145,7 +145,7 @@ class Rounds:
         held, store = record_to_arrays(arrays), self.store
         self.round = number
         counts = {Header.STEPS: self.steps, Header.VERSION: number}
-        local_learner.begin(store, held, self.parts["moment_sizes"], counts)
+        local_learner.begin(store, held, self.parts.moment_sizes, counts)
         seconds = time.perf_counter() - self.begun
         mean = self.returns[-1] if self.returns else float("nan")
         metrics = {  # by the names that they have in any run; an update is a round
@@ -161,7 +161,7 @@ class Rounds:
         slot = store.current
         state = {
             "config": run_to_dict(self.run),
-            "parts": self.parts,
+            "parts": self.parts.to_dict(),
             "incarnations": {},
             "episodes": self.episodes,
             "weights_checksum": compute_checksum(slot.weights),

@@ -42,7 +42,7 @@ from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.store.recording import Kind, checksum_parameters, read_source, to_strict_json
 from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.environment import get_description
-from slipstream.training.assembly.normalization import get_moment_sizes, uses_hindsight
+from slipstream.training.assembly.normalization import get_moment_sizes
 from slipstream.training.assembly.updates import count_exchanged_sums, make_optimizer
 from slipstream.training.assembly.user_objects import load_user_objects, override_env_kwargs, restore_callables
 from slipstream.training.workers.lifecycle import get_worker_state
@@ -339,9 +339,8 @@ class _Replayer:
         self.collected.clear()
         run = self._enter(part)
         layout, weights, described = store_contents.plan_store(run, self.objects, self.directory)
-        self.objects = replace(self.objects, description=description.read_description(described))
-        if run.exclusive and run.processes.has_learner and uses_hindsight(run) and described["environment"]["relabels"]:
-            self.objects = replace(self.objects, reward_model=store_contents.copy_reward_model(run, self.objects))
+        self.objects = replace(self.objects, description=described.description)
+        self.objects.reward_model = store_contents.copy_reward_model(run, self.objects)
         later = (count_exchanged_sums(run_from_dict(p["config"]), len(layout.networks) or 1) for p in self.parts[part:])
         layout = replace(layout, sums=max(later))  # the following segments may continue in this store
         self.segment = Segment.create(layout.locate_regions()[1], [tempfile.gettempdir()])
@@ -349,9 +348,9 @@ class _Replayer:
             self.segment.path, layout, weights, store_contents.make_initial_moments(run, described, self.directory)
         )
         self.store = Store(self.segment.path)
-        self.store.slots[0].header[Header.STEPS] = run.cloning_steps
+        self.store.slots[0].header[Header.STEPS] = run.first_step
         others = run.replay.learners - 1 if run.has_replay else 0
-        self.stores = [self.store, *(make_separate_buffer(self.store, described["memory"]) for _ in range(others))]
+        self.stores = [self.store, *(make_separate_buffer(self.store, described.memory) for _ in range(others))]
         states: dict[int, Path] = {}
         if loaded is not None:
             loaded.publish(self.store)
@@ -367,7 +366,7 @@ class _Replayer:
                 )
             if run.has_replay and run.worker_count in states:
                 saved = checkpoint.read_part(states[run.worker_count])[1]
-                whole = False not in [refill(store, described["memory"], saved) for store in self.stores]
+                whole = False not in [refill(store, described.memory, saved) for store in self.stores]
                 if not whole and not resumed:  # a resumed run began so, too
                     raise ConfigError(
                         f"from: {loaded.path.name} does not include the replay buffer, which was larger than "

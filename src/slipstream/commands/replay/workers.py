@@ -29,9 +29,9 @@ from slipstream.store.parameters import Store
 from slipstream.training.assembly.pipeline import make_sink
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.actor import Actor
-from slipstream.training.workers.gradients import Gradients
 from slipstream.training.workers.learner import Learner
 from slipstream.training.workers.lifecycle import restore
+from slipstream.training.workers.updates.gradients import Gradients
 from slipstream.training.workers.worker import Worker
 
 Look = Callable[[Any, Callable[[], Any]], Any]  # a wrapper around the inspected worker's call

@@ -17,7 +17,7 @@ from slipstream.commands.search import results
 from slipstream.commands.search.metrics import parse_metric
 from slipstream.commands.search.study import Search, open_study
 from slipstream.commands.train_options import Mapping, train_options
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run
@@ -120,7 +120,7 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> Js
         record=False,
         watch=dataclasses.replace(provided.watch, tensorboard=False, checkpoint_every=0.0),
     )
-    check_run(base)
+    complete_run(base)
     ranges = get_search_space(base, options.ranges)
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", f"search-{base.env.split(':')[-1]}-{shorten_name(base.algorithm)}")
     directory = Path(options.out) if options.out else Path("runs") / name

@@ -14,9 +14,9 @@ from slipstream.config.values import Json
 from slipstream.envs.controllers import is_controller
 from slipstream.envs.core.spaces import Space
 from slipstream.errors import ConfigError
+from slipstream.training import requeue
 from slipstream.training.external.agent import Agent
 from slipstream.training.external.episode import AgentEpisode, Trained
-from slipstream.training.session import requeue
 from slipstream.training.session.run_directory import make_directory
 from slipstream.training.trained.loading import load
 from slipstream.training.trained.policy import Policy
@@ -53,7 +53,7 @@ class Learning:
         if run:
             make_directory(Run(), run)
         if init and is_controller(str(init)):
-            importlib.import_module("slipstream.training.external.cloning_episodes")  # and torch with it
+            importlib.import_module("slipstream.training.features.cloning.external_episodes")  # and torch with it
         elif init:
             with suppress(ConfigError):  # a log has no policy, and the agent explains any other cause
                 self.policy = load(init)

@@ -352,6 +352,10 @@ class Agents:
         """Decode raw actions `[agents, ...]` for the agents that are present in the first environment."""
         return {agent: self._act(i, raw[i]) for i, agent in enumerate(self.ids) if self.present[0, i]}
 
+    def describe_levels(self) -> tuple[tuple[int, float], Space, Space] | None:
+        """Return `Team.levels` and the environment's own spaces, if the agents are the levels of a single one."""
+        return None
+
     def get_open_returns(self, c: int) -> tuple[Episode, ...]:
         """The open episode's returns: of all agents together (index 0), then of each (from 1)."""
         success = float(self.success[c]) if self.success[c] == self.success[c] else UNKNOWN

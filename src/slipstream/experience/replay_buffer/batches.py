@@ -3,8 +3,6 @@
 The learner counts environment steps with its next batch (`Slot.applied`, per actor), so a killed learner counts none
 twice and loses none. `samples_per_insert` throttles both sides: the learner waits for data, and actors wait for the
 learner. Both waits are measured.
-
-The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
 """
 
 from __future__ import annotations
@@ -34,6 +32,7 @@ from slipstream.store.layout import Word, as_memoryview
 from slipstream.store.messages import find_active_senders
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each
+from slipstream.twins import compiled_twin
 
 WAIT = int(Phase.WAIT)
 NO_CELL = -1  # a transition outside the replay buffer, which has no priority
@@ -72,7 +71,7 @@ class Limiter:
         lead_steps = 0 if run.has_slow_steps else min(MAX_LEAD_ROUNDS * round_, memory.cells // UPDATES_PER_PRESAMPLE)
         self.max_lead = min(MAX_LEAD_UPDATES, lead_steps * self.updates_per_step)
         self.unpublished = 0  # updates that this learner has enqueued on its device
-        self.start, self.uncounted = self.options.start, run.cloning_steps  # those steps are not in the buffer
+        self.start, self.uncounted = self.options.start, run.first_step  # those steps are not in the buffer
         if run.chain is not None:  # not before one can be sampled
             self.start = max(self.start, count_sample_steps(run) * memory.columns * memory.actors + round_)
         self.rows, self.made = (
@@ -205,6 +204,7 @@ class ReplayBatches:
             self.memory, cells, self.heads, chain=chain, steps=self.run.n_step, gamma=hyper.gamma, weight=weight
         )
 
+    @compiled_twin("training/workers/updates/bursts.py")
     def collect(self, version: int, stopped: Callable[[], bool]) -> Drawn | None:
         """Sample the next batch, which is empty if it only counts steps. Return None on a stop or a pause."""
         row = self.row

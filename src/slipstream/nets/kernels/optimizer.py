@@ -1,7 +1,4 @@
-"""The arithmetic of `store.optimizer.SharedOptimizer` in kernels.
-
-The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
-"""
+"""The arithmetic of `store.optimizer.SharedOptimizer` in kernels."""
 
 from __future__ import annotations
 
@@ -10,6 +7,7 @@ import math
 from slipstream.nets.kernels.library import Library
 from slipstream.rollout import Array
 from slipstream.store.optimizer import Kind
+from slipstream.twins import compiled_twin
 
 
 class CompiledArithmetic:
@@ -28,6 +26,7 @@ class CompiledArithmetic:
         """The Euclidean norm."""
         return math.sqrt(self.library.dot(gradient, gradient))
 
+    @compiled_twin("nets/kernels/c/store.h")
     def step(self, gradient: Array, before: list[Array], after: list[Array], count: float, rate: float) -> None:
         """The optimizer's step number `count`; `before` and `after` are the weights, then the moments."""
         if self.kind == "adam":

@@ -1,43 +1,46 @@
-"""`nets.policy.Policy` in kernels: an MLP or a plain CNN, an optional LSTM, and the policy and value heads."""
+"""`nets.policy.Policy` in kernels: a torso, an optional LSTM, and the policy and value heads."""
 
 from __future__ import annotations
 
 import math
 from copy import copy
+from dataclasses import replace
 
 import numpy as np
 
 from slipstream.config.run import Net
 from slipstream.nets.distributions import Head
-from slipstream.nets.kernels import convolutions, lstm
+from slipstream.nets.kernels import lstm
 from slipstream.nets.kernels.distributions import Distribution
-from slipstream.nets.kernels.layers import Layers, as_inputs, plan_of
+from slipstream.nets.kernels.layers import Layers, plan_of
 from slipstream.nets.kernels.library import Library
-from slipstream.nets.kernels.parameters import F32, Parameters, Shapes, list_linear_shapes, list_mlp_shapes
+from slipstream.nets.kernels.parameters import F32, Parameters, Shapes, list_linear_shapes
 from slipstream.nets.relative_goals import RelativeGoals
+from slipstream.nets.torsos.kind import CompiledTorso, Inputs, list_torsos
 from slipstream.rollout import Array
 
 
-def list_parameter_shapes(shape: tuple[int, ...], head: Head, net: Net, own: int | None) -> Shapes:
-    """The parameters of a policy whose `net.torso` and `net.critic` are not `auto`."""
-    named: Shapes = [("log_std", (head.deviations,))] if head.deviations else []
-    widths = [math.prod(shape), *net.critic_widths]
-    if net.torso == "mlp":
-        features = (actor := [own or widths[0], *net.hidden])[-1]
-        named += list_mlp_shapes("torso", actor)
-    else:
-        named += convolutions.list_parameter_shapes(shape, net.torso, bool(net.background))
-        features = named[-1][1][0]
+def list_parameter_shapes(of_actor: Inputs, of_critic: Inputs, head: Head, net: Net) -> Shapes:
+    """List the parameters of a policy whose `net.torso` and `net.critic` are not `auto`."""
+    kind = list_torsos()[net.torso]
+    shapes: Shapes = []
+    if head.deviations:
+        shapes.append(("log_std", (head.deviations,)))
+    of_torso, features = kind.list_parameter_shapes("torso", of_actor, net)
+    shapes += of_torso
+    value_features = 0
     if net.critic != "shared":
-        named += list_mlp_shapes("value_torso", widths)
+        of_torso, value_features = kind.list_parameter_shapes("value_torso", of_critic, _get_critic_options(net))
+        shapes += of_torso
     if net.core == "lstm":
-        named += lstm.list_parameter_shapes(features, net.core_size)
+        shapes += lstm.list_parameter_shapes(features, net.core_size)
         features = net.core_size
-    return (
-        named
-        + list_linear_shapes("pi", features, head.outputs)
-        + list_linear_shapes("v", features if net.critic == "shared" else widths[-1], 1)
-    )
+    shapes += list_linear_shapes("pi", features, head.outputs)
+    return shapes + list_linear_shapes("v", value_features or features, 1)
+
+
+def _get_critic_options(net: Net) -> Net:
+    return replace(net, hidden=net.critic_widths)
 
 
 class CompiledPolicy:
@@ -57,28 +60,55 @@ class CompiledPolicy:
         relative: RelativeGoals | None = None,
     ) -> None:
         """`own`: with a centralized critic, the number of features that the actor sees."""
-        self.library = library = copy(library)  # its own, for `Library.record_calls`
-        self.shape, self.head, self.relative = shape, head, relative
-        self.own, self.shared = own if net.critic == "central" else None, net.critic == "shared"
-        self.flat = flat = Parameters(library, list_parameter_shapes(shape, head, net, self.own))
-        self.initial_log_std, self.distribution = net.log_std, Distribution(library, head)
-        self.log_std = flat.get_weight("log_std")[None] if head.deviations else None
-        self.by_log_std = flat.get_gradient("log_std") if head.deviations else None
-        self.outputs, self.width = head.outputs, head.parameters
-        images = net.torso != "mlp"
-        self.convolutions = convolutions.Convolutions(flat, shape, net.torso, net.centre) if images else None
+        self.library = copy(library)  # its own, for `Library.record_calls`
+        self.shape = shape
+        self.head = head
+        self.kind = list_torsos()[net.torso]
+        self.outputs = head.outputs
+        self.width = head.parameters
+        self.initial_log_std = net.log_std
+        self.distribution = Distribution(self.library, head)
+        self.shared = net.critic == "shared"
+
+        of_critic = Inputs(shape, relative)
+        of_actor = of_critic
+        self.own: int | None = None
+        if net.critic == "central":
+            self.own = own
+            of_actor = Inputs((own,), relative)
+        flat = Parameters(self.library, list_parameter_shapes(of_actor, of_critic, head, net))
+        self.flat = flat
+        self.log_std: Array | None = None
+        if head.deviations:
+            self.log_std = flat.get_weight("log_std")[None]
+            self.by_log_std = flat.get_gradient("log_std")
+
         self.lstm = None
+        self.state_size = 0
         if net.core == "lstm":
-            self.lstm = lstm.LSTM(library, [*map(flat.get_weight, lstm.NAMES)], [*map(flat.get_gradient, lstm.NAMES)])
-        self.state_size = 2 * net.core_size if self.lstm else 0
-        hidden = plan_of(flat, "torso.fc", "relu") if images else plan_of(flat, "torso.", net.activation)
-        joined = not self.shared and self.lstm is None  # only the policy head reads the torso, so they are one chain
-        self.torso = Layers(flat, hidden) if hidden and not joined else None
-        self.pi = Layers(flat, (hidden if joined else []) + plan_of(flat, "pi."))
-        # whether kernels alone compute its gradient from observations of float32
-        self.recordable = not images and self.lstm is None and relative is None
-        self.direct = self.recordable and self.torso is None and self.own is None  # `pi` takes observations as they are
-        self.v = Layers(flat, plan_of(flat, "value_torso.", net.activation) + plan_of(flat, "v."))
+            weights = [*map(flat.get_weight, lstm.NAMES)]
+            self.lstm = lstm.LSTM(self.library, weights, [*map(flat.get_gradient, lstm.NAMES)])
+            self.state_size = 2 * net.core_size
+
+        self.encoder = self.kind.make_compiled(flat, "torso", of_actor, net)
+        self.torso: Layers | None = None
+        if self.shared or self.lstm is not None:
+            self.pi = Layers(flat, plan_of(flat, "pi."))
+            if self.encoder.layers:
+                self.torso = Layers(flat, self.encoder.layers)
+        else:  # only the policy head reads the torso's layers, so they are one chain
+            self.pi = Layers(flat, self.encoder.layers + plan_of(flat, "pi."))
+
+        self.value_encoder: CompiledTorso | None = None
+        value_layers = plan_of(flat, "v.")
+        if not self.shared:
+            self.value_encoder = self.kind.make_compiled(flat, "value_torso", of_critic, _get_critic_options(net))
+            value_layers = self.value_encoder.layers + value_layers
+        self.v = Layers(flat, value_layers)
+
+        self.recordable = self.encoder.recordable and self.lstm is None  # kernels alone compute its gradient
+        # whether `pi` takes observations as they are
+        self.direct = self.recordable and not self.encoder.learns and self.torso is None and self.own is None
 
     def networks(self, obs: object) -> list[slice]:
         """Group the columns of `obs [T, B, ...]` by network; this policy has only one."""
@@ -92,11 +122,9 @@ class CompiledPolicy:
         self, obs: Array, rows: int, state: Array | None, starts: Array | None, keep: bool
     ) -> tuple[Array, Array | None]:
         """The input `[rows, F]` of the policy head's chain, and the state after the last step."""
-        if self.convolutions is not None:
-            x = self.convolutions.forward(obs.reshape(rows, *self.shape), keep)
-        else:
-            x = as_inputs(obs, rows, self.relative)
-            x = x if self.own is None else x[:, : self.own]
+        if self.own is not None:
+            obs = obs.reshape(rows, -1)[:, : self.own]
+        x = self.encoder.encode(obs, rows, keep)
         if self.torso is not None:
             x = self.torso.forward(x, keep)
         if self.lstm is not None:
@@ -122,8 +150,8 @@ class CompiledPolicy:
 
     def value(self, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
         """Values `[B]` of one step, and the next state where the value depends on it."""
-        if not self.shared:
-            return self.v.forward(as_inputs(obs, len(obs), self.relative))[:, 0], state
+        if self.value_encoder is not None:
+            return self.v.forward(self.value_encoder.encode(obs, len(obs), False))[:, 0], state
         x, after = self._compute_features(obs, len(obs), state, starts, False)
         return self.v.forward(x)[:, 0], state if after is None else after
 
@@ -132,7 +160,10 @@ class CompiledPolicy:
     ) -> tuple[Array, Array]:
         """Distribution parameters `[rows, P]` and values `[rows]`; a recurrent policy's rows are `[T, B]`."""
         x, _ = self._compute_features(obs, rows, state, starts, keep)
-        value = self.v.forward(x if self.shared else as_inputs(obs, rows, self.relative), keep)
+        if self.value_encoder is None:
+            value = self.v.forward(x, keep)
+        else:
+            value = self.v.forward(self.value_encoder.encode(obs, rows, keep), keep)
         return self._compute_parameters(x, keep), value.reshape(rows)
 
     def forward(self, obs: Array) -> tuple[Array, Array]:
@@ -148,22 +179,31 @@ class CompiledPolicy:
     def backward(self, params: Array, value: Array | None) -> None:
         """Set the gradients, given those of the first rows' parameters and values; `value` None: it is not used."""
         by_params = params if params.ndim == 2 else params.reshape(-1, params.shape[-1])
-        if self.by_log_std is not None:
+        if self.log_std is not None:
             self.library.sum_rows(by_params[:, self.outputs :], self.by_log_std)
             by_params = by_params[:, : self.outputs]
-        by_value = None if value is None else value.reshape(-1, 1)
-        bare = self.torso is None and self.lstm is None  # the heads' chains begin at the observations
-        if by_value is not None and (bare or not self.shared):
-            self.v.backward(by_value)
-        if bare:
+        if value is not None and self.value_encoder is not None:
+            _backpropagate(self.v, value.reshape(-1, 1), self.value_encoder)
+            value = None
+        if self.torso is None and self.lstm is None and not self.encoder.learns:  # the heads read the observations
+            if value is not None:
+                self.v.backward(value.reshape(-1, 1))
             self.pi.backward(by_params)
             return
         grad = self.pi.backpropagate_to_inputs(by_params)
-        if by_value is not None and self.shared:
-            self.library.assign(self.v.backpropagate_to_inputs(by_value), True, grad)
+        if value is not None:
+            self.library.assign(self.v.backpropagate_to_inputs(value.reshape(-1, 1)), True, grad)
         if self.lstm is not None:
             grad = self.lstm.backward(grad)
-        if self.torso is not None and self.convolutions is not None:
-            self.convolutions.backward(self.torso.backpropagate_to_inputs(grad))
-        elif self.torso is not None:
-            self.torso.backward(grad)
+        if self.torso is None:
+            self.encoder.backward(grad)
+        else:
+            _backpropagate(self.torso, grad, self.encoder)
+
+
+def _backpropagate(layers: Layers, grad: Array, encoder: CompiledTorso) -> None:
+    """Set the gradients of a chain of layers, and of the encoder that it reads."""
+    if encoder.learns:
+        encoder.backward(layers.backpropagate_to_inputs(grad))
+    else:
+        layers.backward(grad)

@@ -52,7 +52,7 @@ def make_relative_goals(env: Description, mlp: bool) -> RelativeGoals:
     both = locate_goals(env) if env.goals else None
     if both is None or not mlp:
         raise ConfigError(
-            "net.relative_goals: true is for a single, non-hierarchical agent with an MLP, which observes "
+            "net.relative_goals: true is for a single agent with one MLP, which observes "
             f"{REACHED} and {WANTED} of one size and no images; set it to false"
         )
     return RelativeGoals(*both)

@@ -8,14 +8,15 @@ from dataclasses import replace
 
 import numpy as np
 
-from slipstream.algos.compiled import GRADIENTS
-from slipstream.config.registry import find_algorithm, get_defaults_name, list_built_in_names
+from slipstream.algos.compiled import has_kernels
+from slipstream.config.registry import get_defaults_name, list_built_in_names
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description
 from slipstream.nets.images import is_large_image
-from slipstream.nets.kernels import convolutions, library
-from slipstream.nets.kernels.definitions import LOSSES, PACKAGE, find_edited_file
+from slipstream.nets.kernels import library
+from slipstream.nets.kernels.definitions import PACKAGE, find_edited_file, list_loss_files
 from slipstream.nets.kernels.library import Library
+from slipstream.nets.torsos.kind import list_torsos
 
 
 def get_kernels(run: Run) -> Library | None:
@@ -53,7 +54,7 @@ def is_modified(run: Run) -> bool:
 
 def list_patched_functions(run: Run) -> list[str]:
     """Warnings of functions of the loss that this program has replaced in their modules."""
-    modules = (sys.modules.get(f"slipstream.{file.replace('/', '.')}") for file in LOSSES.get(run.algorithm, ()))
+    modules = (sys.modules.get(f"slipstream.{file[:-3].replace('/', '.')}") for file in list_loss_files(run.algorithm))
     return [
         f"{module.__name__}.{name} is replaced in this program, which workers and kernels do not see; copy the "
         "algorithm's file and give algorithm='./its_name.py'"
@@ -78,37 +79,53 @@ def get_torso_name(run: Run, env: Description) -> str:
 
 
 def _find_uncovered_option(run: Run, objects: UserObjects) -> str:
-    net, algorithm = run.net, find_algorithm(run.algorithm)
-    by_values = algorithm.explore is not None
-    uncovered = {
-        run.algorithm if run.algorithm in list_built_in_names("algorithm") else "a custom algorithm": run.algorithm
-        not in GRADIENTS,
-        "a custom torso": objects.torso is not None,
-        f"net.torso {net.torso}": net.torso not in ("auto", "mlp") and not convolutions.is_covered(net.torso),
-        f"net.core {net.core} with {run.algorithm}": net.core == "attention" or (net.core != "none" and by_values),
-        f"net.critic {net.critic} with {run.algorithm}": bool(algorithm.critics)
-        and net.critic not in ("auto", "separate"),
-        "algo.quantiles with dqn": algorithm.by_value and bool(vars(run.algo).get("quantiles")),
-        f"explore {run.explore}": run.explore in ("rnd", "ucb"),
-    }
-    if run.device == "cpu":  # otherwise these concern the learner alone, and the kernels only act
-        uncovered |= {
-            "precision bfloat16": run.precision == "bfloat16",
-            "compile": run.compile,
-            "several split.threads": run.split.threads > 1,
-        }
-    return next((name for name, applies in uncovered.items() if applies), "")
+    if not has_kernels(run.traits):
+        return run.algorithm if run.algorithm in list_built_in_names("algorithm") else "a custom algorithm"
+    if objects.torso is not None:
+        return "a custom torso"
+    if run.net.torso != "auto" and not _is_torso_covered(run.net.torso):
+        return f"net.torso {run.net.torso}"
+    if run.explore in ("rnd", "ucb"):
+        return f"explore {run.explore}"
+    return _find_uncovered_head(run) or _find_uncovered_arithmetic(run)
+
+
+def _is_torso_covered(name: str) -> bool:
+    return name in list_torsos() and list_torsos()[name].is_covered()
+
+
+def _find_uncovered_head(run: Run) -> str:
+    net = run.net
+    if net.core == "attention" or (net.core != "none" and run.traits.explore is not None):
+        return f"net.core {net.core} with {run.algorithm}"
+    if run.traits.critics and net.critic not in ("auto", "separate"):
+        return f"net.critic {net.critic} with {run.algorithm}"
+    if run.traits.by_value and vars(run.algo).get("quantiles"):
+        return "algo.quantiles with dqn"
+    return ""
+
+
+def _find_uncovered_arithmetic(run: Run) -> str:
+    if run.device != "cpu":  # these then concern the learner alone, and the kernels only act
+        return ""
+    if run.precision == "bfloat16":
+        return "precision bfloat16"
+    if run.compile:
+        return "compile"
+    if run.split.threads > 1:
+        return "several split.threads"
+    return ""
 
 
 def _find_uncovered_env_feature(run: Run, env: Description) -> str:
     torso = get_torso_name(run, env)
-    images = convolutions.is_covered(torso)
-    uncovered = {
-        "agents with different networks": len(env.groups) > 1,
-        "images among other observations": env.team is None and env.encoder.parts is not None,
-        f"net.torso {torso}": torso != "mlp" and not images,
-        "images that are not bytes": images and (env.dtype != np.uint8 or run.normalize_observations),
-        "a separate critic for images": images
-        and (bool(find_algorithm(run.algorithm).critics) or run.net.critic not in ("auto", "shared")),
-    }
-    return next((name for name, applies in uncovered.items() if applies), "")
+    if len(env.groups) > 1:
+        return "agents with different networks"
+    if env.team is None and env.encoder.parts is not None:
+        return "images among other observations"
+    if not _is_torso_covered(torso):
+        return f"net.torso {torso}"
+    if run.traits.critics and torso != "mlp":
+        return f"a separate critic for net.torso {torso}"
+    has_bytes = env.dtype == np.uint8 and not run.normalize_observations
+    return list_torsos()[torso].find_uncovered_use(has_bytes, run.net.critic not in ("auto", "shared"))

@@ -26,8 +26,9 @@ from slipstream.envs.multi_agent.policy_mapping import join_action_spaces
 from slipstream.envs.multi_agent.rows import Agents, Seen
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
-from slipstream.nets.images import TORSOS
+from slipstream.nets.torsos.kind import list_image_torsos
 from slipstream.rollout import Environment
+from slipstream.training.assembly.features import list_features
 
 EVALUATION_COPIES = 16
 
@@ -45,7 +46,7 @@ def build_request(
     registrations.register(objects.registered)
     module_state.apply(objects.module_state)
     env = objects.env or run.env
-    return registry.Request(
+    request = registry.Request(
         env=env,
         copies=copies,
         seeds=sequence,
@@ -54,14 +55,27 @@ def build_request(
         else arguments.join_arguments(run.env_kwargs, objects.arguments),
         failures=run.limits.max_env_failures,
         seen=Seen(run.policies, run.agent_id, run.net.critic == "central"),
-        images_apart=bool(run.net.parts) and objects.torso is None and run.net.torso in ("auto", *TORSOS),
+        images_apart=bool(run.net.parts) and objects.torso is None and run.net.torso in ("auto", *list_image_torsos()),
         first_index=objects.first_index + first,
         exclusive=bool(run.exclusive),
-        levels=(run.hierarchy.every, run.hierarchy.reach) if run.hierarchy.every else None,
         discrete=find_algorithm(run.algorithm).by_value,
         former_signals=None if run.revised_traffic else _make_former_signals,
         revised_adapters=bool(run.revised_adapters),
     )
+    for feature in list_features(run):
+        request = feature.adapt_request(request)
+    return request
+
+
+def make_stand_in(run: Run, env: Description) -> Description | Agents:
+    """Make what encodes observations and decodes actions for a trained policy, without an environment."""
+    if env.team is None:
+        return env
+    for feature in list_features(run):
+        stand_in = feature.make_stand_in(env)
+        if stand_in is not None:
+            return stand_in
+    return env.make_stand_in()
 
 
 def _make_former_signals(simulation: Simulation) -> Kind:

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.config.cloning import Q_TEMPERATURE
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.envs.description import Description, describe
 from slipstream.errors import ConfigError
 from slipstream.experience.collector import count_stacked_frames
-from slipstream.experience.replay_buffer.hindsight_levels import LOWER
 from slipstream.exploration.action_noise import ActionNoise, CorrelatedNoise, EpsilonGreedy
 from slipstream.exploration.counts import Counts
 from slipstream.exploration.interface import Exploration, Sample
@@ -24,6 +23,7 @@ from slipstream.exploration.ucb import UCB
 from slipstream.nets import distributions
 from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.assembly.environment import Described
+from slipstream.training.assembly.features import Feature, list_features
 from slipstream.training.assembly.network import AnyNetwork, Compiled
 
 
@@ -37,8 +37,7 @@ def make_exploration(run: Run, source: Described) -> Exploration:
     if run.explore == "none":
         return Exploration()
     if env.team is not None or env.two_players:
-        what = "a hierarchical agent (set hierarchy.every 0)" if run.hierarchy.every else run.env
-        raise ConfigError(f"explore: {run.explore} needs a single-agent environment; it does not support {what}")
+        raise ConfigError(f"explore: {run.explore} needs a single-agent environment; it does not support {run.env}")
     if run.explore == "ucb":
         return UCB(env.head.outputs, run.bonus)
     width = int(np.prod(env.shape)) // count_stacked_frames(env, run.normalize_observations)
@@ -58,15 +57,17 @@ def make_exploration(run: Run, source: Described) -> Exploration:
 
 def make_sampler(run: Run, network: AnyNetwork, head: distributions.Head, envs: int) -> Sample:
     """Make the function that samples actions from the network's outputs."""
-    sample = network.distribution.sample if isinstance(network, Compiled) else partial(distributions.sample, head)
-    if find_algorithm(run.algorithm).explore is None:
-        correlated = run.correlated_noise and head.kind in ("gaussian", "mixed")
-        return CorrelatedNoise(head, run.correlated_noise, run.algo.rollout_steps, sample) if correlated else sample
-    return (
-        EpsilonGreedy(head, envs, Q_TEMPERATURE * bool(run.teacher))
-        if is_value_based(run)
-        else ActionNoise(head, envs, sample)
-    )
+    sample: Sample = partial(distributions.sample, head)
+    if isinstance(network, Compiled):
+        sample = network.distribution.sample
+    if run.traits.explore is None:
+        if run.correlated_noise and head.kind in ("gaussian", "mixed"):
+            return CorrelatedNoise(head, run.correlated_noise, run.algo.rollout_steps, sample)
+        return sample
+    noise = EpsilonGreedy(head, envs) if is_value_based(run) else ActionNoise(head, envs, sample)
+    for feature in list_features(run):
+        feature.adapt_action_noise(noise)
+    return noise
 
 
 def marks_revisits(run: Run, env: Description) -> bool:
@@ -74,15 +75,12 @@ def marks_revisits(run: Run, env: Description) -> bool:
     return run.explore == "rnd" and not run.has_replay and is_discrete(env.observation_space)
 
 
-def compute_epsilons(run: Run, steps: int, rows: NDArray[np.int64], total: int) -> NDArray[np.float32]:
-    """Compute epsilon for the environments `rows`, out of `total` in the run.
-
-    A low-level policy acts at random only during the initial random steps. Otherwise noise would free it from walls,
-    and the high level would learn to set subgoals behind them.
-    """
-    shares = find_algorithm(run.algorithm).explore
-    assert shares is not None
-    epsilon = np.asarray(shares(run.algo, steps, run.total_steps, rows, total))
-    if run.hierarchy.every:
-        epsilon = np.where((rows % 2 == LOWER) & (epsilon < 1), np.float32(0), epsilon)
-    return epsilon
+def compute_epsilons(
+    run: Run, steps: int, rows: NDArray[np.int64], total: int, features: Sequence[Feature] = ()
+) -> NDArray[np.float32]:
+    """Compute epsilon for the environments `rows`, out of `total` in the run."""
+    assert run.traits.explore is not None
+    epsilons = np.asarray(run.traits.explore(run.algo, steps, run.total_steps, rows, total))
+    for feature in features:
+        epsilons = feature.adjust_epsilons(epsilons, rows)
+    return epsilons

@@ -41,12 +41,12 @@ def _sample_observations(run: Run, network: Compiled, env: Environment) -> Array
 
 def measure_density(run: Run, network: Compiled, env: Environment) -> float:
     """The fraction of the first convolution's windows that differ from the background in random play; 0 for an MLP."""
-    if not isinstance(network, CompiledPolicy) or network.convolutions is None:
+    if not isinstance(network, CompiledPolicy) or not network.kind.takes_images:
         return 0.0
     seen = _sample_observations(run, network, env)
     if run.net.background:
-        network.convolutions.set_background(seen)
-    return network.convolutions.measure_density(seen)
+        network.encoder.set_background(seen)
+    return network.encoder.measure_density(seen)
 
 
 def initialize(run: Run, flat: FlatNetwork, env: Environment, own_torso: bool = False) -> Traits:
@@ -65,14 +65,15 @@ def _initialize_orthogonal(run: Run, flat: FlatNetwork, env: Environment) -> Tra
     background = not run.normalize_observations and any(piece.name.endswith("background") for piece in flat.pieces)
     if isinstance(network, Compiled):
         network.flat.initialize(derive_weights_seed(run), network.initial_log_std)
-        convolutions = network.convolutions if isinstance(network, CompiledPolicy) else None
-        if convolutions is not None and background:
-            convolutions.set_background(_sample_observations(run, network, env))
+        images = isinstance(network, CompiledPolicy) and network.kind.takes_images
+        if isinstance(network, CompiledPolicy) and background:
+            network.encoder.set_background(_sample_observations(run, network, env))
         decaying = tuple((piece.offset, piece.end) for piece in flat.pieces if piece.decays)
-        return Traits(mlp=convolutions is None, images=convolutions is not None, decaying=decaying)
+        return Traits(mlp=not images, images=images, decaying=decaying)
 
     from slipstream.nets.policy import list_weight_decay_spans as decaying_of
-    from slipstream.nets.torsos import MLP, Joined
+    from slipstream.nets.torsos.joined import Joined
+    from slipstream.nets.torsos.mlp.module import MLP
     from slipstream.training.assembly.torch_network import has_torso, show_first
 
     if background:  # a torch module has its other weights from the start

@@ -17,6 +17,7 @@ from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.library import Library
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.nets.pieces import Piece
+from slipstream.nets.torsos.kind import list_torsos
 from slipstream.rollout import Array, Forward
 from slipstream.store.optimizer import TargetUpdate
 from slipstream.training.assembly import compute_path
@@ -80,7 +81,8 @@ def make_compiled_network(library: Library, run: Run, env: Description) -> Compi
     if critics is not None:
         return CompiledActorCritic(library, group.shape, group.head, net, critics, relative)
     if net.critic == "auto":
-        net = replace(net, critic="separate" if net.torso == "mlp" and net.core == "none" else "shared")
+        separate = list_torsos()[net.torso].has_own_critic and net.core == "none"
+        net = replace(net, critic="separate" if separate else "shared")
     return CompiledPolicy(library, group.shape, group.head, net, own=group.own, relative=relative)
 
 

@@ -11,6 +11,7 @@ from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.training.assembly.environment import Described, describe_critics
 from slipstream.training.assembly.exploration import make_exploration
+from slipstream.training.assembly.features import list_features
 
 
 def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
@@ -19,24 +20,24 @@ def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
     if run.normalize_observations and env.dtype == np.uint8:
         what = "8-bit images" if len(env.shape) > 1 else "images and numbers, or bytes"
         raise ConfigError(f"normalize_observations: the observations are {what}, scaled by 255 instead")
-    options = env.shape, run.normalize_observations, run.normalize_rewards, run.algo.gamma, run.normalize_epsilon
-    invariant, whole = run.unit_invariant, bool(run.whole_signal)
-    support = critics.support if (critics := describe_critics(run)) is not None else 0.0
-    if env.team is not None:
-        network, frozen = np.array(env.team.network), run.hierarchy.frozen
-        return Normalizers(
-            *options[:-1], network, run.normalize_epsilon, frozen, invariant=invariant, whole=whole, support=support
+    options = env.shape, run.normalize_observations, run.normalize_rewards, run.algo.gamma
+    invariant = run.unit_invariant
+    whole = bool(run.whole_signal)
+    critics = describe_critics(run)
+    support = 0.0 if critics is None else critics.support
+    normalizer: Normalizer | Normalizers
+    if env.team is None:
+        normalizer = Normalizer(*options, run.normalize_epsilon, invariant=invariant, whole=whole, support=support)
+        if run.net.relative_goals:  # otherwise the offset would not be 0 at the goal
+            normalizer.alike = locate_goals(env)
+    else:
+        networks = np.array(env.team.network)
+        normalizer = Normalizers(
+            *options, networks, run.normalize_epsilon, invariant=invariant, whole=whole, support=support
         )
-    # the achieved goal takes the place of the desired one
-    alike = locate_goals(env) if env.relabels and uses_hindsight(run) else None
-    if run.net.relative_goals:  # otherwise the offset would not be 0 at the goal
-        alike = locate_goals(env)
-    return Normalizer(*options, alike, invariant=invariant, whole=whole, support=support)
-
-
-def uses_hindsight(run: Run) -> bool:
-    """Whether the run uses hindsight experience replay (HER) where the environment has goals."""
-    return run.replay.hindsight != "none" if run.has_replay else bool(getattr(run.algo, "hindsight", 0))
+    for feature in list_features(run):
+        feature.adapt_normalizer(normalizer, env)
+    return normalizer
 
 
 def get_moment_sizes(run: Run, env: Described) -> tuple[int, ...]:

@@ -2,41 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import numpy as np
 
-from slipstream.config.registry import find_algorithm, find_sampler
+from slipstream.config.registry import find_sampler
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
-from slipstream.envs.core.goals import find_goals, make_goals
 from slipstream.envs.description import describe
-from slipstream.envs.wrappers import hierarchy
-from slipstream.errors import ConfigError
 from slipstream.experience import inference_client
 from slipstream.experience.collector import Collector, count_stacked_frames
-from slipstream.experience.hindsight_rollouts import HindsightRollouts
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.experience.replay_buffer.batches import Inserter, ReplayBatches
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer, describe_row
 from slipstream.experience.replay_buffer.demonstrations import Demonstrations
-from slipstream.experience.replay_buffer.hindsight import Hindsight
-from slipstream.experience.replay_buffer.hindsight_levels import LevelsHindsight
-from slipstream.experience.replay_buffer.hindsight_sampling import HindsightSampling
 from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing
 from slipstream.experience.schedules import SCHEDULES
-from slipstream.rollout import Environment, Rollout, Shapes, allocate_aligned, get_rollout_shapes
+from slipstream.rollout import Environment, Rollout, RolloutTransform, Shapes, allocate_aligned, get_rollout_shapes
 from slipstream.store.parameters import Store
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.exploration import make_sampler, marks_revisits
+from slipstream.training.assembly.features import list_features, needs_raw_observations
 from slipstream.training.assembly.network import AnyNetwork, Compiled
-from slipstream.training.assembly.normalization import get_moment_sizes, uses_hindsight
+from slipstream.training.assembly.normalization import get_moment_sizes
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.worker_context import WorkerContext
-
-RolloutTransform = Callable[[Rollout, np.random.Generator], Rollout]
 
 
 def get_ring_shapes(run: Run, source: Described, policy: AnyNetwork) -> tuple[Shapes, int]:
@@ -100,8 +92,8 @@ def make_source(
 def _make_batch_transforms(context: WorkerContext, env: Described, buffer: ReplayBuffer) -> Iterator[Transform]:
     """Make the transforms of batches from the replay buffer, in their order."""
     run, described = context.run, describe(env)
-    if (her := make_her(run, env, buffer)) is not None:
-        yield HindsightSampling(her, run.replay.moved, run.replay.filtered)
+    for feature in list_features(run):
+        yield from feature.make_batch_transforms(env, buffer)
     if run.replay.demonstrations:
         yield Demonstrations(
             context.home / demonstrations.FILE,
@@ -116,86 +108,34 @@ def _make_batch_transforms(context: WorkerContext, env: Described, buffer: Repla
 
 def make_rollout_transforms(run: Run, env: Described, normalizer: Normalizer | Normalizers) -> list[RolloutTransform]:
     """Make the transforms that a rollout passes before its gradients are computed, in their order."""
-    her = make_rollout_her(run, env)
-    if her is None:
-        return []
+    transforms: list[RolloutTransform] = []
+    for feature in list_features(run):
+        transforms += feature.make_rollout_transforms(env)
 
-    def normalize_rollout(rollout: Rollout, rng: np.random.Generator) -> Rollout:  # goals are relabelled in raw units
+    def normalize_rollout(rollout: Rollout, rng: np.random.Generator) -> Rollout:
         obs = rollout.obs.reshape(-1, *rollout.obs.shape[2:])
         normalizer.observations(obs, out=obs)
         return rollout
 
-    return [her, normalize_rollout] if normalizer.obs else [her]
-
-
-def make_her(run: Run, env: Described, memory: ReplayBuffer) -> Hindsight | None:
-    """Make the replay buffer's HER, if the run uses it and the environment has goals."""
-    kind = run.replay.hindsight
-    if kind == "none":
-        return None
-    levels = env if isinstance(env, hierarchy.Levels) else None
-    goals = find_goals(env) if levels is None else make_goals(levels.level.all, levels.level.env)
-    if goals is None:
-        if kind != "auto":
-            raise ConfigError(
-                f"replay.hindsight: {kind!r} is for goal-conditioned environments, whose observations are a Dict with "
-                f"achieved_goal and desired_goal, not for {run.env}"
-            )
-        return None
-    if run.n_step > 1 or run.chain is not None:
-        what = f"algo.n_step: {run.n_step}" if run.n_step > 1 else f"net.core: {run.net.core!r}"
-        raise ConfigError(f"{what} is incompatible with replay.hindsight: {kind}, whose goals are for single steps")
-    options = "future" if kind == "auto" else kind, run.replay.relabelled, run.reward_scale, run.algo.gamma
-    if levels is not None:
-        if run.replay.filtered:
-            raise ConfigError(
-                "replay.filtered: true is for non-hierarchical agents, not with hierarchy.every "
-                f"{run.hierarchy.every}; "
-                "set it to false"
-            )
-        return LevelsHindsight(memory, goals, *options, levels.level)
-    return Hindsight(memory, goals, *options)
-
-
-def make_rollout_her(run: Run, env: Described) -> HindsightRollouts | None:
-    """Make the HER for on-policy rollouts, if the algorithm uses it.
-
-    Raises:
-        ConfigError: the environment has none, or an option is incompatible with it.
-    """
-    times = 0 if run.has_replay else getattr(run.algo, "hindsight", 0)
-    if not times:
-        return None
-    goals = find_goals(env)
-    if goals is None:
-        raise ConfigError(
-            f"algo.hindsight: {times} is for goal-conditioned environments, whose observations are a Dict with "
-            "achieved_goal "
-            f"and desired_goal, not for {run.env}"
-        )
-    for name, value, plain in (
-        ("normalize_rewards", run.normalize_rewards, False),
-        ("net.core", run.net.core, "none"),
-    ):
-        if value != plain:
-            raise ConfigError(f"{name}: {value} is incompatible with algo.hindsight, which changes the observations")
-    return HindsightRollouts(goals, times, run.reward_scale)
+    if transforms and normalizer.obs and needs_raw_observations(run):
+        transforms.append(normalize_rollout)
+    return transforms
 
 
 def keeps_behaviour(run: Run) -> bool:
     """Whether rollouts hold the probabilities of the actions taken: they are learned from by another policy."""
-    return not run.has_replay and (run.processes.has_learner or run.decoupled or getattr(run.algo, "hindsight", 0) > 0)
+    if run.has_replay:
+        return False
+    return run.processes.has_learner or run.decoupled or needs_raw_observations(run)
 
 
 def normalizes_late(run: Run) -> bool:
     """Whether rollouts stay raw until the statistics of their whole batch are known; see `Normalizer.include`."""
-    parts = run.processes.is_scheduled or (
-        run.processes.joint_batch and find_algorithm(run.algorithm).prepare is not None
-    )
-    normalizes = run.unit_invariant and (run.normalize_observations or run.normalize_rewards)
-    return (
-        parts and normalizes and not uses_hindsight(run) and run.explore != "counts"
-    )  # those add to normalized rewards
+    if not (run.unit_invariant and (run.normalize_observations or run.normalize_rewards)):
+        return False
+    if needs_raw_observations(run) or run.explore == "counts":  # these add to normalized rewards
+        return False
+    return run.processes.is_scheduled or (run.processes.joint_batch and run.traits.prepare is not None)
 
 
 def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment, number: int = 0) -> Collector:
@@ -207,7 +147,7 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
 
         act = make_torch_forward(network, whole=True)[0]
     key = (context.index, context.incarnation, *((number,) if number else ()))
-    deferred = run.has_replay or uses_hindsight(run)  # the learner normalizes
+    deferred = run.has_replay or needs_raw_observations(run)  # the learner normalizes
     sampler = make_sampler(run, network, env.head, envs)
     selector = policy.exploration.selector(sampler, run.algo.rollout_steps, envs, deferred)
     return Collector(

@@ -19,8 +19,8 @@ from slipstream.envs.core import registrations
 from slipstream.envs.multi_agent import pettingzoo_envs
 from slipstream.errors import ConfigError
 from slipstream.nets.pieces import Piece
+from slipstream.nets.policy_file import LEFT_OUT, OPTIONS, PolicyFile
 from slipstream.rollout import Array
-from slipstream.store.policy_file import OPTIONS, PolicyFile
 from slipstream.training.assembly.environment import describe_critics
 from slipstream.training.assembly.user_objects import locate_callables, resolve_environment
 
@@ -38,7 +38,8 @@ def collect_policy_contents(
     options = {name: config[name] for name in OPTIONS} | _find_equivalent_algorithm(run)
     custom = run.net.torso if not run.net.torso.isalnum() else ""
     options["net"]["torso"] = "auto" if custom else run.net.torso
-    options["hierarchy"] |= {"lower": "", "frozen": False}
+    for (section, name), default in LEFT_OUT.items():
+        options[section][name] = default
     if objects.torso is not None:
         custom = locate_callables(objects)["torso"]["defined"]
     stored = objects.env is None and not any(isinstance(v, arguments.External) for v in run.env_kwargs.values())

@@ -6,67 +6,48 @@ The environment and network are created once for this, which also rejects option
 from __future__ import annotations
 
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, cast
 
 import numpy as np
 from gymnasium import spaces
 from numpy.typing import NDArray
 
-from slipstream.config.checks import list_unused_options
 from slipstream.config.process_layout import Topology
-from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
-from slipstream.config.values import Json
+from slipstream.config.unused_options import Built, list_unused_options
 from slipstream.envs import description, registry
 from slipstream.envs.board_games import rows as boards
-from slipstream.envs.board_games.programs import make_program
-from slipstream.envs.core import instances, module_state
 from slipstream.envs.core.fingerprint import compute_fingerprint
-from slipstream.envs.core.goals import (
-    REACHED,
-    WANTED,
-    GoalFunction,
-    find_goals,
-    find_needed_info,
-    find_outermost_method,
-)
-from slipstream.envs.core.infos import KeptInfo
-from slipstream.envs.core.kept_env import KEPT
-from slipstream.envs.core.native_vector import UNDECLARED_MODE, FirstOfBatch, Native
-from slipstream.envs.core.spaces import is_image, list_leaves
-from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.core.native_vector import Native
 from slipstream.envs.multi_agent import rows as agents
 from slipstream.envs.space_changes import list_space_changes
-from slipstream.envs.turn_based.alternating import Alternating
-from slipstream.envs.turn_based.rows import Turns, count_players
-from slipstream.envs.wrappers.hierarchy import Levels
-from slipstream.errors import ConfigError, explain_read_errors, format_one_line
+from slipstream.envs.turn_based.rows import Turns
+from slipstream.errors import ConfigError, explain_read_errors
 from slipstream.experience import inference_client
 from slipstream.experience.logs.observation_check import check_observations
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.experience.replay_buffer.buffer import count_buffer_bytes as memory_size
 from slipstream.experience.replay_buffer.buffer import describe
 from slipstream.experience.rollout_queue import count_slot_bytes
-from slipstream.nets.kernels.definitions import find_edited_update_path
 from slipstream.nets.kernels.library import Library
 from slipstream.rollout import Environment
-from slipstream.store import checkpoint
 from slipstream.store.layout import Layout
 from slipstream.store.optimizer import get_state_layout
-from slipstream.training.assembly import compute_path, low_level_policy
+from slipstream.training.assembly import compute_path, setup_messages
 from slipstream.training.assembly.environment import describe_critics, make_environment
+from slipstream.training.assembly.features import Setup, list_features
 from slipstream.training.assembly.fine_tuning import source, transfer
-from slipstream.training.assembly.initial_weights import initialize
-from slipstream.training.assembly.network import AnyNetwork, make_flat_network, target_update
-from slipstream.training.assembly.normalization import get_moment_sizes, uses_hindsight
+from slipstream.training.assembly.initial_weights import Traits, initialize
+from slipstream.training.assembly.network import AnyNetwork, FlatNetwork, make_flat_network, target_update
+from slipstream.training.assembly.normalization import get_moment_sizes
 from slipstream.training.assembly.pipeline import (
     describe_buffer_row,
     get_inference_shapes,
     get_ring_shapes,
-    make_rollout_her,
 )
+from slipstream.training.assembly.run_parts import RunParts
 from slipstream.training.assembly.updates import (
     count_exchanged_sums,
     get_weight_decay,
@@ -74,10 +55,12 @@ from slipstream.training.assembly.updates import (
     make_kl_control,
 )
 
+MAX_CHECKSUMMED_PIECES = 1_000  # for more parameters, a checksum of each would make the recording too large
+
 
 def plan_store(
     run: Run, objects: UserObjects, directory: Path | None = None
-) -> tuple[Layout, NDArray[np.float32], Json]:
+) -> tuple[Layout, NDArray[np.float32], RunParts]:
     """Return the store's layout, the initial weights, and a description of the run's parts.
 
     `directory` is the run's, where it keeps its demonstrations.
@@ -87,138 +70,151 @@ def plan_store(
 
         device.check_device(run.device)
     with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0), training=True)) as env:
-        return _build_layout(run, objects, env, directory)
-
-
-def _build_layout(
-    run: Run, objects: UserObjects, env: Environment, directory: Path | None
-) -> tuple[Layout, NDArray[np.float32], Json]:
-    check_opponents(run, env)
-    make_rollout_her(run, env)
-    flat = make_flat_network(run, objects, env)
-    policy, places, weights, traits = (
-        flat.network,
-        flat.pieces,
-        flat.weights,
-        initialize(run, flat, env, objects.torso is not None or "." in run.net.torso),
-    )
-    started, warnings = "", list(env.warnings) if isinstance(env, agents.Agents) else []
-    if run.init:
-        trained = source.read(run.init, directory)
-        started = transfer.put_weights(trained, run, description.describe(env), flat)
-        with explain_read_errors(f"init: {run.init} has no valid spaces"):
-            before = description.read_description({"environment": trained.description})
-        warnings += list_space_changes(before, description.describe(env)) if before is not None else []
-        if directory is not None and not (directory / source.FILE).exists():
-            trained.write(directory / source.FILE)
-    if run.teacher == "log" and directory is not None and not checkpoint.list_checkpoints(directory):
-        warnings += check_observations(checkpoint.read_part(directory / source.EXAMPLES_FILE)[1]["obs"], env, "init")
-    if run.hierarchy.lower:
-        level = low_level_policy.read(run, directory)
-        low_level_policy.copy_into_weights(level, places, weights, run.hierarchy.lower)
-        if directory is not None:
-            low_level_policy.save_in_run(level, directory)
-    notes = keep_info(run, env)
-    if run.stagger and not isinstance(env, Copies):
-        warnings.append(f"stagger: {run.stagger} changes nothing, as the environment is vectorized or multi-agent")
-    taken, left = (format_one_line(", ".join(names)) for names in module_state.apply(objects.module_state))
-    if taken:
-        notes.append(f"the workers take {taken} from this program; only env_kwargs are stored with the run")
-    if left:
-        warnings.append(
-            f"{left}: this program has another value than the workers, where the module's own code sets it; if it is "
-            "a setting, pass it in env_kwargs"
-        )
-    if run.backend == "process" and objects.module_state and objects.module_state.edited:
-        warnings.append(
-            f"{', '.join(objects.module_state.edited)}: the file has changed since this program imported it. Workers "
-            "train the new code, and this program evaluates the old; reload the module, or restart the program"
-        )
-    if isinstance(batch := env.batch if isinstance(env, FirstOfBatch) else env, Native) and not batch.declares_mode:
-        warnings += [UNDECLARED_MODE] * registry.find_family(objects.env or run.env).wraps
-    described = description.describe(env)
-    goals = described.goals or bool(run.hierarchy.every)
-    path = compute_path.choose(run, objects, described)
-    if compute_path.is_modified(run):
-        notes.append(compute_path.describe_compute_path(path))
-    elif run.kernels and compute_path.get_kernels(run) is None:
-        notes.append(f"this run is slower than it could be: {compute_path.describe_compute_path(path)}")
-    if isinstance(path, Library) and (file := find_edited_update_path()):
-        notes.append(f"every update is made in Python, as {file} has been edited")
-    parts: Json = {
-        "environment": described.to_dict(),
-        "fingerprint": _fingerprint_environment(run, objects, env),
-        "observations": {"shape": list(env.shape), "dtype": str(env.dtype)},
-        "actions": {"kind": env.head.kind, "sizes": list(env.head.sizes)},
-        "parameters": sum(int(np.prod(p.shape)) for p in places),
-        "pieces": [[p.name, list(p.shape), p.offset] for p in places],
-        "moment_sizes": get_moment_sizes(run, env),
-        "kernels": compute_path.get_kernels(run) is not None,
-        "compiled": isinstance(path, Library),
-        "path": compute_path.describe_compute_path(path) + f"; torch learns on {run.device}" * (run.device != "cpu"),
-        "init": started,
-        "said": [*describe_scaling(run, described), *notes, *describe_shortened_episodes(run)],
-        "ignored": [*list_unused_options(run, traits.mlp, env.head.deviations > 0, traits.images, goals), *warnings],
-    }
-    if isinstance(env, agents.Agents):
-        parts["agents"] = env.names
-        parts["networks"] = {
-            p.name: [env.names[i] for i in np.flatnonzero(env.network == g)] for g, p in enumerate(env.parts)
-        }
-    replay = (0, 0)
-    if run.has_replay:
+        _check_turns(run, env)
+        flat = make_flat_network(run, objects, env)
+        traits = initialize(run, flat, env, own_torso=objects.torso is not None or "." in run.net.torso)
+        setup = Setup(objects, directory, env, flat.pieces, flat.weights)
+        if isinstance(env, agents.Agents):
+            setup.warnings += env.warnings
+        if run.init:
+            _take_source_policy(run, setup, flat)
+        for feature in list_features(run):
+            feature.set_up(setup)
         if run.replay.demonstrations:
-            check_demonstrations(run, env)
-            if directory is not None and not (directory / demonstrations.FILE).exists():
-                arrays = demonstrations.load(run.replay.demonstrations, described.encoder, described.decoder)
-                parts["ignored"] += check_observations(arrays["obs"], env, demonstrations.FIELD)
-                demonstrations.keep(arrays, directory)
-        row, stack = describe_buffer_row(run, env, policy)
-        rows = run.replay_rows // env.agents
-        if rows < run.least_rows:
-            least = run.least_rows * env.agents * run.worker_count * run.copies
-            raise ConfigError(
-                f"replay.capacity: {run.replay.capacity} is too small for {env.agents} agents in each of {run.copies} "
-                f"copies of {run.worker_count} actors: the minimum is {least}"
-            )
-        replay = rows, memory_size(row, run.worker_count, rows, sum(get_moment_sizes(run, env)))
-        parts["memory"] = describe(row, stack)
+            _keep_demonstrations(run, setup)
+        return _plan_layout(run, env, flat, traits), flat.weights, _describe_parts(run, setup, flat.network, traits)
+
+
+def _check_turns(run: Run, env: Environment) -> None:
+    algorithm = run.traits
+    if isinstance(env, Turns) and not (algorithm.TURNS or algorithm.REPLAY or algorithm.DEFAULTS_OF == "nstep_q"):
+        raise ConfigError(
+            f"algorithm: {run.algorithm!r} lacks `TURNS = True`, and players of {run.env} wait for their turn"
+        )
+
+
+def _take_source_policy(run: Run, setup: Setup, flat: FlatNetwork) -> None:
+    """Start from the weights that `init` names, and keep a copy of them in the run's directory."""
+    trained = source.read(run.init, setup.directory)
+    described = description.describe(setup.env)
+    setup.start = transfer.put_weights(trained, run, described, flat)
+    with explain_read_errors(f"init: {run.init} has no valid spaces"):
+        before = description.read_description({"environment": trained.description})
+    if before is not None:
+        setup.warnings += list_space_changes(before, described)
+    if setup.directory is not None and not (setup.directory / source.FILE).exists():
+        trained.write(setup.directory / source.FILE)
+
+
+def _keep_demonstrations(run: Run, setup: Setup) -> None:
+    check_demonstrations(run, setup.env)
+    if setup.directory is None or (setup.directory / demonstrations.FILE).exists():
+        return
+    described = description.describe(setup.env)
+    arrays = demonstrations.load(run.replay.demonstrations, described.encoder, described.decoder)
+    setup.warnings += check_observations(arrays["obs"], setup.env, demonstrations.FIELD)
+    demonstrations.keep(arrays, setup.directory)
+
+
+def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits) -> RunParts:
+    env = setup.env
+    described = description.describe(env)
+    path = compute_path.choose(run, setup.objects, described)
+    setup_messages.add_module_messages(run, setup)
+    built = Built(run, traits.mlp, env.head.deviations > 0, traits.images, described.goals or described.has_levels)
+    parts = RunParts(
+        environment=described.to_dict(),
+        fingerprint=_fingerprint_environment(run, setup.objects, env),
+        observations={"shape": list(env.shape), "dtype": str(env.dtype)},
+        actions={"kind": env.head.kind, "sizes": list(env.head.sizes)},
+        parameters=sum(piece.end - piece.offset for piece in setup.pieces),
+        pieces=[(piece.name, list(piece.shape), piece.offset) for piece in setup.pieces],
+        moment_sizes=get_moment_sizes(run, env),
+        kernels=compute_path.get_kernels(run) is not None,
+        compiled=isinstance(path, Library),
+        path=compute_path.describe_compute_path(path),
+        init=setup.start,
+        messages=[
+            *setup_messages.describe_scaling(run, described),
+            *setup.messages,
+            *setup_messages.describe_unusual_compute_path(run, path),
+            *setup_messages.describe_shortened_episodes(run),
+        ],
+        warnings=[
+            *list_unused_options(built),
+            *setup.warnings,
+            *setup_messages.list_environment_warnings(run, setup.objects, env),
+        ],
+    )
+    if run.device != "cpu":
+        parts.path += f"; torch learns on {run.device}"
+    if isinstance(env, agents.Agents):
+        parts.agents = env.names
+        for number, group in enumerate(env.parts):
+            parts.networks[group.name] = [env.names[agent] for agent in np.flatnonzero(env.network == number)]
+    if run.has_replay:
+        parts.memory = describe(*describe_buffer_row(run, env, network))
+    return parts
+
+
+def _plan_layout(run: Run, env: Environment, flat: FlatNetwork, traits: Traits) -> Layout:
+    network = flat.network
+    size = len(flat.weights)
     replicas = run.worker_count if run.update_rule.replicated else 0
-    networks, projected = policy.beginnings, (critics := describe_critics(run)) is not None and critics.support
-    made = Layout(
-        weights=len(weights),
-        optimizer=get_state_layout(
-            run.algo.optimizer,
-            len(weights),
-            run.rule_options,
-            target_update(run) is not None,
-            replicas,
-            by_kl=make_kl_control(run) is not None,
-        ),
+    has_target = target_update(run) is not None
+    by_kl = make_kl_control(run) is not None
+    layout = Layout(
+        weights=size,
+        optimizer=get_state_layout(run.algo.optimizer, size, run.rule_options, has_target, replicas, by_kl=by_kl),
         moments=sum(get_moment_sizes(run, env)),
         workers=run.worker_count + len(run.processes.hubs),
         offers=run.update_rule.meets,
         in_place=run.update_rule.in_place,
         checksums=run.check_reads,
-        uplink=_plan_uplink(run, len(weights)),
-        rollouts=_plan_ring(run, env, policy),
-        replay=replay,
-        questions=run.halves * inference_client.count_mailbox_bytes(get_inference_shapes(run, env, policy))
-        if run.split.inference == "server"
-        else 0,
-        pieces=tuple(p.offset for p in places) if len(places) <= 1000 else (),
+        uplink=_plan_uplink(run, size),
+        rollouts=_plan_ring(run, env, network),
+        replay=_plan_replay_buffer(run, env, network),
         learners=run.replay.learners,
         replicas=replicas,
-        resting=policy.resting,
-        decaying=traits.decaying if get_weight_decay(run) else (),
-        kept=run.slots_per_actor if run.processes.topology is Topology.ROUNDS else 0,
-        sums=count_exchanged_sums(run, len(networks)),
-        networks=networks if len(networks) > 1 else (),
-        unit_columns=tuple(
-            (p.offset, *p.shape) for p in places if projected and p.name.split(".")[-2:-1] == ["weights"]
-        ),
+        resting=network.resting,
+        sums=count_exchanged_sums(run, len(network.beginnings)),
+        unit_columns=_list_unit_columns(run, flat),
     )
-    return made, weights, parts
+    if run.split.inference == "server":
+        mailbox = inference_client.count_mailbox_bytes(get_inference_shapes(run, env, network))
+        layout = replace(layout, questions=run.halves * mailbox)
+    if len(flat.pieces) <= MAX_CHECKSUMMED_PIECES:
+        layout = replace(layout, pieces=tuple(piece.offset for piece in flat.pieces))
+    if get_weight_decay(run):
+        layout = replace(layout, decaying=traits.decaying)
+    if run.processes.topology is Topology.ROUNDS:
+        layout = replace(layout, kept=run.slots_per_actor)
+    if len(network.beginnings) > 1:
+        layout = replace(layout, networks=network.beginnings)
+    return layout
+
+
+def _list_unit_columns(run: Run, flat: FlatNetwork) -> tuple[tuple[int, ...], ...]:
+    """See `Layout.unit_columns`: the weights of categorical critics."""
+    critics = describe_critics(run)
+    if critics is None or not critics.support:
+        return ()
+    return tuple((piece.offset, *piece.shape) for piece in flat.pieces if piece.name.split(".")[-2:-1] == ["weights"])
+
+
+def _plan_replay_buffer(run: Run, env: Environment, network: AnyNetwork) -> tuple[int, int]:
+    """Return the rows of each actor in the replay buffer, and its bytes."""
+    if not run.has_replay:
+        return 0, 0
+    rows = run.replay_rows // env.agents
+    if rows < run.least_rows:
+        least = run.least_rows * env.agents * run.worker_count * run.copies
+        raise ConfigError(
+            f"replay.capacity: {run.replay.capacity} is too small for {env.agents} agents in each of {run.copies} "
+            f"copies of {run.worker_count} actors: the minimum is {least}"
+        )
+    row, _ = describe_buffer_row(run, env, network)
+    return rows, memory_size(row, run.worker_count, rows, sum(get_moment_sizes(run, env)))
 
 
 def _fingerprint_environment(run: Run, objects: UserObjects, env: Environment) -> str | None:
@@ -229,112 +225,24 @@ def _fingerprint_environment(run: Run, objects: UserObjects, env: Environment) -
     return compute_fingerprint(own[0], callable(objects.env)) if own else None
 
 
-def keep_info(run: Run, env: Environment) -> list[str]:
-    """Make an environment keep the `info` that HER passes to `compute_reward`, and return notes for the user.
-
-    Raises:
-        ConfigError: it has goals that HER cannot relabel.
-    """
-    if not uses_hindsight(run):
-        return []
-    if isinstance(env, Levels) and run.hindsight_info and find_needed_info(env.level.env):
-        return ["compute_reward reads info, which is empty when HER relabels the steps of a hierarchical agent"]
-    if isinstance(env, Copies) and find_goals(env) is not None and run.hindsight_info:
-        shapes = find_needed_info(env.envs[0])
-        env.kept_info = KeptInfo(shapes, env.copies) if shapes else None
-    return []
-
-
 def copy_reward_model(run: Run, objects: UserObjects) -> bytes:
-    """A copy of a closed environment for learners to call `compute_reward` on, where the real one exists once.
-
-    Raises:
-        ConfigError: its `compute_reward` needs the open environment.
-    """
-    rows: Any = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0))
-    with closing(rows):
-        env = rows.level.env if isinstance(rows, Levels) else rows.envs[0]
-        obs, _ = env.reset(seed=0)
-        info = {key: np.zeros(shape) for key, shape in objects.description.info.items()}
-        arguments = obs[REACHED], obs[WANTED], info
-        expected = cast(GoalFunction, find_outermost_method(env, "compute_reward"))(*arguments)
-    KEPT.close()
-    try:
-        data = instances.pickle_environment(env, hollow=True)
-        if cast(GoalFunction, find_outermost_method(instances.copy_of(data), "compute_reward"))(*arguments) == expected:
-            return data
-        why = "it gives another reward"
-    except Exception as e:
-        why = f"{type(e).__name__}: {e}"
-    raise ConfigError(
-        f"hindsight: compute_reward does not work on a closed copy of the environment ({why}), and with workers=1, "
-        "copies=1 no second one is opened. Give exclusive=False, or replay.hindsight none"
-    )
+    """Return `UserObjects.reward_model`, for objects that have the environment's description."""
+    for feature in list_features(run):
+        if model := feature.copy_reward_model(objects):
+            return model
+    return b""
 
 
-def make_initial_moments(run: Run, parts: Json, directory: Path | None = None) -> NDArray[np.float64]:
-    """The statistics that a run begins with, after `plan_store` has described its parts."""
+def make_initial_moments(run: Run, parts: RunParts, directory: Path | None = None) -> NDArray[np.float64]:
+    """Make the statistics that a run begins with, after `plan_store` has described its parts."""
     if run.init:
-        return transfer.transfer_moments(
-            source.read(run.init, directory), run, parts["moment_sizes"], len(parts.get("networks", [0]))
-        )
-    sizes = tuple(parts["moment_sizes"])
-    return (
-        low_level_policy.load_moments(low_level_policy.read(run, directory), sizes)
-        if run.hierarchy.lower
-        else np.zeros(sum(sizes))
-    )
-
-
-def describe_scaling(run: Run, env: description.Description) -> list[str]:
-    """Describe how observations are scaled for the network, if they are."""
-    if env.images_apart:
-        return ["images among the observations go through convolutions, the rest through an MLP"]
-    if env.dtype == np.uint8:
-        return [f"observations {tuple(env.shape)} are bytes: the network sees them divided by 255"]
-    space = env.observation_space
-    if env.team is None and isinstance(space, spaces.Dict | spaces.Tuple) and any(map(is_image, list_leaves(space))):
-        return ["images among the observations are divided by 255, and joined to the rest as numbers"]
-    if run.normalize_observations and not run.unit_invariant:  # else the derived configuration says so
-        return ["observations are normalized by their running mean and deviation"]
-    return []
-
-
-def describe_shortened_episodes(run: Run) -> list[str]:
-    """Explain that training returns do not cover whole episodes, if that is so."""
-    said = f"returns and successes are of episodes cut off after {run.time_limit} steps; evaluations play whole ones"
-    return [said] if run.time_limit else []
-
-
-def check_opponents(run: Run, env: Environment) -> None:
-    """Reject a pool where there is no opponent.
-
-    Raises:
-        ConfigError: the environment is no game, the policy is recurrent, or an anchor cannot play.
-    """
-    algorithm = find_algorithm(run.algorithm)
-    if isinstance(env, Turns) and not (algorithm.TURNS or algorithm.REPLAY or algorithm.DEFAULTS_OF == "nstep_q"):
-        raise ConfigError(
-            f"algorithm: {run.algorithm!r} lacks `TURNS = True`, and players of {run.env} wait for their turn"
-        )
-    if run.self_play == "mirror":
-        return
-    if not isinstance(env, boards.Boards | Turns) or env.head.kind != "categorical" or count_players(env) < 2:
-        raise ConfigError(
-            f"self_play: {run.self_play!r} is for games of two players or more with discrete moves, "
-            f"which {run.env} is not"
-        )
-    if run.net.core != "none":
-        raise ConfigError(
-            f"net.core: {run.net.core!r} is incompatible with self_play: {run.self_play}: opponents keep no hidden "
-            "state; use none, or self_play: mirror"
-        )
-    for anchor in run.pool.anchors:
-        if anchor == "random":
-            continue
-        if isinstance(env, Turns | Alternating):
-            raise ConfigError(f"pool.anchors: {anchor!r} cannot play {run.env}; only random can")
-        make_program(anchor, env.game, np.random.default_rng(0), "pool.anchors")
+        networks = max(1, len(parts.networks))
+        return transfer.transfer_moments(source.read(run.init, directory), run, list(parts.moment_sizes), networks)
+    for feature in list_features(run):
+        moments = feature.make_initial_moments(parts.moment_sizes, directory)
+        if moments is not None:
+            return moments
+    return np.zeros(sum(parts.moment_sizes))
 
 
 def check_demonstrations(run: Run, env: Environment) -> None:

@@ -15,7 +15,8 @@ from slipstream.nets.cores import LSTM, Accelerator
 from slipstream.nets.kernels.definitions import find_edited_file
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.policy import Policy, initialize
-from slipstream.nets.torsos import MLP, remember_background
+from slipstream.nets.torsos.joined import remember_background
+from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
 from slipstream.training.assembly.architecture import (
     derive_weights_seed,

@@ -45,7 +45,7 @@ class FinishedRun:
         self.state = self.loaded.state
         self.run: Run = run_from_dict(self.state["config"])
         self.env = description.read_description(self.state["parts"])
-        self.teacher_name = f"the controller {name_controller(self.run.init)}"
+        self.init_name = f"the controller {name_controller(self.run.init)}"
 
     @property
     def final_policy(self) -> SavedPolicy:
@@ -109,9 +109,9 @@ class FinishedRun:
             rules[f"the policy {against}"] = Rule(partial(players.ForeignPolicyPlayer, against))
         teacher = self.objects.controller or self.run.init
         if self.run.teacher == "controller" and teacher != against:
-            if self.teacher_name in rules:
-                self.teacher_name += " of init"
-            rules[self.teacher_name] = _make_controller_rule(teacher)
+            if self.init_name in rules:
+                self.init_name += " of init"
+            rules[self.init_name] = _make_controller_rule(teacher)
         return rules
 
     def find_refusal(self) -> str:

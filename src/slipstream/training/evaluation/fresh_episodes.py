@@ -77,7 +77,7 @@ def list_quotas(finished: FinishedRun, validation: bool) -> dict[str, Quota]:
         quotas[CLONE] = make_quota(finished.clone)
     if not validation:
         quotas |= {name: Quota(rule.make, episodes, traced=True) for name, rule in finished.rules.items()}
-    if not (run.teacher and is_value_based(run)):  # whose samples are epsilon-greedy
+    if finished.clone is None or not is_value_based(run):  # whose samples are epsilon-greedy
         quotas[SAMPLED] = make_quota(finished.final_policy, deterministic=False)
     if validation:
         return quotas

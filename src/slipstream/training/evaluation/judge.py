@@ -124,7 +124,7 @@ def _estimate_players(finished: FinishedRun, played: Played) -> dict[str, Estima
     """Estimate each player that has a return. The catastrophes of training speak only against the run's policies."""
     own = (DETERMINISTIC, SAMPLED, CLONE, *finished.kept_policies)
     earlier = dict.fromkeys(own, finished.earlier_returns)
-    earlier[finished.teacher_name] = [finished.cloning_returns.get("controller", [])]
+    earlier[finished.init_name] = [finished.cloning_returns.get("controller", [])]
     return {
         name: estimate_player(episodes, earlier.get(name, ()))
         for name, episodes in _drop_later_cycles(played).items()
@@ -254,7 +254,7 @@ def _add_comparisons(
     """Compare the policy with the rules, random play and the best constant action; name those that have no return."""
     assert finished.env is not None
     constants = players.list_constant_actions(finished.env)
-    stand_ins = {finished.teacher_name: finished.cloning_returns.get("controller")}
+    stand_ins = {finished.init_name: finished.cloning_returns.get("controller")}
     if not finished.run.time_limit:
         stand_ins[players.RANDOM_PLAY] = list(finished.random_returns)
     compared = {}
@@ -292,7 +292,7 @@ def _judge_training_episodes(finished: FinishedRun, reason: str) -> Verdict:
     if finished.clone is None:
         others |= {players.RANDOM_PLAY: list(finished.random_returns), "constant actions": []}
     else:
-        others[finished.teacher_name if cloning else "the clone"] = cloning.get("controller", [])
+        others[finished.init_name if cloning else "the clone"] = cloning.get("controller", [])
     comparisons = [
         compare_players(own, estimate_returns(returns), name, seeds_pair=False)
         for name, returns in others.items()

@@ -24,6 +24,7 @@ from slipstream.envs.description import describe
 from slipstream.envs.external import StandIn
 from slipstream.errors import ArgumentError, ConfigError, abbreviate_value
 from slipstream.store.parameters import Store
+from slipstream.training import requeue
 from slipstream.training.assembly.architecture import resolve_architecture
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.callbacks import EVENTS, Callbacks
@@ -33,18 +34,19 @@ from slipstream.training.external.episode import AgentEpisode, Controller, Train
 from slipstream.training.external.first_episodes import FirstEpisodes
 from slipstream.training.external.options import make_external_plan, read_external_request
 from slipstream.training.live_run import LiveRun
+from slipstream.training.new_run import finalize_plan, open_run
+from slipstream.training.pending import Pending
 from slipstream.training.segments import Segments
-from slipstream.training.session import probe, requeue
+from slipstream.training.session import probe
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import make_directory
-from slipstream.training.train import Pending, open_run
 from slipstream.training.trained.loading import load
 from slipstream.training.trained.policy import Policy, check_spaces
 from slipstream.training.workers.job import Job
 from slipstream.training.workers.lifecycle import Life, run_lifecycle
 
 if TYPE_CHECKING:
-    from slipstream.training.external.cloning_episodes import CloningEpisodes
+    from slipstream.training.features.cloning.external_episodes import CloningEpisodes
 
 START_PAUSE_SECONDS = 0.03  # of each episode's step while the learner starts, so that a fast program loses few steps
 
@@ -121,7 +123,7 @@ class Agent:
             make_directory(run, self._place)
         self._first = FirstEpisodes(replace(run, step_cost=self._request.stated.get("step_cost")), first.description)
         if run.teacher == "controller":
-            from slipstream.training.external.cloning_episodes import CloningEpisodes  # imports torch
+            from slipstream.training.features.cloning.external_episodes import CloningEpisodes  # imports torch
 
             with closing(probe.open_environment(run, self._objects)[1]) as env:
                 self._cloning = CloningEpisodes(run, self._objects, describe(env))
@@ -135,6 +137,7 @@ class Agent:
             StandIn, self.observation_space, self.action_space, first.get_example_observations()
         )
         made = make_external_plan(self._request, self._objects, first.collect_facts)
+        made = finalize_plan(made, self._objects, None)
         self._start(open_run(made, self._objects, self._place, self._segments))
         self._await_actor()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.facts import Access
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.plan import Plan
@@ -79,5 +79,5 @@ def make_external_plan(request: Request, objects: UserObjects, examine: Examine)
         run = replace(run, split=replace(run.split, schedule="independent", batch=batch))
     elif run.step_cost == "expensive" and "replay.throttle" not in asked:  # no step is dropped
         run = replace(run, replay=replace(run.replay, throttle=False))
-    check_run(run := run_from_dict(nest_options(split), run))
+    complete_run(run := run_from_dict(nest_options(split), run))
     return replace(plan, run=run, layout_notes=(), warnings=plan.facts.warnings if plan.facts else plan.warnings)

@@ -212,9 +212,12 @@ def main() -> None:
     try:
         import cloudpickle  # noqa: F401
 
+        import slipstream.algos.compiled.q_learning
+        import slipstream.algos.compiled.td3
+        import slipstream.algos.compiled.tqc
         import slipstream.training.assembly.store_contents
         import slipstream.training.workers.entry_points
-        import slipstream.training.workers.learner
+        import slipstream.training.workers.learner_loop
         import slipstream.training.workers.worker  # noqa: F401
         from slipstream.errors import ConfigError
         from slipstream.nets.kernels import library
@@ -248,7 +251,7 @@ def import_torch() -> None:
     import slipstream.nets.acting
     import slipstream.store.torch_arithmetic
     import slipstream.training.assembly.torch_network
-    import slipstream.training.workers.backward  # noqa: F401
+    import slipstream.training.workers.updates.autograd  # noqa: F401
 
     limit_to_one_thread()
 

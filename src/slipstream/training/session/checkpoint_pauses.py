@@ -130,7 +130,7 @@ class Checkpointing:
         episodes = context.meter.episodes
         state = {
             "config": run_to_dict(context.run),
-            "parts": context.parts,
+            "parts": context.parts.to_dict(),
             "incarnations": {
                 **before,
                 **{str(i): int(rows[i, Counter.INCARNATION]) for i in range(len(rows))},

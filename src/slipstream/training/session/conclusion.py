@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from slipstream.config.files import load_config, write_file
 from slipstream.errors import Interrupted
+from slipstream.training.assembly.features import list_features
 from slipstream.training.evaluation.finished_run import FinishedRun
 from slipstream.training.evaluation.fresh_episodes import VerdictLimits
 from slipstream.training.evaluation.judge import pass_verdict
@@ -27,10 +28,12 @@ def allot_seconds(result: Result) -> float:
     run = load_config(result.directory / "config.yaml")
     least = 0.0
     is_trial = round(result.steps_per_second * result.seconds) < MIN_JUDGED_STEPS
-    if run.against or run.teacher == "controller" or (result.solved_at is not None and not is_trial):
+    if run.against or (result.solved_at is not None and not is_trial):
         least = CLOSE_SECONDS
-    elif run.teacher or not is_trial:
+    elif not is_trial:
         least = SHORT_RUN_SECONDS
+    for feature in list_features(run):
+        least = max(least, feature.get_least_verdict_seconds())
     return max(TIME_FRACTION * result.seconds, least)
 
 

@@ -18,6 +18,7 @@ from slipstream.store.checkpoint import Loaded, SavedPolicy
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
+from slipstream.training.assembly.run_parts import RunParts
 from slipstream.training.processes.supervisor import Supervisor
 from slipstream.training.workers.job import Job
 from slipstream.watch.log import Log
@@ -103,7 +104,7 @@ class Context:
     deadline: float = math.inf
     save_soon: bool = False
     ended: float | None = None
-    parts: Json = field(default_factory=dict)
+    parts: RunParts = field(init=False)
     metrics: Json = field(default_factory=dict)
     best_evaluation: Json | None = None
     services: list[Service] = field(default_factory=list)
@@ -163,7 +164,7 @@ class Context:
         self.store.read(snapshot)
         version, steps = self.store.progress() if layout.in_place else (snapshot.version, snapshot.steps)
         state = {"format": FORMAT, "config": run_to_dict(self.run), "steps": steps, "version": version}
-        state["parts"] = {"environment": self.parts["environment"]}
+        state["parts"] = {"environment": self.parts.environment}
         return SavedPolicy(self.directory, state, {"weights": snapshot.weights, "moments": snapshot.moments})
 
     def say(self, text: str, level: str = "info") -> None:

@@ -11,7 +11,6 @@ from pathlib import Path
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
-from slipstream.envs import description
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import SavedPolicy
@@ -157,7 +156,7 @@ class PeriodicEvaluation(Service):
     def _compare_with_training(self, result: Json) -> None:
         """Compare with the training returns only at the end, as an early deterministic policy is often stuck."""
         context, run = self.context, self.context.run
-        env = description.read_description(context.parts)
+        env = context.parts.description
         if env is None or run.evaluate_env_kwargs or result["steps"] < run.total_steps:
             return
         if warning := compare_with_training(Evaluation(**result), run, env, context.meter.episodes.returns):

@@ -34,8 +34,9 @@ from slipstream.envs.core import instances, registrations
 from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.experience.logs.data_frames import is_data_frame, store_data_frame
 from slipstream.experience.logs.steps import is_table
+from slipstream.nets import policy_file
 from slipstream.nets.kernels import library
-from slipstream.store import checkpoint, policy_file
+from slipstream.store import checkpoint
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.assembly.user_objects import collect_user_objects, find_unsendable, separate_large_arguments

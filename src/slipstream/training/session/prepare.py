@@ -15,12 +15,11 @@ from slipstream.errors import ConfigError, Interrupted, RunFailed
 from slipstream.store import checkpoint
 from slipstream.system.files import remove_file
 from slipstream.system.resources import is_asleep
-from slipstream.training.assembly.fine_tuning import source
-from slipstream.training.cloning.teachers import clone_teacher
+from slipstream.training.assembly.features import list_features
 from slipstream.training.processes.job_errors import read_job_error, read_job_output
 from slipstream.training.processes.keeper import KeeperPool
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
-from slipstream.training.workers.entry_points import BEAT, describe, use_heartbeat_file
+from slipstream.training.workers.entry_points import BEAT, describe
 
 POLL_SECONDS = 0.005  # seconds between polls
 PROMPT_SECONDS, MAX_PROMPT_LINES = 1.0, 10  # an environment that stalls may have asked the user to start a program
@@ -49,9 +48,10 @@ def prepare(
             f"workers: {run.workers} need at least {run.worker_count * WORKER_MIB:,} MiB of "
             f"memory, {free:,.0f} MiB are free here"
         )
-    if run.teacher and not (directory / source.FILE).exists():
-        pool.start(0, _write_clone, run, objects, directory.absolute())
-        wait_for(pool, run.limits.hang_seconds, asked)
+    for feature in list_features(run):
+        for job in feature.list_jobs(directory):
+            pool.start(0, job, run, objects, directory.absolute())
+            wait_for(pool, run.limits.hang_seconds, asked)
     file = directory.absolute() / "workers" / "layout.part"
     pool.start(0, describe, run, objects, file)
     wait_for(pool, run.limits.hang_seconds, asked)
@@ -60,13 +60,6 @@ def prepare(
     described = checkpoint.read_part(file)
     remove_file(file)
     return described
-
-
-def _write_clone(run: Run, objects: UserObjects, directory: Path) -> None:
-    use_heartbeat_file(directory / "workers")
-    for name, content in (objects.clone or next(clone_teacher(run, objects))).items():
-        (directory / name).parent.mkdir(exist_ok=True)
-        checkpoint.write_file(directory / name, content)
 
 
 def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[], str | None]) -> None:

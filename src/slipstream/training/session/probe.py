@@ -15,9 +15,10 @@ from weakref import WeakKeyDictionary
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.algos.compiled import GRADIENTS
+from slipstream.algos.compiled import has_kernels
 from slipstream.config.defaults import rank_algorithms
 from slipstream.config.facts import Facts
+from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.time_limits import get_time_limit
@@ -33,12 +34,11 @@ from slipstream.envs.space_changes import list_space_changes
 from slipstream.envs.step_cost import MIN_TIMED_STEPS
 from slipstream.envs.turn_based.game import MAX_MOVES
 from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed, SlipstreamError, format_one_line
-from slipstream.rollout import Array, Environment
+from slipstream.rollout import Environment
 from slipstream.store.checkpoint import write_file
 from slipstream.system.resources import measure_own_mib
 from slipstream.training.assembly.environment import make_environment, seed_worker
-from slipstream.training.cloning.teachers import get_controller, read_logged_actions
-from slipstream.training.evaluation.players import ConstantPlayer, ControllerPlayer
+from slipstream.training.assembly.features import list_features
 from slipstream.training.processes.keeper import KeeperPool
 from slipstream.training.processes.launcher import Launcher, announce_torch
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
@@ -56,7 +56,6 @@ MAX_EXPENSIVE_STEPS, MAX_EXPENSIVE_SECONDS = 200, 2.5  # of random play
 TIME_FRACTION, MIN_HURRIED_STEPS = 0.05, 3  # of a limit of time, for random play; and its steps in any case
 MIN_HISTORY_STEPS = 100  # from which finding no use for the history is evidence
 MAX_MEAN_TO_RANGE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
-_first_actions = WeakKeyDictionary[Environment, Array]()  # so that a long log is read once
 _sizes = WeakKeyDictionary[Environment, float]()  # MiB by which making it has grown the process
 
 
@@ -83,7 +82,8 @@ def play(run: Run, objects: UserObjects, env: Environment) -> RandomPlay:
     rng = np.random.default_rng(derive_seeds(run, Role.EVALUATION, 4))
     if run.init:  # random actions may harm a real machine
         with suppress(ConfigError):  # a source that does not fit is reported when its weights are taken
-            if run.total_steps and (run.teacher == "controller" or not run.exclusive):
+            is_safe = any(feature.may_step_exclusive_environment() for feature in list_features(run))
+            if run.total_steps and (is_safe or not run.exclusive):
                 act = _make_act(run, objects, env)
                 return random_play.measure_step_cost(env, lambda obs, mask: act(obs, mask, rng), 2 * MIN_TIMED_STEPS)
         return RandomPlay.from_environment(env)
@@ -115,13 +115,10 @@ def _make_act(run: Run, objects: UserObjects, env: Environment) -> Act:
     """Return the probe's action function: the source in `init`, or else random play. A log lends its first action."""
     if not run.init:
         return lambda obs, mask, rng: random_play.sample_random_actions(env.head, env.agents, rng, mask)
-    if run.teacher == "log":
-        constant = ConstantPlayer(_read_first_action(run, env), env, np.random.default_rng(0))
-        return lambda obs, mask, rng: constant.choose(obs, mask, np.ones(1, bool))
-    if run.teacher == "controller":
-        return partial(
-            _ask_controller, ControllerPlayer(get_controller(run, objects), env, np.random.default_rng(0)), env
-        )
+    for feature in list_features(run):
+        act = feature.make_probe_actor(objects, env)
+        if act is not None:
+            return act
     from slipstream.training.trained.loading import load
 
     policy = load(run.init, torso=objects.torso)
@@ -129,18 +126,6 @@ def _make_act(run: Run, objects: UserObjects, env: Environment) -> Act:
         raise ConfigError(f"init: {run.init} has other spaces")
     list_space_changes(policy.description, describe(env))
     return lambda obs, mask, rng: policy.choose(obs, True, mask)
-
-
-def _read_first_action(run: Run, env: Environment) -> Array:
-    if env not in _first_actions:
-        _first_actions[env] = np.asarray(read_logged_actions(run, describe(env))[1][0])
-    return _first_actions[env]
-
-
-def _ask_controller(player: ControllerPlayer, env: Environment, obs: Array, mask: Array | None, rng: object) -> Array:
-    if (ended := vars(env).get("ended", np.zeros(1, bool)))[0]:
-        player.reset()
-    return player.choose(obs, mask, ~ended)
 
 
 def _open_second_player(run: Run, objects: UserObjects) -> Player:
@@ -337,8 +322,8 @@ def _choose_observation_affine(played: RandomPlay) -> tuple[tuple[float, ...], t
     return tuple(offset.tolist()), tuple(scale.tolist())
 
 
-def supports_hindsight(env: Environment) -> bool:
-    """Whether HER can ask an environment for rewards."""
+def computes_goal_rewards(env: Environment) -> bool:
+    """Tell whether an environment can be asked for the rewards of other goals."""
     return describe(env).relabels and find_outermost_method(env.envs[0], "compute_reward") is not None  # type: ignore[attr-defined]
 
 
@@ -352,12 +337,12 @@ def examine(run: Run, objects: UserObjects, file: Path, algorithm: str | None = 
     seed_worker(run, objects, derive_seeds(run, Role.EVALUATION, 3))
     run, env = open_environment(run, objects)
     with closing(env):
-        goals = supports_hindsight(env)
+        goals = computes_goal_rewards(env)
         write(collect_facts(run, RandomPlay.from_environment(env), goals))
         played = play(run, objects, env)
         facts = collect_facts(run, played, goals)
         asked = {"algorithm": algorithm, "total_steps": run.total_steps}
-        if facts.waits and rank_algorithms(facts, asked)[0][0] not in GRADIENTS:
+        if facts.waits and not has_kernels(find_algorithm(rank_algorithms(facts, asked)[0][0])):
             announce_torch()  # the CPU is idle while the copies are compared
         write(compare_copies(run, objects, env, played, facts, write))
 

@@ -22,9 +22,9 @@ class Reporting:
         run, loaded = context.run, context.loaded
         self.context = context
         self.usage = Usage(run.worker_count, run.processes.hub_kinds)
-        self.health = Health(run, context.parts["actions"])
+        self.health = Health(run, context.parts.actions)
         first = loaded.state["steps"] + 1 if loaded is not None else None
-        self.writer = Writer(context.directory, run.watch, context.parts["pieces"], first, context.log)
+        self.writer = Writer(context.directory, run.watch, context.parts.pieces, first, context.log)
         self.next_memory = self.next_metrics = 0.0
         self.disk_full, self.torn_reads = False, 0
 

@@ -90,7 +90,7 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
         "seconds": seconds,
         "steps_per_second": (steps - context.first_step) / seconds,
         "peak_memory_mib": round(peak_memory, 1),
-        "parameters": context.parts["parameters"],
+        "parameters": context.parts.parameters,
         "restarts": sum(seat.restarts for seat in context.supervisor.seats),
         **context.meter.summarize_run(),
         **({"mean_return_of": episodes.get_agent_returns()} if episodes.agents else {}),

@@ -6,19 +6,72 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
-from slipstream.config.files import list_differences, run_from_dict, run_to_dict, write_file
-from slipstream.config.machine import describe_machine
+from slipstream.config.files import list_differences, run_from_dict, save_config
+from slipstream.config.values import Json
 from slipstream.envs import description
 from slipstream.envs.core import fingerprint
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ConfigError
 from slipstream.experience.replay_buffer.buffer import refill
-from slipstream.store import checkpoint, recording
+from slipstream.store import checkpoint
 from slipstream.store.checkpoint import Loaded
-from slipstream.store.layout import Header
 from slipstream.system.files import replace_path
-from slipstream.training.assembly.user_objects import locate_callables
+from slipstream.training.assembly.user_objects import locate_callables, write_user_objects
 from slipstream.training.session.context import Context
+from slipstream.training.session.start import Start, begin_recording
+
+
+class Resumption(Start):
+    """The start of a segment that continues a checkpoint. See `Start` for each step."""
+
+    def __init__(self, context: Context, loaded: Loaded, changes: list[str]) -> None:
+        """`changes` are the differences from the checkpoint's options."""
+        super().__init__(context)
+        self.loaded = loaded
+        self.changes = changes
+        self.incarnations = loaded.state["incarnations"]
+
+    def check_environment(self) -> None:
+        compare_environments(self.context, self.loaded, self.changes)
+
+    def fill_store(self) -> None:
+        context = self.context
+        self.loaded.publish(context.store)
+        self.states = get_saved_states(context, self.loaded)
+        refill_buffer(context, self.states)
+        save_config(context.run, context.directory / "config.yaml")  # only now are these options known to work
+        write_user_objects(context.directory, context.objects, context.run)
+        earlier = []
+        file = context.directory / "parts.json"
+        if file.exists():
+            earlier = json.loads(file.read_text(encoding="utf-8"))
+        begin_recording(context, earlier, self._describe_for_replay())
+
+    def announce(self) -> None:
+        quiet = self.context.previous is not None and not self.changes  # it has only taken turns with a service
+        if not quiet:
+            self.describe_run()
+            self.show_warnings()
+        for change in self.changes:
+            self.context.say(f"changed: {change}")
+        continue_from(self.context, self.loaded, quiet)
+
+    def _describe_for_replay(self) -> Json:
+        """Return what a deterministic replay needs to know of this resumption."""
+        values: Json = {}
+        if self.context.episodes_restart:
+            values["episodes_restart"] = True
+        if self.context.run.recorded and self._needs_checkpoint():
+            values["checkpoint"] = self.loaded.path.name
+            values["states"] = {index: file.name for index, file in self.states.items()}
+        return values
+
+    def _needs_checkpoint(self) -> bool:
+        """Only the checkpoint has a learner's last rollouts, or each worker's own weights."""
+        runs = self.context.run, run_from_dict(self.loaded.state["config"])
+        if any(run.processes.has_learner for run in runs):
+            return True
+        return bool(self.context.store.layout.replicas) or "optimizer.replicas" in self.loaded.arrays
 
 
 def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -> None:
@@ -41,7 +94,7 @@ def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -
     if context.previous is None and not context.episodes_restart:
         objects = locate_callables(context.objects)
         unknown = "env" in objects and not (context.directory / "given.json").exists() and not before.get("fingerprint")
-        if unknown or fingerprint.fingerprints_differ(before.get("fingerprint"), context.parts["fingerprint"]):
+        if unknown or fingerprint.fingerprints_differ(before.get("fingerprint"), context.parts.fingerprint):
             context.episodes_restart = True
             name = objects.get("env", {}).get("defined", context.run.env)
             changes.append(f"env: {name} differs in its code or settings from the environment trained so far")
@@ -66,46 +119,13 @@ def refill_buffer(context: Context, states: dict[int, Path]) -> None:
         return
     file = states.get(context.run.worker_count)
     saved = checkpoint.read_part(file)[1] if file else {}
-    if not refill(context.store, context.parts["memory"], saved):
+    if not refill(context.store, context.parts.memory, saved):
         why = "it was too large for the checkpoint (replay.save_mib)"
         if file is None:
             why = "the checkpoint has no state of the learner"
         elif "memory.flags" in saved:
             why = "the saved one has another number of environments"
         context.log("warning", f"the replay buffer starts empty: {why}")
-
-
-def begin_recording(context: Context, states: dict[int, Path]) -> None:
-    """Start the recording, or cut it back to the checkpoint, and add the segment to parts.json."""
-    run, loaded, file = context.run, context.loaded, context.directory / "parts.json"
-    entries = int(context.store.current.header[Header.ENTRIES])
-    parts = json.loads(file.read_text(encoding="utf-8")) if loaded is not None and file.exists() else []
-    parts = [p for p in parts if p["entry"] <= entries]
-    parts.append(
-        {
-            "entry": entries,
-            "config": run_to_dict(run),
-            "parts": context.parts,
-            "callables": list(locate_callables(context.objects)),
-            "given": locate_callables(context.objects),
-            "machine": describe_machine(),
-        }
-    )
-    if context.episodes_restart:
-        parts[-1]["episodes_restart"] = True
-    if loaded is not None and run.recorded:
-        replicated = context.store.layout.replicas or "optimizer.replicas" in loaded.arrays
-        had_learner = run_from_dict(loaded.state["config"]).processes.has_learner
-        if (
-            run.processes.has_learner or had_learner or replicated
-        ):  # only the checkpoint has the last rollouts, or each worker's weights
-            parts[-1]["checkpoint"] = loaded.path.name
-            parts[-1]["states"] = {i: file.name for i, file in states.items()}
-    write_file(file, json.dumps(parts, indent=1).encode())
-    if run.recorded:
-        recorder = recording.Recorder(context.directory / "schedule.bin")
-        recorder.truncate(entries)
-        recorder.close()
 
 
 def continue_from(context: Context, loaded: Loaded, quiet: bool) -> None:

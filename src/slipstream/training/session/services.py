@@ -6,12 +6,12 @@ import time
 
 from slipstream.config.run import Run
 from slipstream.config.values import Json
+from slipstream.training.assembly.features import list_features
 from slipstream.training.cluster.connection import count_required_gpus
 from slipstream.training.cluster.pool import ClusterPool
 from slipstream.training.processes.keeper import KeeperPool
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.process_pool import MixedPool, ProcessPool, ThreadPool
-from slipstream.training.self_play.pool import Pool
 from slipstream.training.session.context import Context, Service
 from slipstream.training.session.periodic_eval import PeriodicEvaluation
 from slipstream.training.session.periodic_video import PeriodicVideo
@@ -34,16 +34,17 @@ def make_pool(context: Context, launcher: Launcher | None) -> ProcessPool | Thre
 
 def make_services(run: Run) -> list[Service]:
     """Make the run's services, in the order in which they are polled."""
-    needed: dict[type[Service], object] = {
-        ClusterTraffic: run.cluster,
-        OpponentPool: run.self_play != "mirror",
-        NoProgressAlarm: True,
-        EarlyEndAlarm: True,
-        PlanAlarm: True,
-        PeriodicEvaluation: run.evaluate_every,
-        PeriodicVideo: run.watch.video_every,
-    }
-    return [kind() for kind, asked in needed.items() if asked]
+    kinds: list[type[Service]] = []
+    if run.cluster:
+        kinds.append(ClusterTraffic)
+    for feature in list_features(run):
+        kinds += feature.list_services()
+    kinds += [NoProgressAlarm, EarlyEndAlarm, PlanAlarm]
+    if run.evaluate_every:
+        kinds.append(PeriodicEvaluation)
+    if run.watch.video_every:
+        kinds.append(PeriodicVideo)
+    return [kind() for kind in kinds]
 
 
 class ClusterTraffic(Service):
@@ -53,35 +54,12 @@ class ClusterTraffic(Service):
         """See `Service.start`."""
         assert isinstance(context.supervisor.pool, ClusterPool)
         self.context, self.pool = context, context.supervisor.pool
-        self.pool.parts = context.parts
+        self.pool.parts = context.parts.to_dict()
 
     def metrics(self) -> list[Json]:
         """See `Service.metrics`."""
         hours = max(time.perf_counter() - self.context.meter.started, 1e-3) / 3600
         return [{"bytes_network": self.pool.bytes, "network_gb_per_hour": self.pool.bytes / 1e9 / hours}]
-
-
-class OpponentPool(Service):
-    """Adds past versions to the self-play pool, and rates the policy against them."""
-
-    def start(self, context: Context) -> None:
-        """See `Service.start`."""
-        self.context, self.pool = context, Pool(context.run, context.directory, context.store, context.log)
-        context.meter.episodes.pooled = True
-
-    def poll(self) -> None:
-        """See `Service.poll`."""
-        self.pool.take(self.context.meter.episodes.against)
-        self.pool.poll()
-
-    def while_waiting(self) -> None:
-        """A worker may be waiting for the next opponent."""
-        self.poll()
-
-    def metrics(self) -> list[Json]:
-        """See `Service.metrics`."""
-        self.pool.take(self.context.meter.episodes.against)
-        return [self.pool.metrics()]
 
 
 def _is_game(described: Json) -> bool:
@@ -97,7 +75,7 @@ class NoProgressAlarm(Service):
         self.check: StillRandom = StillRandom(context.run, context.facts.returns if context.facts else ())
         if context.previous is not None and not context.environment_changed:
             self.check = next(s.check for s in context.previous.services if isinstance(s, NoProgressAlarm))
-        elif context.loaded is not None or _is_game(context.parts["environment"]):
+        elif context.loaded is not None or _is_game(context.parts.environment):
             self.check.over = True  # there is no random play to compare with
 
     def poll(self) -> None:
@@ -117,7 +95,7 @@ class EarlyEndAlarm(Service):
         self.check.over = context.facts is None or not context.facts.penalizes_termination
         if context.previous is not None and not context.environment_changed:
             self.check = next(s.check for s in context.previous.services if isinstance(s, EarlyEndAlarm))
-        self.check.over |= _is_game(context.parts["environment"])
+        self.check.over |= _is_game(context.parts.environment)
 
     def poll(self) -> None:
         """See `Service.poll`."""

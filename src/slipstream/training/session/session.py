@@ -8,28 +8,24 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from slipstream.config.files import save_config
 from slipstream.config.machine import use_one_thread
-from slipstream.config.plan import Plan
 from slipstream.config.registry import shorten_name
-from slipstream.envs import description
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.store import parameters
 from slipstream.store.counters import Counter
-from slipstream.store.layout import Header, Word, layout_from_dict
+from slipstream.store.layout import Word, layout_from_dict
 from slipstream.store.run_lock import claim, note_sigterm_handler, release
 from slipstream.system.shared_memory import list_segment_directories
-from slipstream.training.assembly import compute_path
-from slipstream.training.assembly.user_objects import write_user_objects
+from slipstream.training.assembly.run_parts import RunParts
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.supervisor import Supervisor
-from slipstream.training.session import resumption
 from slipstream.training.session.checkpoint_pauses import Checkpointing
-from slipstream.training.session.context import Context, Service, UserCodeRaised
+from slipstream.training.session.context import Service, UserCodeRaised
 from slipstream.training.session.prepare import prepare
 from slipstream.training.session.reporting import Reporting
 from slipstream.training.session.result import Result, summarize
 from slipstream.training.session.services import make_pool, make_services
+from slipstream.training.session.start import Start
 from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.training.workers.entry_points import KINDS
 from slipstream.training.workers.job import Job
@@ -45,19 +41,12 @@ POLL_SECONDS = 0.02  # seconds between polls
 class Session:
     """Holds the run directory from its creation until `run` returns."""
 
-    def __init__(
-        self,
-        context: Context,
-        show: str,
-        launcher: Launcher | None,
-        services: Sequence[Service] = (),
-        *,
-        plan: Plan | None = None,
-        changes: Sequence[str] = (),
-    ) -> None:
-        """`plan`: how a new run got its options. `changes`: what differs from the checkpoint's options."""
-        self.context, self.show, self.launcher = context, show, launcher
-        self.plan, self.changes = plan, list(changes)
+    def __init__(self, start: Start, show: str, launcher: Launcher | None, services: Sequence[Service] = ()) -> None:
+        context = start.context
+        self.context = context
+        self.start = start
+        self.show = show
+        self.launcher = launcher
         self.notebook = terminal.open_notebook_display() if show == "auto" and context.previous is None else None
         self.has_stepped = False  # whether anything was collected, or kept for debugging
         self.outcome: Outcome = "failed"
@@ -82,8 +71,7 @@ class Session:
                     if context.run.backend == "thread":
                         active.enter_context(use_one_thread())
                     note_sigterm_handler(self.claim)
-                    path, states = self._build(cleanup)
-                    self._start(path, states, cleanup)
+                    self._start(self._build(cleanup), cleanup)
                     result = self._train()
                 self.outcome = "finished"
                 return result
@@ -110,18 +98,17 @@ class Session:
             self.pool.close()
             raise KeyboardInterrupt(signals[-1])
 
-    def _build(self, cleanup: ExitStack) -> tuple[str, dict[int, Path]]:
-        """Create the parameter store; returns its path and the saved state of each process."""
-        context, run, loaded = self.context, self.context.run, self.context.loaded
+    def _build(self, cleanup: ExitStack) -> str:
+        """Create the parameter store, and return its path."""
+        context = self.context
+        run = context.run
         objects = dataclasses.replace(context.objects, description=None, reward_model=b"")
         values, arrays = prepare(run, objects, context.directory, self.pool, lambda: context.signal)
-        context.parts = values["parts"]
-        model = arrays["reward_model"].tobytes() if "reward_model" in arrays else b""
-        context.objects = dataclasses.replace(
-            objects, description=description.read_description(context.parts), reward_model=model, clone={}
-        )
-        if loaded is not None:
-            resumption.compare_environments(context, loaded, self.changes)
+        context.parts = RunParts.from_dict(values["parts"])
+        context.objects = dataclasses.replace(objects, description=context.parts.description, clone={})
+        if "reward_model" in arrays:
+            context.objects.reward_model = arrays["reward_model"].tobytes()
+        self.start.check_environment()
         layout = layout_from_dict(values["layout"])
         segments = parameters.create(layout, arrays["weights"], context.directory, run.replay.place, arrays["moments"])
         for segment in segments:
@@ -130,26 +117,18 @@ class Session:
             context.log("warning", f"{places[0]} is too small; the parameter store is a file in {segments[0].place}")
         context.store = parameters.Store(segments[0].path)
         cleanup.callback(context.store.close)
-        states = {}
-        context.store.slots[0].header[Header.STEPS] = run.cloning_steps
-        if loaded is not None:
-            loaded.publish(context.store)
-            states = resumption.get_saved_states(context, loaded)
-            resumption.refill_buffer(context, states)
-            save_config(run, context.directory / "config.yaml")  # only now are these options known to work
-            write_user_objects(context.directory, context.objects, run)
+        self.start.fill_store()
         for rollout in range(layout.kept):
             context.store.keep(rollout)
-        resumption.begin_recording(context, states)
-        return segments[0].path, states
+        return segments[0].path
 
-    def _start(self, store_path: str, states: dict[int, Path], cleanup: ExitStack) -> None:
+    def _start(self, store_path: str, cleanup: ExitStack) -> None:
         """Start the services, then the workers."""
         context, run, directory = self.context, self.context.run, self.context.directory
 
         def start(index: int, incarnation: int) -> None:
             kind = run.processes.hub_kinds[index - run.worker_count] if index >= run.worker_count else ""
-            state = states.get(index) if context.supervisor.seats[index].restarts == 0 else None
+            state = self.start.states.get(index) if context.supervisor.seats[index].restarts == 0 else None
             job = Job(
                 run,
                 context.objects,
@@ -158,7 +137,7 @@ class Session:
                 store_path=store_path,
                 directory=directory.absolute(),  # an environment may change the working directory
                 state=state and state.absolute(),
-                moment_sizes=tuple(context.parts["moment_sizes"]),
+                moment_sizes=context.parts.moment_sizes,
             )
             acting = context.local_actor or KINDS["actor" if run.processes.has_learner else "worker"]
             self.pool.start(index, KINDS[kind] if kind else acting, job)
@@ -175,7 +154,7 @@ class Session:
             hubs=run.processes.hubs,
         )
         context.meter = Meter(context.store, run.target_window)
-        context.meter.episodes.agents = context.parts.get("agents", [])
+        context.meter.episodes.agents = context.parts.agents
         who = f"{run.workers} actors" if run.processes.has_learner else f"{run.update}, {run.workers} workers"
         title = f"{run.env}  {shorten_name(run.algorithm)}, {who} x {run.copies} environments"
         self.checkpointing, self.reporting = Checkpointing(context), Reporting(context)
@@ -190,27 +169,12 @@ class Session:
         # the first round or batch waits for all
         if run.update_rule.meets or run.server_waits or run.processes.joint_batch or run.processes.is_scheduled:
             context.store.rows[:, Counter.ACTIVE] = 1
-        used = context.loaded.state["incarnations"] if context.loaded is not None else {}
+        used = self.start.incarnations
         context.supervisor.start({i: int(used.get(str(i), -1)) + 1 for i in range(context.store.layout.workers)})
 
     def _announce(self) -> None:
         context, run = self.context, self.context.run
-        notes, warnings = (self.plan.describe(), self.plan.warnings) if self.plan else ([], ())
-        quiet = context.previous is not None and not self.changes  # it has only taken turns with a service
-        if not quiet:
-            context.view.say(f"run {context.directory}")
-            for text in [*notes, *context.parts["said"]]:
-                context.say(text)
-            if not any(context.parts["path"] in text for text in context.parts["said"]):
-                context.log("info", context.parts["path"])
-            if context.parts["init"] and context.loaded is None:
-                context.say(context.parts["init"])
-            for text in [*warnings, *context.parts["ignored"], *compute_path.list_patched_functions(run)]:
-                context.warn(text)
-        for change in self.changes:
-            context.say(f"changed: {change}")
-        if context.loaded is not None:
-            resumption.continue_from(context, context.loaded, quiet)
+        self.start.announce()
         if run.update_rule.in_place:
             context.view.say(f"{run.update}: lock-free updates in place; reads may mix versions (this is measured)")
         if run.unrepeatable:
@@ -232,7 +196,7 @@ class Session:
         self.reporting.measure_memory()
         self.checkpointing.halt()
         episodes.poll(context.store, target)
-        if failure is not None and self.plan is not None and not self._has_stepped():
+        if failure is not None and self.start.is_planned and not self._has_stepped():
             raise failure
         saved = self.checkpointing.save(patience=1.0 if context.signal else 3.0 if failure else 60.0)
         context.ended = time.perf_counter()

@@ -15,7 +15,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.memory import USABLE_FRACTION, estimate_mib
 from slipstream.config.plan import Plan
 from slipstream.config.portfolio import list_candidates, load_portfolio
@@ -27,6 +27,7 @@ from slipstream.envs import registry
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
+from slipstream.training.assembly.features import list_features
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.evaluation.estimate import Rate, fails_more_often
 from slipstream.training.evaluation.finished_run import FinishedRun
@@ -38,7 +39,6 @@ from slipstream.training.session.result import Result, from_summary
 from slipstream.training.time_budget.delivery import LOGS, deliver, write_command
 from slipstream.training.time_budget.ledger import Attempt, Ledger
 from slipstream.training.time_budget.pilot import Pilot, fly_pilot, round_steps
-from slipstream.training.time_budget.shared_clone import provide_clone
 from slipstream.training.trained.policy import exists_once
 from slipstream.training.trials import on_cluster
 from slipstream.training.trials.runner import TrialRunner
@@ -119,11 +119,8 @@ class TimeBudget:
         self._write_ledger()
         if ledger.best:  # a kill may have interrupted its delivery
             self._deliver(self._locate(ledger.best))
-        if self.plan.run.teacher:
-            run = self._resolve({}, self.plan.machine.cores).run
-            self.runner.map(
-                lambda _: provide_clone(run, self.objects, self.directory, self.runner.stopping.is_set), [None]
-            )
+        if list_features(self.plan.run):
+            self.runner.map(lambda _: self._prepare_features(), [None])
         if not ledger.attempts:
             self.runner.map(lambda _: self._schedule_attempts(), [None], self._poll)
         self._train_pending(ledger.slots)
@@ -150,6 +147,10 @@ class TimeBudget:
 
     def _locate(self, number: int) -> Path:
         return self.directory / "attempts" / str(number)
+
+    def _prepare_features(self) -> None:
+        for feature in list_features(self._resolve({}, self.plan.machine.cores).run):
+            feature.prepare_attempts(self.objects, self.directory, self.runner.stopping.is_set)
 
     def _schedule_attempts(self) -> None:
         """Decide the attempts, their cores and their time."""
@@ -214,7 +215,7 @@ class TimeBudget:
         plan = replace(self.plan, machine=machine)
         plan = resolve_again(plan, options | ({"cluster": ""} if self._uses_node(cores) else {}), cores)
         plan = decide_precision(plan, self.objects, None)
-        return replace(plan, run=check_run(replace(plan.run, time_budget=0.0)))
+        return replace(plan, run=complete_run(replace(plan.run, time_budget=0.0)))
 
     def _uses_node(self, cores: int) -> bool:
         return bool(self.plan.run.cluster) and cores < self.plan.machine.cores
@@ -288,7 +289,7 @@ class TimeBudget:
         if "total_steps" not in attempt.options:
             steps = self._count_steps(attempt, seconds, end)
             attempt.options = attempt.options | {
-                "total_steps": steps + self.plan.run.cloning_steps * (not self._has_fixed_steps)
+                "total_steps": steps + self.plan.run.first_step * (not self._has_fixed_steps)
             }
         plan = self._resolve(attempt.options, attempt.cores)
 

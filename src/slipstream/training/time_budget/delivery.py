@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from slipstream.config import arguments
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import load_config
 from slipstream.config.plan import Plan
 from slipstream.config.resolver import resolve_again
@@ -82,10 +82,10 @@ def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects
     with suppress(ConfigError):
         again = replace(resolve_again(plan, options | {"time_budget": 0.0}).run, precision=trained.precision)
         plain = (
-            check_run(again) == trained
+            complete_run(again) == trained
             and request.base is None
             and request.preset
-            and not (objects.arguments or trained.teacher)
+            and not (objects.arguments or objects.clone)
         )
     options.pop("time_budget", None)
     options.pop("against", None)

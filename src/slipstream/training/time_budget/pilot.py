@@ -57,9 +57,7 @@ def fly_pilot(
         evaluate_env_kwargs={},
         watch=replace(run.watch, tensorboard=False, wandb="", mlflow="", video_every=0, checkpoint_every=0.0),
     )
-    warm_up = (
-        run.cloning_steps + run.replay.start * run.has_replay
-    )  # these steps come without updates, and so much faster
+    warm_up = run.first_step + run.replay.start * run.has_replay  # these steps come without updates, and so much faster
     marks = [(time.monotonic(), 0)]  # the times at which the count of steps has changed
 
     def should_stop(steps: int, mean_return: float) -> str:
@@ -78,7 +76,7 @@ def fly_pilot(
         result = train(Trial("pilot", run, Path(place), objects, should_stop, callbacks, deadline))
         env = description.read_description(json.loads((result.directory / "parts.json").read_bytes())[0]["parts"])
     wall = time.monotonic() - marks[0][0]
-    steps = max(1, result.steps - run.cloning_steps)
+    steps = max(1, result.steps - run.first_step)
     speed = steps / result.seconds
     if len(marks) > 2:
         speed = (marks[-1][1] - marks[1][1]) / (marks[-1][0] - marks[1][0])

@@ -18,8 +18,9 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import description
 from slipstream.errors import ArgumentError, ConfigError, explain_read_errors, unknown
+from slipstream.nets import policy_file
 from slipstream.nets.pieces import lay_out_parameters
-from slipstream.store import checkpoint, policy_file
+from slipstream.store import checkpoint
 from slipstream.store.run_lock import find_trainer
 from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.environment import assign_env_indices, find_spare_index
@@ -107,9 +108,8 @@ def make_untrained_policy(run: Run, objects: UserObjects) -> Policy:
     """The policy that a run of these options begins with; its environment is made for a moment."""
     _, weights, parts = store_contents.plan_store(run, objects)
     arrays: checkpoint.Arrays = {"weights": weights, "moments": store_contents.make_initial_moments(run, parts)}
-    return Policy(
-        run, objects, checkpoint.SavedPolicy(Path("untrained"), {"steps": 0, "version": 0, "parts": parts}, arrays)
-    )
+    state = {"steps": 0, "version": 0, "parts": parts.to_dict()}
+    return Policy(run, objects, checkpoint.SavedPolicy(Path("untrained"), state, arrays))
 
 
 def _restore_integer_keys(options: Run, directory: Path) -> Run:

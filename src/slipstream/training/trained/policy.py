@@ -23,15 +23,14 @@ from slipstream.envs.core.instances import Instance
 from slipstream.envs.core.spaces import list_leaf_paths
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.envs.space_changes import list_space_changes
-from slipstream.envs.wrappers.hierarchy import Levels
 from slipstream.errors import ArgumentError, ConfigError, format_one_line
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
+from slipstream.nets.policy_file import PolicyFile, Usage
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
-from slipstream.store.policy_file import PolicyFile, Usage
 from slipstream.training.assembly.architecture import is_value_based
-from slipstream.training.assembly.environment import get_description, make_environment
+from slipstream.training.assembly.environment import get_description, make_environment, make_stand_in
 from slipstream.training.assembly.network import Compiled, make_flat_network
 from slipstream.training.assembly.normalization import make_normalizer
 from slipstream.training.assembly.policy_contents import collect_policy_contents
@@ -53,7 +52,7 @@ class Policy:
         self._recent_returns = checkpoint.unpack_returns(loaded.state)
         # a run of an older format has not stored it
         self.description = description.read_description(loaded.state.get("parts", {})) or get_description(run, objects)
-        self.env: Any = self.description if self.description.team is None else self.description.make_stand_in()
+        self.env: Any = make_stand_in(run, self.description)
         self._flat = flat = make_flat_network(run, objects, self.description)
         if loaded.arrays["weights"].shape != flat.weights.shape:
             raise ConfigError(f"{loaded.path}: its weights do not fit a network of {len(flat.weights):,} parameters")
@@ -137,7 +136,7 @@ class Policy:
 
     def reset(self, row: int | None = None) -> None:
         """Reset the hidden state of one environment of a batch, or of all, at the start of an episode."""
-        if isinstance(self.env, Levels) or self.description.turns:
+        if self.description.has_levels or self.description.turns:
             self.env.forget()
         self._steps_until_warning = 10 * (2 * self.usage.longest_episode or ASSUMED_EPISODE_STEPS)
         if row is None:
@@ -200,7 +199,7 @@ class Policy:
         """Observations and masks as rows, and whether they were a batch."""
         env = self.env
         if isinstance(env, Agents):
-            if not isinstance(obs, dict) or not (isinstance(env, Levels) or set(obs) <= set(env.ids)):
+            if not isinstance(obs, dict) or not (self.description.has_levels or set(obs) <= set(env.ids)):
                 raise ConfigError(f"obs must be a dictionary of observations by agent, of {env.names[:8]}")
             return *env.encode_observations(obs, action_mask or {}), False
         many = self._is_batched(obs) if batched is None else batched

@@ -6,7 +6,7 @@ import math
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from slipstream.config.checks import check_run
+from slipstream.config.completion import complete_run
 from slipstream.config.files import save_config
 from slipstream.config.plan import Plan
 from slipstream.config.run import Run, UserObjects
@@ -53,7 +53,7 @@ class Trial:
             callbacks.of[event] += functions
         segments = Segments(self.show, None, callbacks, deadline=self.deadline)
         if not checkpoint.list_checkpoints(self.directory):
-            run = check_run(self.run)
+            run = complete_run(self.run)
             discard(self.directory, made=False)  # what a kill before the first checkpoint has left
             self.directory.mkdir(parents=True, exist_ok=True)
             save_config(run, self.directory / "config.yaml")

@@ -27,19 +27,17 @@ from slipstream.store.parameters import Store
 from slipstream.system.processes import lower_priority
 from slipstream.training.assembly.environment import make_environment, seed_worker
 from slipstream.training.assembly.exploration import compute_epsilons
+from slipstream.training.assembly.features import list_features
 from slipstream.training.assembly.pipeline import get_inference_shapes, make_collector, make_sink
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.worker_context import WorkerContext, get_arrays
-from slipstream.training.self_play.opponents import join
 from slipstream.training.workers.lifecycle import pause, write_state
 
-ACTOR_NICENESS = (
-    5  # niceness: where cores are few the learner goes first, as actors soon wait for it (measured: 8 % faster)
-)
+ACTOR_NICENESS = 5  # where cores are few the learner goes first, as actors soon wait for it (measured: 8 % faster)
 
 
 class Actor:
-    """Steps environments with a policy: its collectors, opponents and exploration rates."""
+    """Steps environments with a policy: its collectors and exploration rates."""
 
     def __init__(self, context: WorkerContext, learns: bool = False) -> None:
         """With `learns`, the same worker also computes gradients with this policy."""
@@ -51,7 +49,9 @@ class Actor:
         self.env = make_environment(run, objects, run.columns, seed, training=True, first=first, outputs=outputs)
         seed_worker(run, objects, seed, self.env)
         self.policy = PolicyCopy(run, objects, self.env, learns)
-        self.opponents = join(run, objects, self.env, context.pool, index, incarnation)
+        self.features = list_features(run)
+        hooks = [feature.join_actor(context, self.env) for feature in self.features]
+        self.before_rollout = [hook for hook in hooks if hook is not None]
         envs = [self.env]
         if run.split.double_buffer:
             if not hasattr(self.env, "send"):
@@ -89,17 +89,17 @@ class Actor:
         return True
 
     def _prepare(self, stopped: Callable[[], bool]) -> None:
-        """Update the opponents and each environment's epsilon for these weights."""
+        """Call the features' hooks, and set each environment's epsilon for these weights."""
         steps = self.policy.snapshot.steps
-        if self.opponents is not None:
-            self.opponents.catch_up(steps, stopped)
+        for hook in self.before_rollout:
+            hook(steps, stopped)
         run, rows = self.context.run, self.context.run.copies * self.env.agents
         for i, collector in enumerate(self.collectors):
             if isinstance(noise := collector.selector.sample, ActionNoise):
                 first = self.context.index * rows + i * len(collector.starts)
                 streams = np.arange(first, first + len(collector.starts))
                 noise.epsilon = collector.rollout.epsilon = compute_epsilons(
-                    run, steps, streams, rows * run.worker_count
+                    run, steps, streams, rows * run.worker_count, self.features
                 )
 
     def _stagger(self) -> None:

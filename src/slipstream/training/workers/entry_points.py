@@ -33,9 +33,7 @@ def use_heartbeat_file(room: Path) -> None:
 
 def describe(run: Run, objects: UserObjects, file: Path) -> None:
     """Write the store's layout and the initial weights to a file. This runs in a worker process."""
-    from slipstream.envs.description import Description
     from slipstream.training.assembly import store_contents
-    from slipstream.training.assembly.normalization import uses_hindsight
 
     use_heartbeat_file(file.parent)
     layout, weights, parts = store_contents.plan_store(run, objects, file.parents[1])
@@ -43,11 +41,9 @@ def describe(run: Run, objects: UserObjects, file: Path) -> None:
         "weights": weights,
         "moments": store_contents.make_initial_moments(run, parts, file.parents[1]),
     }
-    described = Description.from_dict(parts["environment"]) if run.exclusive and run.processes.has_learner else None
-    if described is not None and uses_hindsight(run) and (described.relabels or run.hierarchy.every):
-        model = store_contents.copy_reward_model(run, dataclasses.replace(objects, description=described))
+    if model := store_contents.copy_reward_model(run, dataclasses.replace(objects, description=parts.description)):
         first["reward_model"] = np.frombuffer(model, np.uint8)
-    checkpoint.write_part(file, {"layout": dataclasses.asdict(layout), "parts": parts}, first)
+    checkpoint.write_part(file, {"layout": dataclasses.asdict(layout), "parts": parts.to_dict()}, first)
 
 
 def run_worker(job: Job) -> None:
@@ -68,15 +64,11 @@ def run_actor(job: Job) -> None:
 
 def run_learner(job: Job) -> None:
     """Run a learner."""
-    from slipstream.training.workers.learner import Learner, learn
+    from slipstream.training.workers.learner import Learner
+    from slipstream.training.workers.learner_loop import learn
     from slipstream.training.workers.lifecycle import Life, run_lifecycle
 
-    if job.run.stays_on_device:
-        from slipstream.training.workers.device.learner import DeviceLearner, learn_on_device
-
-        run_lifecycle(Life(DeviceLearner, learn_on_device), job)
-    else:
-        run_lifecycle(Life(Learner, learn), job)
+    run_lifecycle(Life(Learner, learn), job)
 
 
 def infer(job: Job) -> None:

@@ -2,8 +2,6 @@
 
 What it computes is a pure function of its seeds and of the snapshots it pulled, in order. Nothing else may enter: that
 is what makes a recorded run replayable.
-
-The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
 """
 
 from __future__ import annotations
@@ -29,9 +27,10 @@ from slipstream.training.assembly.pipeline import normalizes_late
 from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.actor import Actor
-from slipstream.training.workers.bursts import make_burst_runner
-from slipstream.training.workers.gradients import Gradients
 from slipstream.training.workers.lifecycle import pause, write_state
+from slipstream.training.workers.updates.bursts import make_burst_runner
+from slipstream.training.workers.updates.gradients import Gradients
+from slipstream.twins import compiled_twin
 
 
 class Worker:
@@ -59,7 +58,7 @@ class Worker:
             return gradients.compute_next_contribution(None), None
         if self.held is not None:
             return self._learn_from_held(self.held), None
-        if gradients.joint and snapshot.stage != Stage.COLLECT:  # it has joined in the middle of a batch
+        if gradients.settings.joint and snapshot.stage != Stage.COLLECT:  # it has joined in the middle of a batch
             return replace(gradients.make_empty_contribution(Stage.COLLECT), rollout=context.rollouts), None
         context.row[Counter.PHASE] = Phase.COLLECT
         collector = self.actor.collectors[0]
@@ -88,7 +87,9 @@ class Worker:
     @property
     def may_pause(self) -> bool:
         """Whether its saved state would be complete; synchronous workers all agree on it."""
-        return self.held is None and not (self.gradients.joint and self.policy.snapshot.stage == Stage.EXCHANGE)
+        return self.held is None and not (
+            self.gradients.settings.joint and self.policy.snapshot.stage == Stage.EXCHANGE
+        )
 
     def save(self) -> Saved:
         """Return the state that `restore` takes, as (JSON values, arrays)."""
@@ -114,6 +115,7 @@ def run_under_rule(worker: Worker, store: Store, directory: Path) -> None:
     act_and_learn(worker, make_rule(worker.context.run, store, worker.actor.env), store, directory)
 
 
+@compiled_twin("training/workers/updates/bursts.py")
 def act_and_learn(worker: Worker, rule: Rule, store: Store, directory: Path) -> None:
     """Act and learn until the run's steps are used up or the parent says stop."""
     run, row, control, snapshot = worker.context.run, store.row, store.control, worker.policy.snapshot

@@ -15,9 +15,9 @@ from slipstream.config.values import Json
 from slipstream.envs.core.spaces import count_features, find_bounded_components, is_image, list_leaves
 from slipstream.envs.description import Description, space_to_dict
 from slipstream.errors import ConfigError, explain_read_errors
+from slipstream.nets.policy_file import PolicyFile
+from slipstream.nets.policy_limits import check_sizes
 from slipstream.store.checkpoint import Arrays
-from slipstream.store.policy_file import PolicyFile
-from slipstream.store.policy_limits import check_sizes
 from slipstream.training.assembly.fine_tuning import sb3_objects
 from slipstream.training.assembly.fine_tuning.torch_archive import read_tensors
 

@@ -9,9 +9,10 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.run import UserObjects
 from slipstream.config.values import Json, flatten_options
 from slipstream.errors import ConfigError
+from slipstream.nets import policy_file
 from slipstream.nets.pieces import Piece
-from slipstream.store import checkpoint, policy_file
-from slipstream.store.policy_file import PolicyFile
+from slipstream.nets.policy_file import PolicyFile
+from slipstream.store import checkpoint
 from slipstream.training.assembly.fine_tuning import sb3_zip
 from slipstream.training.assembly.policy_contents import collect_policy_contents
 
@@ -28,8 +29,6 @@ NOT_INHERITED = (
     "net.sparse",
     "net.fast_lstm",
     "net.standardize_rnd",
-    "hierarchy.lower",
-    "hierarchy.frozen",
     "revised_adapters",
     "autograd",
 )

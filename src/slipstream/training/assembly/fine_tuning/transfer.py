@@ -12,8 +12,8 @@ from slipstream.config.run import Run
 from slipstream.config.values import flatten_options
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
+from slipstream.nets.policy_file import PolicyFile
 from slipstream.rollout import Array
-from slipstream.store.policy_file import PolicyFile
 from slipstream.training.assembly.environment import describe_critics
 from slipstream.training.assembly.fine_tuning import sb3_zip
 from slipstream.training.assembly.network import FlatNetwork
@@ -78,9 +78,6 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
     for piece in network.pieces:
         if any(piece.name in here[group] for group in fitting):
             piece.view_in(network.weights)[...] = weights[piece.name]
-    if run.teacher:
-        labels = f"{source.steps:,} steps of DAgger" if source.steps else "behaviour cloning"
-        return f"starts from a clone of {run.init.rpartition('/')[2]}, by {labels}; the critic is fitted first"
     statistics = zip(("observation statistics", "reward statistics"), _choose_statistics(source, run), strict=True)
     taken = fitting + [f"the {name}" for name, applies in statistics if applies]
     fresh = (

@@ -1,0 +1,50 @@
+"""Decides the options that a configuration has left to the machine."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from slipstream.config.checks import check_run
+from slipstream.config.devices import find_gpu
+from slipstream.config.features import list_features
+from slipstream.config.machine import count_usable_cores, detect_native_bfloat16
+from slipstream.config.registry import make_name_absolute, make_spec_absolute
+from slipstream.config.run import Run
+
+
+def complete_run(run: Run) -> Run:
+    """Return the run with absolute file names, and with its workers, device, precision and learners decided.
+
+    Only `workers: auto` stays, as it takes a measurement.
+
+    Raises:
+        ConfigError: as `check_run`.
+    """
+    run = replace(
+        run,
+        update=make_name_absolute(run.update),
+        compress=make_spec_absolute(run.compress),
+        replay=replace(run.replay, kind=make_name_absolute(run.replay.kind)),
+        workers=run.workers or count_usable_cores(),
+    )
+    if run.device == "auto":  # a plan or a stored run, which know the network's size, has decided it before
+        run = replace(run, device=find_gpu())
+    run = _decide_precision(run)
+    if run.split.schedule and vars(run.algo).get("decoupled", False) is None:
+        run = replace(run, algo=replace(run.algo, decoupled=False))
+    if run.population > 1 or run.device != "cpu":
+        run = run.with_learners(1)
+    else:
+        run = run.with_learners(count_usable_cores())
+    check_run(run)
+    for feature in list_features(run):
+        feature.check_options()
+    return run
+
+
+def _decide_precision(run: Run) -> Run:
+    if run.precision != "auto":
+        return run
+    if run.device == "cpu" and detect_native_bfloat16():
+        return replace(run, precision="bfloat16")
+    return replace(run, precision="float32")

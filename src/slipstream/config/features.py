@@ -1,0 +1,42 @@
+"""Finds the optional features that a run uses, among the folders of `training/features/`."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+from typing import Protocol
+
+from slipstream.config.facts import Facts
+from slipstream.config.registry import PACKAGE
+from slipstream.config.run import Run
+from slipstream.config.values import Json
+
+FOLDER = PACKAGE / "training" / "features"
+
+
+class PlanHooks(Protocol):
+    """The hooks that planning calls; `training/assembly/features.py` has all hooks, and explains them."""
+
+    REASON: str
+
+    def check_options(self) -> None:
+        """See `Feature.check_options`."""
+
+    def choose_options(self, facts: Facts | None, own_torso: bool) -> Json:
+        """See `Feature.choose_options`."""
+
+
+@functools.cache
+def list_feature_names() -> list[str]:
+    """List the folders of the features."""
+    return sorted(file.parent.name for file in FOLDER.glob("*/hooks.py"))
+
+
+def list_features(run: Run) -> list[PlanHooks]:
+    """Make the hooks of each feature that the run uses. The others are not imported."""
+    used = []
+    for name in list_feature_names():
+        package = f"slipstream.training.features.{name}"
+        if importlib.import_module(package).is_used(run):
+            used.append(importlib.import_module(f"{package}.hooks").Hooks(run))
+    return used

@@ -1,0 +1,125 @@
+"""What a built-in torso declares, and the registry that finds these declarations in the folders beside this file."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from slipstream.config.options import Net
+from slipstream.config.values import Json
+from slipstream.nets.kernels.layers import Layer
+from slipstream.nets.kernels.parameters import Parameters, Shapes
+from slipstream.nets.relative_goals import RelativeGoals
+from slipstream.rollout import Array
+
+if TYPE_CHECKING:
+    from slipstream.nets.torsos.module import TorsoModule
+
+
+@dataclass(frozen=True)
+class Inputs:
+    """What a torso is given: the shape of an encoded observation, and the transform of its goals, if any."""
+
+    shape: tuple[int, ...]
+    relative: RelativeGoals | None = None
+
+
+@dataclass
+class StatedSize:
+    """The size of the network that a policy file describes, before anything is built.
+
+    Attributes:
+        net: the file's options of `net`.
+        features: the inputs of the first fully connected layer.
+        images: the shapes of the inputs that may pass a CNN.
+        weights: those before that layer.
+    """
+
+    net: Json
+    features: int
+    images: list[list[int]] = field(default_factory=list)
+    weights: int = 0
+
+
+class CompiledTorso:
+    """A torso in kernels: `encode`, and then fully connected `layers`, which the policy joins to those of its heads."""
+
+    layers: list[Layer]
+    learns = False
+    """Whether `encode` has weights, and so needs `backward`."""
+    recordable = False
+    """Whether `encode` and `backward` compute with kernels alone, for observations of float32."""
+
+    def encode(self, obs: Array, rows: int, keep: bool) -> Array:
+        """Return the input `[rows, features]` of `layers`; `keep` what `backward` needs."""
+        raise NotImplementedError
+
+    def backward(self, by_features: Array) -> None:
+        """Set the gradients, from those of the first rows that `encode` has returned."""
+
+    def set_background(self, obs: Array) -> None:
+        """Take the background of images from observations `[N, *shape]`."""
+
+    def measure_density(self, obs: Array) -> float:
+        """Return the fraction of these images that differs from the background."""
+        return 0.0
+
+
+class Torso:
+    """A value of `net.torso`. A subclass overrides `make_module`, and the others where they do not hold for it."""
+
+    name: str
+    takes_images = False
+    """It can take the images among other observations."""
+    has_own_critic = False
+    """The value function has a second torso of this kind by default, as that costs little."""
+
+    def make_module(self, inputs: Inputs, net: Net) -> TorsoModule:
+        """Make the torch module; raise ConfigError if it does not fit the observations."""
+        raise NotImplementedError
+
+    def add_stated_size(self, size: StatedSize) -> None:
+        """Account for the weights that are not in the fully connected layers of `net.hidden`."""
+
+    def is_covered(self) -> bool:
+        """Tell whether the kernels can compute it at all."""
+        return False
+
+    def find_uncovered_use(self, has_bytes: bool, has_own_critic: bool) -> str:
+        """Name what the kernels lack for raw bytes or for floats, with or without a separate critic; else empty."""
+        return ""
+
+    def list_parameter_shapes(self, prefix: str, inputs: Inputs, net: Net) -> tuple[Shapes, int]:
+        """Return the module's parameters in their order, and its `out_features`."""
+        raise NotImplementedError
+
+    def make_compiled(self, flat: Parameters, prefix: str, inputs: Inputs, net: Net) -> CompiledTorso:
+        """Make its twin in kernels, on the parameters whose names begin with `prefix`."""
+        raise NotImplementedError
+
+
+@functools.cache
+def list_torsos() -> dict[str, Torso]:
+    """Return the built-in torsos by name."""
+    torsos = {}
+    for file in sorted(Path(__file__).parent.glob("*/__init__.py")):
+        for torso in importlib.import_module(f"{__package__}.{file.parent.name}").TORSOS:
+            torsos[torso.name] = torso
+    return torsos
+
+
+def list_image_torsos() -> list[str]:
+    """List the names of the torsos that take images."""
+    return [name for name, torso in list_torsos().items() if torso.takes_images]
+
+
+def add_image_weights(size: StatedSize, weights_per_pixel: int) -> None:
+    """Account for a CNN on each image, whose linear layer has this many weights for each pixel."""
+    for shape in size.images:
+        if len(shape) == 3:
+            channels, height, width = sorted(shape)
+            size.weights += height * width * weights_per_pixel
+            size.features = max(1, size.features - channels * height * width)

@@ -1,0 +1,51 @@
+"""The MLP in torch."""
+
+from __future__ import annotations
+
+import math
+from itertools import pairwise
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from slipstream.nets.activations import IN_TORCH
+from slipstream.nets.relative_goals import RelativeGoals
+from slipstream.nets.torsos.module import TorsoModule
+from slipstream.rollout import Array
+from slipstream.twins import compiled_twin
+
+
+class MLP(TorsoModule):
+    """Fully connected torso; uint8 input is scaled to [0, 1] here."""
+
+    relative: RelativeGoals | None = None
+
+    def __init__(self, shape: tuple[int, ...], hidden: tuple[int, ...], activation: str) -> None:
+        super().__init__()
+        sizes = [math.prod(shape), *hidden]
+        self.layers = nn.ModuleList(nn.Linear(a, b) for a, b in pairwise(sizes))
+        self.activation = IN_TORCH[activation]
+        self.activation_name = activation
+        self.out_features = sizes[-1]
+
+    @compiled_twin("nets/torsos/mlp/compiled.py")
+    def forward(self, x: Tensor) -> Tensor:
+        """Features of a batch of observations."""
+        x = self.inputs(x)
+        for layer in self.layers:
+            x = self.activation(layer(x))
+        return x
+
+    def inputs(self, x: Tensor) -> Tensor:
+        """Observations `[N, *shape]` as the first layer takes them, `[N, width]`."""
+        x = x.flatten(1).float() / 255.0 if x.dtype == torch.uint8 else x.flatten(1)
+        return x if self.relative is None else self.relative.transform_tensor(x)
+
+    def prepare_numpy_inputs(self, x: Array) -> Array:
+        """Prepare observations for the first layer in NumPy."""
+        if x.ndim != 2:
+            x = x.reshape(len(x), -1)
+        if x.dtype == np.uint8:
+            x = x.astype(np.float32) / np.float32(255)
+        return x if self.relative is None else self.relative.transform_array(x)

@@ -1,1 +1,0 @@
-"""Clones the controller or the log that `init` names, before reinforcement learning begins."""

@@ -1,0 +1,115 @@
+"""The hooks of cloning. torch is imported only where a clone is fitted or imitated."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from weakref import WeakKeyDictionary
+
+import numpy as np
+
+from slipstream.config.facts import Facts
+from slipstream.config.plan import Plan
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
+from slipstream.envs.description import Description, describe
+from slipstream.envs.shared_state import Act
+from slipstream.errors import ConfigError
+from slipstream.experience.logs.observation_check import check_observations
+from slipstream.exploration.action_noise import ActionNoise, EpsilonGreedy
+from slipstream.rollout import Array, Environment
+from slipstream.store import checkpoint
+from slipstream.training.assembly.features import Feature, GradientHook, LearningPolicy, Setup
+from slipstream.training.assembly.fine_tuning import source
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.evaluation.players import ConstantPlayer, ControllerPlayer
+from slipstream.training.features.cloning import shared_clone
+from slipstream.training.features.cloning.options import Q_TEMPERATURE, choose_cloning_options
+from slipstream.training.features.cloning.teachers import clone_teacher, get_controller, read_logged_actions
+from slipstream.training.session.conclusion import CLOSE_SECONDS, SHORT_RUN_SECONDS
+from slipstream.training.workers.entry_points import use_heartbeat_file
+
+_first_actions = WeakKeyDictionary[Environment, Array]()  # so that a long log is read once
+
+
+class Hooks(Feature):
+    """Makes the clone before training, and keeps the policy near it at first. See `Feature` for each hook."""
+
+    REASON = "to start from a clone"
+
+    def check_options(self) -> None:
+        if self.run.cluster and not self.run.processes.has_learner:
+            raise ConfigError("init: on a cluster, a clone needs a run with a learner; use split.schedule: independent")
+
+    def choose_options(self, facts: Facts | None, own_torso: bool) -> Json:
+        return choose_cloning_options(self.run, facts, own_torso)
+
+    def announce(self, objects: UserObjects) -> str:
+        if objects.clone:
+            return ""
+        line = f"cloning {Path(self.run.init).name}"
+        if self.run.cloning_steps:
+            line += f" in the first {self.run.cloning_steps:,} steps"
+        return line
+
+    def share_among_attempts(self, plan: Plan) -> Plan:
+        return shared_clone.share_clone(plan)
+
+    def prepare_attempts(self, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> None:
+        shared_clone.provide_clone(self.run, objects, directory, should_stop)
+
+    def get_least_verdict_seconds(self) -> float:
+        if self.run.teacher == "controller":
+            return CLOSE_SECONDS
+        return SHORT_RUN_SECONDS
+
+    def make_probe_actor(self, objects: UserObjects, env: Environment) -> Act:
+        rng = np.random.default_rng(0)
+        if self.run.teacher == "controller":
+            return partial(_ask_controller, ControllerPlayer(get_controller(self.run, objects), env, rng), env)
+        if env not in _first_actions:
+            _, actions, _ = read_logged_actions(self.run, describe(env))
+            _first_actions[env] = np.asarray(actions[0])
+        constant = ConstantPlayer(_first_actions[env], env, rng)
+        return lambda obs, mask, _: constant.choose(obs, mask, np.ones(1, bool))
+
+    def may_step_exclusive_environment(self) -> bool:
+        return self.run.teacher == "controller"
+
+    def list_jobs(self, directory: Path) -> Sequence[Callable[[Run, UserObjects, Path], None]]:
+        if (directory / source.FILE).exists():
+            return []
+        return [_write_clone]
+
+    def set_up(self, setup: Setup) -> None:
+        labels = "behaviour cloning"
+        if steps := source.read(self.run.init, setup.directory).steps:
+            labels = f"{steps:,} steps of DAgger"
+        name = self.run.init.rpartition("/")[2]
+        setup.start = f"starts from a clone of {name}, by {labels}; the critic is fitted first"
+        if self.run.teacher == "log" and setup.directory and not checkpoint.list_checkpoints(setup.directory):
+            _, examples = checkpoint.read_part(setup.directory / source.EXAMPLES_FILE)
+            setup.warnings += check_observations(examples["obs"], setup.env, "init")
+
+    def adapt_action_noise(self, noise: ActionNoise) -> None:
+        if isinstance(noise, EpsilonGreedy):
+            noise.temperature = Q_TEMPERATURE
+
+    def make_gradient_hook(self, context: WorkerContext, policy: LearningPolicy, env: Description) -> GradientHook:
+        from slipstream.training.features.cloning.imitation import Imitation
+
+        return Imitation(context, policy, env)
+
+
+def _ask_controller(player: ControllerPlayer, env: Environment, obs: Array, mask: Array | None, rng: object) -> Array:
+    if (ended := vars(env).get("ended", np.zeros(1, bool)))[0]:
+        player.reset()
+    return player.choose(obs, mask, ~ended)
+
+
+def _write_clone(run: Run, objects: UserObjects, directory: Path) -> None:
+    use_heartbeat_file(directory / "workers")
+    for name, content in (objects.clone or next(clone_teacher(run, objects))).items():
+        (directory / name).parent.mkdir(exist_ok=True)
+        checkpoint.write_file(directory / name, content)

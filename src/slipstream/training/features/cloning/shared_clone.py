@@ -1,0 +1,37 @@
+"""The attempts of a time budget start from one clone, so they all have its algorithm and network."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from slipstream.config.plan import Plan, list_values
+from slipstream.config.resolver import resolve_again
+from slipstream.config.run import Run, UserObjects
+from slipstream.store import checkpoint
+from slipstream.training.assembly.fine_tuning import source
+from slipstream.training.evaluation.jobs import run_jobs
+from slipstream.training.features.cloning.teachers import clone_teacher
+
+SHARED_OPTIONS = ("algorithm", "cloning_steps", "explore", "net.core", "net.hidden", "net.activation", "net.log_std")
+FILES = (f"checkpoints/{checkpoint.CLONE}", source.EXAMPLES_FILE, source.FILE)
+
+
+def share_clone(plan: Plan) -> Plan:
+    """Fix the options that the clone depends on."""
+    values = list_values(plan.run)
+    inherited = plan.request.inherited | {name: values[name] for name in SHARED_OPTIONS}
+    return resolve_again(replace(plan, request=replace(plan.request, inherited=inherited)))
+
+
+def provide_clone(run: Run, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> None:
+    """Put the clone's files into `objects`: those that an earlier attempt has delivered, or new ones."""
+    if all((directory / name).exists() for name in FILES):
+        objects.clone = {name: (directory / name).read_bytes() for name in FILES}
+        return
+    if objects.keeper is not None:  # the clone is made in another process
+        objects.keeper.close()
+    for files in run_jobs([partial(clone_teacher, run, objects)], run.backend == "thread", should_stop):
+        objects.clone = files

@@ -1,0 +1,122 @@
+"""The hooks of hindsight experience replay (HER)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs.core.goals import (
+    find_goals,
+    find_needed_info,
+    locate_goals,
+    make_goals,
+)
+from slipstream.envs.core.infos import KeptInfo
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.description import Description
+from slipstream.errors import ConfigError
+from slipstream.experience.normalizer import Normalizer, Normalizers
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer
+from slipstream.experience.replay_buffer.transforms import Transform
+from slipstream.rollout import Environment, RolloutTransform
+from slipstream.training.assembly.features import Feature, Setup
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.features.hierarchy.levels import Levels
+from slipstream.training.features.hierarchy.relabelling import LevelsHindsight
+from slipstream.training.features.hindsight import reward_model
+from slipstream.training.features.hindsight.relabelling import Hindsight
+from slipstream.training.features.hindsight.rollouts import HindsightRollouts
+from slipstream.training.features.hindsight.sampling import HindsightSampling
+
+
+class Hooks(Feature):
+    """Relabels batches of the replay buffer, or on-policy rollouts. See `Feature` for each hook."""
+
+    CHANGES_OBSERVATIONS = True
+
+    def set_up(self, setup: Setup) -> None:
+        env = setup.env
+        self.make_rollout_transforms(env)
+        if not self.run.hindsight_info:
+            return
+        if isinstance(env, Levels) and find_needed_info(env.level.env):
+            setup.messages.append(
+                "compute_reward reads info, which is empty when HER relabels the steps of a hierarchical agent"
+            )
+        if isinstance(env, Copies) and find_goals(env) is not None:
+            env.kept_info = None
+            if shapes := find_needed_info(env.envs[0]):
+                env.kept_info = KeptInfo(shapes, env.copies)
+
+    def copy_reward_model(self, objects: UserObjects) -> bytes:
+        if self.run.exclusive and self.run.processes.has_learner and self._asks_for_rewards(objects.description):
+            return reward_model.copy_reward_model(self.run, objects)
+        return b""
+
+    def adapt_normalizer(self, normalizer: Normalizer | Normalizers, env: Description) -> None:
+        if isinstance(normalizer, Normalizer) and env.relabels:  # the achieved goal takes the place of the desired one
+            normalizer.alike = locate_goals(env)
+
+    def open_learner_environment(self, context: WorkerContext, env: Description) -> Environment | None:
+        if self._asks_for_rewards(env):
+            return reward_model.make_reward_environment(context)
+        return None
+
+    def make_batch_transforms(self, env: Environment | Description, buffer: ReplayBuffer) -> Sequence[Transform]:
+        relabelling = make_relabelling(self.run, env, buffer)
+        if relabelling is None:
+            return []
+        return [HindsightSampling(relabelling, self.run.replay.moved, self.run.replay.filtered)]
+
+    def make_rollout_transforms(self, env: Environment | Description) -> Sequence[RolloutTransform]:
+        if self.run.has_replay:
+            return []
+        return [make_rollout_relabelling(self.run, env)]
+
+    def _asks_for_rewards(self, env: Description | None) -> bool:
+        return env is not None and (env.relabels or env.has_levels)
+
+
+def make_relabelling(run: Run, env: Environment | Description, buffer: ReplayBuffer) -> Hindsight | None:
+    """Make the replay buffer's HER; None if the environment has no goals and `replay.hindsight` is auto."""
+    strategy = run.replay.hindsight
+    goals = make_goals(env.level.all, env.level.env) if isinstance(env, Levels) else find_goals(env)
+    if goals is None and strategy == "auto":
+        return None
+    if goals is None:
+        raise ConfigError(
+            f"replay.hindsight: {strategy!r} is for goal-conditioned environments, whose observations are a Dict with "
+            f"achieved_goal and desired_goal, not for {run.env}"
+        )
+    incompatible = f"is incompatible with replay.hindsight: {strategy}, whose goals are for single steps"
+    if run.n_step > 1:
+        raise ConfigError(f"algo.n_step: {run.n_step} {incompatible}")
+    if run.chain is not None:
+        raise ConfigError(f"net.core: {run.net.core!r} {incompatible}")
+    if strategy == "auto":
+        strategy = "future"
+    options = strategy, run.replay.relabelled, run.reward_scale, run.algo.gamma
+    if not isinstance(env, Levels):
+        return Hindsight(buffer, goals, *options)
+    if run.replay.filtered:
+        raise ConfigError(
+            f"replay.filtered: true is for non-hierarchical agents, not with hierarchy.every {run.hierarchy.every}; "
+            "set it to false"
+        )
+    return LevelsHindsight(buffer, goals, *options, env.level)
+
+
+def make_rollout_relabelling(run: Run, env: Environment | Description) -> HindsightRollouts:
+    """Make the HER for on-policy rollouts; raise ConfigError without goals, or for an incompatible option."""
+    goals = find_goals(env)
+    if goals is None:
+        raise ConfigError(
+            f"algo.hindsight: {run.algo.hindsight} is for goal-conditioned environments, whose observations are a Dict "
+            f"with achieved_goal and desired_goal, not for {run.env}"
+        )
+    incompatible = "is incompatible with algo.hindsight, which changes the observations"
+    if run.normalize_rewards:
+        raise ConfigError(f"normalize_rewards: True {incompatible}")
+    if run.net.core != "none":
+        raise ConfigError(f"net.core: {run.net.core} {incompatible}")
+    return HindsightRollouts(goals, run.algo.hindsight, run.reward_scale)

@@ -1,0 +1,174 @@
+"""Opens a stored run again: a single run, a population, or an interrupted time budget."""
+
+from __future__ import annotations
+
+import json
+import os
+import statistics
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+from gymnasium.vector import VectorEnv
+
+from slipstream.config.arguments import External
+from slipstream.config.checks import check_resumed
+from slipstream.config.files import load_config, save_config
+from slipstream.config.request import Request
+from slipstream.config.resolver import resolve, resolve_again
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.time_limits import parse_duration
+from slipstream.config.values import KWARGS, Json
+from slipstream.envs import registry
+from slipstream.envs.core import instances
+from slipstream.errors import ConfigError, explain_read_errors, quote_shell_word
+from slipstream.store import checkpoint
+from slipstream.training import requeue
+from slipstream.training.assembly.user_objects import load_user_objects, override_env_kwargs, write_user_objects
+from slipstream.training.pending import Pending
+from slipstream.training.population import Population
+from slipstream.training.segments import Segments, apply_overrides, join_cluster
+from slipstream.training.session.conclusion import TIME_FRACTION
+from slipstream.training.session.planning import describe_machine, find_access, name_opponent
+from slipstream.training.session.result import Result
+from slipstream.training.time_budget.budget import TimeBudget
+from slipstream.training.time_budget.ledger import Ledger, read_unfinished
+
+
+def repeat_request(
+    directory: Path, request: Request, objects: UserObjects, env: object, segments: Segments
+) -> Result | Pending:
+    """Answer the call of `train` that once began this run: with its result if it has finished, or else continue it."""
+    if read_unfinished(directory):
+        decided = ("time_budget", "init", *KWARGS)
+        changes = {name: value for name, value in request.stated.items() if name not in decided}
+    else:
+        changes = requeue.find_changes(directory, request)
+        named = request.env if env or request.base else None
+        result = requeue.get_finished_result(directory, changes, objects, named)
+        if result is not None:
+            return result
+    if objects.against.value is not None:  # its name may not find it
+        changes["against"] = objects.against.value
+    return reopen(directory, env, objects.torso, changes, segments)
+
+
+def reopen(
+    run: str | os.PathLike[str],
+    env: object,
+    torso: Callable[..., object] | None,
+    settings: Json,
+    segments: Segments,
+) -> Pending:
+    """Set up the next segment of a stored run from the arguments of `resume`, without training yet."""
+    directory = Path(run)
+    _require_run_directory(directory)
+    given = UserObjects()
+    if "against" in settings:
+        settings["against"] = name_opponent(settings["against"], given)
+    ledger = read_unfinished(directory)
+    if ledger is not None:
+        objects = replace(load_user_objects(run, env, torso), against=given.against)
+        return Pending(_reopen_budget(directory, ledger, objects, settings, segments))
+
+    if not (directory / "population.json").exists():
+        checkpoint.load_newest(directory)  # else there is nothing to continue from, whatever the options
+    old = load_config(directory / "config.yaml")
+    _convert_time_budget(directory, settings, segments)
+    objects = _load_objects(run, env, torso, old, settings)
+    if "against" in settings:
+        objects.against = given.against
+    _merge_unstored_arguments(old, settings)
+    if old.population > 1:
+        return Pending(_reopen_population(directory, old, objects, settings, segments))
+    return Pending(segments.resume(directory, objects, settings))
+
+
+def _require_run_directory(path: Path) -> None:
+    if not (path.is_file() or (path / "state.json").exists()):
+        return
+    advice = f"`slipstream train ENV --init {quote_shell_word(path)}` starts a new run from it"
+    home = checkpoint.find_run_directory(path)
+    if home != path:
+        advice = f"`slipstream resume {quote_shell_word(home)}` continues its run, and {advice}"
+    raise ConfigError(f"{path} is one policy or checkpoint, not a run; {advice}")
+
+
+def _convert_time_budget(directory: Path, settings: Json, segments: Segments) -> None:
+    """A single run continues for a `time_budget`: replace that by steps and a deadline."""
+    seconds = parse_duration(settings.pop("time_budget", 0))
+    if seconds:
+        settings.setdefault("total_steps", _estimate_total_steps(directory, seconds))
+        segments.deadline = segments.begun + (1 - TIME_FRACTION) * seconds
+
+
+def _load_objects(
+    run: str | os.PathLike[str], env: object, torso: Callable[..., object] | None, old: Run, settings: Json
+) -> UserObjects:
+    """Load the run's Python objects, and add the options that its environment implies to `settings`."""
+    if isinstance(env, str) and (env == old.env or ":" not in env):  # an id, which must be the run's
+        settings["env"] = env
+        env = None
+    if old.exclusive and (settings.get("workers", 1), settings.get("copies", 1)) != (1, 1):
+        settings.setdefault("exclusive", False)
+    once = bool(settings.get("exclusive", old.exclusive)) and settings.get("backend", old.backend) == "thread"
+    objects = load_user_objects(run, env, torso, once)
+    if isinstance(objects.env, instances.Instance) and objects.env.borrowed:
+        size = objects.env.env.num_envs if isinstance(objects.env.env, VectorEnv) else 1
+        settings |= {"workers": 1, "copies": size, "backend": "thread", "exclusive": size == 1}
+    return objects
+
+
+def _merge_unstored_arguments(old: Run, settings: Json) -> None:
+    """Arguments that the run could not store are given again; the stored ones then stay."""
+    for name in KWARGS:
+        stored = vars(old)[name]
+        lacking = {key for key, value in stored.items() if isinstance(value, External) and not value.stored}
+        if settings.get(name) and set(settings[name]) <= lacking:
+            settings[name] = {**stored, **settings[name]}
+
+
+def _reopen_population(
+    directory: Path, old: Run, objects: UserObjects, settings: Json, segments: Segments
+) -> Population:
+    new = apply_overrides(old, settings, objects, directory)
+    check_resumed(old, new)
+    if new.population != old.population:
+        raise ConfigError(f"population: the run has {old.population} members, not {new.population}")
+    save_config(new, directory / "config.yaml")
+    write_user_objects(directory, objects, new)
+    return Population(new, objects, directory, segments.show, segments.callbacks, resumed=True)
+
+
+def _reopen_budget(
+    directory: Path, ledger: Ledger, objects: UserObjects, settings: Json, segments: Segments
+) -> TimeBudget:
+    """Continue an interrupted time budget for the time that it has left, or for a new `time_budget`."""
+    request, facts = ledger.restore_inputs()
+    if seconds := parse_duration(settings.pop("time_budget", 0)):
+        ledger.seconds = ledger.used + seconds
+    if objects.env is not None and objects.env == request.env:
+        objects.env = None
+    env = objects.env or request.env
+    named = (env if isinstance(env, str) else registry.get_env_name(env)).rpartition(":")[2]
+    changes = [name for name, value in settings.items() if value != request.stated.get(name)]
+    if named != request.env.rpartition(":")[2]:
+        changes.append("env")
+    if changes:
+        raise ConfigError(
+            f"{changes[0]}: {directory} has an unfinished time budget, whose attempts must stay comparable; resume it "
+            f"with no option but time_budget, or resume one of the runs in {directory / 'attempts'}"
+        )
+    plan = resolve(request, find_access(request, objects), facts, describe_machine())
+    if plan.run.cluster:
+        plan = resolve_again(plan, cores=join_cluster(plan.run))
+    override_env_kwargs(plan.run, objects, directory)
+    return TimeBudget(plan, objects, directory, ledger, segments.show, segments.callbacks)
+
+
+def _estimate_total_steps(directory: Path, seconds: float) -> int:
+    """Estimate a stored run's total steps after `seconds` more, from its latest speed."""
+    with explain_read_errors(f"time_budget: {directory} has no record of its speed; give total_steps too"):
+        lines = (directory / "metrics.jsonl").read_bytes().splitlines()[-100:-1]
+        speed = statistics.fmean(json.loads(line)["steps_per_second"] for line in lines)
+    return int(checkpoint.load_newest(directory).state["steps"] + max(1, (1 - TIME_FRACTION) * seconds * speed))

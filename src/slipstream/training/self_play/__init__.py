@@ -1,1 +1,0 @@
-"""Opponents of a policy that plays against its own past."""

@@ -1,0 +1,1 @@
+"""From a batch of experience to new weights: by the kernels, by autograd, or on a device."""
