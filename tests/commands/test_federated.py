@@ -49,7 +49,7 @@ def run_of(**options: Any) -> Run:
 def test_a_round_on_one_device(options: dict[str, Any]) -> None:
     run = run_of(**options)
     with open_store(run, UserObjects()) as (_, first, parts):
-        assert sum(parts["moment_sizes"]) == len(first["moments"])
+        assert sum(parts.moment_sizes) == len(first["moments"])
     rounds = [learn(run, UserObjects(), first, {}, 500, device=0, turn=0, proximal=mu) for mu in (0.0, 0.0, 100.0)]
     assert 500 <= rounds[0].steps < 800
     assert rounds[0].returns
