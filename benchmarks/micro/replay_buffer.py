@@ -94,7 +94,7 @@ class Table:
             n_step=STEPS,
             seed=0,
             whole_signal=False,
-            cloning_steps=0,
+            first_step=0,
         )
         self.rng = np.random.default_rng(0)
         sampler = prioritized.Sampler(self.memory.cells, replay)

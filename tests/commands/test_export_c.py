@@ -71,7 +71,7 @@ def test_a_name_stays_inside_the_comment(tmp_path: Path) -> None:
 
 
 def test_what_cannot_be_written_or_verified_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(ss.ConfigError, match="not CNNs"):
+    with pytest.raises(ss.ConfigError, match="not Convolutions"):
         ss.export(run_of(tmp_path / "cnn", "slipstream/Catch-v0", net={"torso": "a3c"}), "c")
     monkeypatch.setenv("CC", "no-such-compiler")
     with pytest.raises(ss.ConfigError, match="there is no no-such-compiler; set CC"):

@@ -176,7 +176,7 @@ def test_a_limit_that_the_user_gives_bounds_the_workers_or_is_refused() -> None:
         ({"algorithm": "a3c"}, "is for ppo, appo and impala"),
         ({"algorithm": "sac"}, "is for ppo, appo and impala"),
         ({"algorithm": "ppo", "update": "sync"}, "incompatible with update: sync"),
-        ({"algorithm": "appo", "split.max_lag": 5}, "incompatible with split.max_lag"),
+        ({"algorithm": "appo", "split.max_lag": 5}, "split.max_lag: 5 is incompatible with split.schedule"),
         ({"algorithm": "ppo", "cluster": "auto"}, "needs shared memory"),
     ],
 )

@@ -15,6 +15,7 @@ from gymnasium import spaces
 
 import slipstream as ss
 from slipstream.config.files import run_from_dict
+from slipstream.config.options import Net
 from slipstream.config.run import UserObjects
 from slipstream.envs.core.spaces import make_observation_encoder
 from slipstream.nets.images import Parts
@@ -112,7 +113,7 @@ def test_runs_begun_without_the_option_see_numbers(stored: dict[str, Any], kind:
 def test_bytes_and_floats_are_the_same_to_the_network() -> None:
     parts = Parts(3, ((40, 40, 3), (36, 36, 1)))
     torch.manual_seed(0)
-    torso, rng = Joined(parts, "nips", (8,), "tanh"), np.random.default_rng(0)
+    torso, rng = Joined(parts, Net(torso="nips", hidden=(8,))), np.random.default_rng(0)
     rows = rng.integers(0, 256, (5, parts.size), dtype=np.uint8)
     numbers = rng.standard_normal((5, 3), dtype=np.float32)
     rows[:, :12] = numbers.view(np.uint8)

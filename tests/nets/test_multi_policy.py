@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import helpers
@@ -20,6 +21,9 @@ from slipstream.nets.acting import choose_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.nets.policy import Policy, flatten, initialize
+from slipstream.store.clipping import clip_gradient, count_clipping
+from slipstream.store.counters import ROW, Counter
+from slipstream.training.workers.updates.autograd import Backward
 
 WIDTH = 6  # features of a row before the number of its network
 FORMS = {
@@ -122,10 +126,14 @@ def test_each_network_is_clipped_by_itself():
     size = len(flatten(team()[0].each[0])[0])
     gradient[:] = 0
     gradient[0], gradient[size] = 0.1, 30.0
-    flat = torch.from_numpy(gradient)
-    norm = policy.clip(flat, float(flat.norm()), 0.5)
+    differentiator = SimpleNamespace(policy=policy)
+    parts = Backward.split_by_network(differentiator, gradient, float(np.linalg.norm(gradient)))
+    for part, norm in parts:
+        clip_gradient(part, norm, 0.5)
     assert (gradient[0], gradient[size]) == (np.float32(0.1), 0.5)
-    assert norm == pytest.approx(np.hypot(0.1, 0.5))
+    counters = np.zeros(ROW)
+    count_clipping(counters, [norm for _, norm in parts], 0.5)
+    assert counters[Counter.GRADIENT_NORM_CLIPPED] == pytest.approx(np.hypot(0.1, 0.5))
 
 
 def test_a_centralized_critic_sees_all_agents_and_an_actor_only_its_own():

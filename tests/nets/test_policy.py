@@ -384,7 +384,7 @@ def test_a_torso_keeps_its_own_initialization():
         ("helpers.MODES", "helpers.MODES"),
         ("helpers.Missing", "helpers.Missing"),
         ("nowhere.Torso", "nowhere.Torso"),
-        ("cnn", "neither one of auto, mlp"),
+        ("cnn", "neither one of auto, a3c, board, codes, impala, mlp"),
         ("helpers.each", "out_features"),
     ],
 )

@@ -78,5 +78,5 @@ def test_a_run_is_replayed_and_exported(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("env", "options"), [("Pendulum-v1", {}), (Reach, {"hierarchy": {"every": 5}})])
 def test_relative_goals_need_exactly_one_goal(env: Any, options: dict[str, Any], tmp_path: Path) -> None:
-    with pytest.raises(ss.ConfigError, match=r"net\.relative_goals: true is for a single, non-hierarchical agent"):
+    with pytest.raises(ss.ConfigError, match=r"net\.relative_goals: true is for a single agent with one MLP"):
         ss.train(env, run=tmp_path / "run", algorithm="td3", net={"relative_goals": True}, show="none", **options)

@@ -34,6 +34,7 @@ from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.workers.updates.gradients import Gradients
 from slipstream.training.workers.worker import Worker, act_and_learn
 
 ROOT = Path(__file__).parents[2]
@@ -297,6 +298,8 @@ def entered(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     def watch(frame: Any, event: str, _: Any) -> None:
         nonlocal pushes
         name = os.path.relpath(frame.f_code.co_filename, PACKAGE)
+        if frame.f_code is Gradients.left.fget.__code__:  # the worker only asks whether it needs a rollout
+            return
         if event == "call" and frame.f_code is Worker.compute.__code__ and pushes == 1:
             files.append(name)  # the second iteration: nothing is imported or built any more
         elif event == "call" and files and pushes == 1 and not name.startswith("..") and name not in files:

@@ -173,7 +173,7 @@ def test_auto_precision_follows_the_density_of_the_images(
 ) -> None:
     import gymnasium as gym
 
-    from slipstream.config import checks
+    from slipstream.config import completion
 
     def images(noise: bool = False) -> gym.Env[Any, Any]:
         env, rng = gym.make("CartPole-v1"), np.random.default_rng(0)
@@ -182,7 +182,7 @@ def test_auto_precision_follows_the_density_of_the_images(
             env, lambda _: rng.integers(1 + 255 * noise, size=space.shape, dtype=np.uint8), space
         )
 
-    for module in (machine, checks):
+    for module in (machine, completion):
         monkeypatch.setattr(module, "detect_native_bfloat16", lambda: ("avx512_bf16",))
     ss.train(
         images, run=tmp_path / "r", options=ss.Run(precision="auto"), **SMALL | {"total_steps": 20, "net": {}} | options

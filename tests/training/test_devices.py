@@ -74,6 +74,8 @@ CASES = {
     "ppo, rnd, early stop": ("CartPole-v1", PPO | {"explore": "rnd", "algo.target_kl": 1e-9}),
     "ppo, team": ("pettingzoo:mpe/simple_spread_v4", PPO | {"policies": "per-agent"}),
     "ppo, frames": ("ALE/Pong-v5", PPO | {"algo.rollout_steps": 6, "copies": 2}),
+    "ppo, tables": ("table_envs:Heaters", PPO | {"net.torso": "table", "normalize_observations": True}),
+    "dqn, tables": ("table_envs:Offers", SMALL | {"algorithm": "dqn", "net.torso": "table"}),
     "appo": ("CartPole-v1", {"algorithm": "appo", "algo.optimizer": "rmsprop"}),
     "impala": ("CartPole-v1", {"algorithm": "impala", "net.core": "lstm", "algo.optimizer": "sgd"}),
     "dqn": ("CartPole-v1", SMALL | {"algorithm": "dqn", "replay.kind": "prioritized", "algo.quantiles": 3}),
@@ -137,8 +139,8 @@ def test_a_group_of_replay_updates_waits_once(case, simulated):
         simulated.counts.clear()
         tick, version = run.store.tick, run.store.current.version
         for _ in range(6):
-            run.learner.enqueue_batch(run.learner.take_batch(lambda: True))
-        run.learner.publish_group()
+            run.updater.enqueue_batch(run.learner.take_batch(lambda: True))
+        run.updater.publish()
         assert (run.store.tick, run.store.current.version) == (tick + 1, version + 6)
     assert simulated.counts["synchronizations"] == 1
 
@@ -147,11 +149,11 @@ def test_the_next_batch_is_uploaded_before_the_host_waits(simulated, monkeypatch
     with closing(Lockstep("CartPole-v1", PPO | {"device": "cuda"})) as run:
         run.collect()
         run.collect()
-        run.learner.advance()
+        run.updater.learn_from_batch()
         simulated.counts.clear()
-        seen, publish = [], run.learner.publish_group
-        monkeypatch.setattr(run.learner, "publish_group", lambda: (seen.append(+simulated.counts), publish()))
-        run.learner.advance()
+        seen, publish = [], run.updater.publish
+        monkeypatch.setattr(run.updater, "publish", lambda: (seen.append(+simulated.counts), publish()))
+        run.updater.learn_from_batch()
         assert seen == [{"bytes": 41 * 4 * 4 * 4}]
         assert run.store.current.applied.tolist() == [1]
 

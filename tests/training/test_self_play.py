@@ -412,7 +412,7 @@ def test_scores():
         ({"pool": {"share": 1.5}}, "pool.share: 1.5"),
         ({"pool": {"every": -1}}, "pool.every: -1"),
         ({"pool": {"epsilon": 2.0}}, "pool.epsilon: 2.0"),
-        ({"pool": {"weighting": "even"}}, "pool.weighting: 'even' is an option of self_play: pfsp, not of 'uniform'"),
+        ({"pool": {"weighting": "even"}}, "pool.weighting: even is an option of self_play: pfsp, not of 'uniform'"),
     ],
 )
 def test_options_of_the_pool_are_checked(options, said):

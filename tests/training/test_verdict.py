@@ -153,7 +153,7 @@ def test_the_export_is_offered_once_the_rule_is_beaten(tmp_path: Path, capsys: p
         ({"against": "plants:name_sing"}, "Did you mean plants:name_sign"),
         ({"against": "runs/none"}, "against: .* no such run"),
         ({"against": 3}, "against: 3 is not a controller"),
-        ({"against": name_sign, "verdict": False}, "against: with verdict: false"),
+        ({"against": name_sign, "verdict": False}, "name_sign is not played: with verdict: false"),
     ],
 )
 def test_a_bad_rule_is_refused_before_training(tmp_path: Path, options: dict, cause: str) -> None:

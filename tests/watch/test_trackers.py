@@ -199,6 +199,6 @@ def arguments(pid: str) -> str:
 
 
 def test_a_tracker_that_is_not_installed_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("slipstream.config.options.find_spec", lambda name: None)
+    monkeypatch.setattr("slipstream.config.checks.find_spec", lambda name: None)
     with pytest.raises(ConfigError, match=r"watch.mlflow: needs mlflow: pip install 'slipstream-rl\[mlflow\]'"):
         complete_run(run_from_dict({"env": "CartPole-v1", "watch": {"mlflow": "experiment"}}))

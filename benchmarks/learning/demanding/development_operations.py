@@ -106,16 +106,21 @@ class Deliveries(Task):
     )
     action_space = spaces.Discrete(41)
 
+    def count_places(self, rng: np.random.Generator) -> int:
+        """Sample the number of customers, plus one for the depot."""
+        return int(rng.integers(21, 42))
+
     def begin(self, rng: np.random.Generator) -> None:
-        size = rng.integers(21, 42)
+        size = self.count_places(rng)
+        rows = self.action_space.n
         self.at = 0
         self.load = self.CAPACITY
-        self.places = rng.uniform(0, 30, (41, 2))
+        self.places = rng.uniform(0, 30, (rows, 2))
         self.km = np.hypot(*(self.places.T[:, None] - self.places.T[:, :, None]))
-        self.table = np.zeros((41, 5), np.float32)
-        self.table[:size] = np.column_stack([self.places, rng.integers(1, 10, 41), self.km[0], self.km[0]])[:size]
+        self.table = np.zeros((rows, 5), np.float32)
+        self.table[:size] = np.column_stack([self.places, rng.integers(1, 10, rows), self.km[0], self.km[0]])[:size]
         self.table[0, 2] = 0
-        self.open = np.arange(41) < size
+        self.open = np.arange(rows) < size
         self.left = size - 1
 
     def observe(self) -> dict[str, Array]:

@@ -15,6 +15,7 @@ from slipstream.config.facts import Facts
 from slipstream.config.registry import find_algorithm, get_defaults_name
 from slipstream.config.request import find_foreign_options
 from slipstream.config.run import Run
+from slipstream.config.table_defaults import derive_tables, uses_tables
 
 LONG_EPISODE = 120  # steps: two of the shortest rollouts
 MAX_SMALL_FEATURES = 12  # up to which two layers of 64 units learn as well as wider ones
@@ -92,6 +93,10 @@ def _apply_rules(name: str, facts: Facts, asked: Options, own_torso: bool) -> di
     algorithm = find_algorithm(get_defaults_name(name))
     own_rule = find_defaults_rule(name)
     rules = {"by the agents' spaces": _derive_policy_sharing(facts, asked)}
+    of_tables = derive_tables(algorithm, facts, asked, own_torso)
+    rules["the observation has a table"] = of_tables
+    if uses_tables(of_tables[0] | asked):  # the other rules take that as given
+        asked = {"net.torso": "table"} | asked | {"net.tables": facts.tables.names}
     if own_rule is not None and algorithm.explore is None:  # a policy gradient
         rules["the environment is partially observable"] = _derive_recurrence(facts, asked, own_torso)
         rules["long episodes would run in lockstep"] = _stagger(facts, asked)
@@ -158,6 +163,7 @@ def _derive_normalization(facts: Facts, asked: Options, own_torso: bool) -> Deri
         (asked.get("explore", "none") != "none" and "explore_ranges" not in asked)
         or asked.get("replay.demonstrations")
         or own_torso
+        or uses_tables(asked)
     )
     if facts.offset and not raw and (facts.scale or observations):
         options |= {"observation_offset": facts.offset, "observation_scale": facts.scale}
@@ -203,6 +209,8 @@ def _derive_recurrence(facts: Facts, asked: Options, own_torso: bool) -> Derived
     """Choose an LSTM for a partially observable environment, unless the user has chosen the kind of network."""
     if not facts.hidden or own_torso or {"net.core", "net.critic", "algo.hindsight"} & set(asked):
         return {}, []
+    if uses_tables(asked) and facts.tables.has_row_actions:
+        return {}, []
     return {"net.core": "lstm"}, [f"an LSTM, as {facts.hidden} in random play; policy.reset() starts an episode"]
 
 
@@ -226,7 +234,7 @@ def _stagger(facts: Facts, asked: Options) -> Derived:
 
 
 def _has_mlp(facts: Facts, asked: Options, own_torso: bool) -> bool:
-    return not (facts.images or own_torso) and asked.get("net.torso", "mlp") in ("auto", "mlp")
+    return not (facts.images or own_torso or uses_tables(asked)) and asked.get("net.torso", "mlp") in ("auto", "mlp")
 
 
 def _derive_network(algorithm: Algorithm, facts: Facts, asked: Options, own_torso: bool) -> Derived:

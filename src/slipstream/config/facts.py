@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Any
 
 from slipstream.config.run import Run
 
@@ -45,6 +46,28 @@ class Access:
     borrowed: str = ""
     borrowed_copies: int = 1
     unsendable: str = ""
+
+
+@dataclass(frozen=True)
+class TableFacts:
+    """The parts of an observation that may be tables.
+
+    Attributes:
+        names: `net.tables`, with so many `rows` each.
+        is_certain: the order of the rows means nothing, as far as the spaces and random play can tell.
+        further_actions: discrete actions beside those of the rows.
+        first_row_action, padding: see `Net`.
+        is_order_tested: random play has shown `first_row_action`.
+    """
+
+    names: tuple[str, ...] = ()
+    rows: tuple[int, ...] = ()
+    is_certain: bool = False
+    has_row_actions: bool = False
+    further_actions: int = 0
+    first_row_action: int = 0
+    is_order_tested: bool = False
+    padding: float = 0.0
 
 
 @dataclass(frozen=True)
@@ -117,6 +140,14 @@ class Facts:
     unmeasured: dict[str, str] = field(default_factory=dict)
     copy_mib: float = 0.0
     process_mib: float = 0.0
+    tables: TableFacts = TableFacts()
+
+    @staticmethod
+    def from_dict(values: dict[str, Any]) -> Facts:
+        """Rebuild the facts from `dataclasses.asdict` after JSON."""
+        values = _convert_lists(values)
+        values["tables"] = TableFacts(**_convert_lists(values.get("tables", {})))
+        return Facts(**values)
 
     @property
     def game(self) -> bool:
@@ -127,3 +158,7 @@ class Facts:
     def discrete(self) -> bool:
         """Whether all actions are discrete."""
         return self.actions in ("categorical", "multi")
+
+
+def _convert_lists(values: dict[str, Any]) -> dict[str, Any]:
+    return {name: tuple(value) if isinstance(value, list) else value for name, value in values.items()}

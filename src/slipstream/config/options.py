@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 from slipstream.config.declarations import Condition, excludes, option, requires
@@ -24,6 +24,12 @@ HAS_MLP = requires("built.mlp", "the torso is not an MLP")
 HAS_CNN = requires("built.images", "the torso is an MLP")
 HAS_CORE = excludes("run.net.core", "net.core is none", among=("none",))
 HAS_ATTENTION = requires("run.net.core", "net.core is not attention", among=("attention",))
+HAS_TABLES = requires("run.net.has_tables", "net.torso is not table")
+SUITS_TABLES = (
+    excludes("run.traits.critics", "is incompatible with {run.algorithm!r}, whose Q-networks take a flat vector"),
+    excludes("run.explore", "is incompatible with explore: ucb", among=("ucb",)),
+    excludes("run.observation_offset", "is incompatible with observation_offset, which would shift the padding"),
+)
 FLAT_AGENTS = "is incompatible with hierarchy.every, whose levels have a network each"
 IS_SERVED = requires("run.named_rule.served", "is an option of update: server, not of {run.update!r}", hides=True)
 IS_GOSSIP = requires("run.update_rule.replicated", "is an option of update: gossip, not of {run.update!r}", hides=True)
@@ -63,10 +69,10 @@ RELABELS: tuple[Condition, ...] = (
 class Net:
     """Network architecture: a feature extractor (torso), an optional recurrent core, and the heads."""
 
-    torso: str = "auto"
+    torso: str = option("auto", needs=tuple(replace(each, only_for=("table",)) for each in SUITS_TABLES))
     """The feature extractor: `mlp`; the CNNs `nature`, `nips`, `a3c`, `impala`; `small`, `codes` or `board` for small
-    grids; or `package.module.Torso`, a callable from observation shape to an nn.Module with `out_features`. auto: a CNN
-    for images, else mlp."""
+    grids; `table`; or `package.module.Torso`, a callable from observation shape to an nn.Module with `out_features`.
+    auto: a CNN for images, else mlp."""
     parts: bool | None = on_in_new_runs()
     """Images in Dict and Tuple observations go through CNNs, and the other entries through the MLP."""
     centre: bool = option(True, acts_if=(HAS_CNN,))
@@ -79,6 +85,19 @@ class Net:
         None, WIDTHS, acts_if=(requires("built.own_critic", "no critic takes its widths from it"),), kw_only=True
     )
     """The same of a separate value function, or of the Q-networks of sac, td3 and tqc. Default: hidden."""
+    tables: tuple[str, ...] = option(
+        (),
+        needs=(requires("run.net.torso", "is for net.torso table", among=("auto", "table")), *SUITS_TABLES),
+        kw_only=True,
+    )
+    """The tables of the observation, which imply the torso `table`: an entry such as `jobs`, entries with the same rows
+    such as `jobs+deadlines`, or rows in a flat vector as ROWSxCOLUMNS@START, such as `20x3@2`. Default: 2-D Boxes."""
+    row_hidden: tuple[int, ...] = option((32,), WIDTHS, acts_if=(HAS_TABLES,), kw_only=True)
+    """Widths of the layers that each row of a table passes before the rows are pooled."""
+    padding: float | None = option(0.0, acts_if=(HAS_TABLES,), kw_only=True)
+    """A row whose features all have this value is padding, and is not pooled. None: every row counts."""
+    first_row_action: int = option(0, NOT_NEGATIVE, acts_if=(HAS_TABLES,), kw_only=True)
+    """The number of further discrete actions, such as waiting, that come before the one that chooses the first row."""
     orthogonal: bool = option(True, kw_only=True)
     """Initialize built-in layers orthogonally, rather than uniformly within 1 / sqrt(inputs) as torch does."""
     activation: Literal["tanh", "relu", "silu"] = option("tanh", acts_if=(HAS_MLP,))
@@ -111,7 +130,7 @@ class Net:
         "auto",
         needs=(
             requires("run.net.core", SEPARATE_CRITIC, among=("none",), only_for=("separate",)),
-            requires("run.net.torso", SEPARATE_CRITIC, among=("auto", "mlp"), only_for=("separate",)),
+            requires("run.net.torso", SEPARATE_CRITIC, among=("auto", "mlp", "table"), only_for=("separate",)),
             excludes("run.hierarchy.every", FLAT_AGENTS, only_for=("central",)),
         ),
     )
@@ -126,6 +145,11 @@ class Net:
         ),
     )
     """Initial log standard deviation of continuous actions, in units of half the action range."""
+
+    @property
+    def has_tables(self) -> bool:
+        """Whether the torso is `table`."""
+        return self.torso == "table" or bool(self.tables)
 
     @property
     def critic_widths(self) -> tuple[int, ...]:

@@ -359,7 +359,9 @@ def _has_light_network(plan: Plan, facts: Facts) -> bool:
     """Tell whether the network is a small MLP in kernels; a larger one learns faster if every worker has gradients."""
     run = plan.run
     weights = sum(a * b for a, b in pairwise((facts.features, *run.net.hidden)))
-    plain = run.net.torso in ("auto", "mlp") and run.net.core == "none" and run.policies == "shared"
+    plain = (
+        run.net.torso in ("auto", "mlp") and not run.net.tables and run.net.core == "none" and run.policies == "shared"
+    )
     compiled = not plan.access.own_torso and plan.machine.compiles(replace(run, split=Split()))
     single = not (facts.images or facts.game or run.hierarchy.every)
     return plain and compiled and single and weights <= MAX_LIGHT_WEIGHTS

@@ -124,6 +124,15 @@ class Run(Compatibility):
         0, Range(0, math.inf, "is negative; 0 leaves episodes as they are"), group="environment", kw_only=True
     )
     """Truncate training episodes after this many steps; evaluation episodes stay whole. 0: no limit."""
+    max_rows: int = option(
+        0,
+        Range(0, 100_000, "is not between 0 and 100,000"),
+        group="environment",
+        fixed=True,
+        in_policy=True,
+        kw_only=True,
+    )
+    """The most elements of a `Sequence` in the observation, which is then a table with so many rows."""
     stagger: int = option(0, at_least(0), group="environment", kw_only=True)
     """End the environments' first episodes at evenly spread times within this many steps, so that a batch has every
     phase of long episodes of equal length. Those episodes are not reported. 0: no."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import asdict, dataclass, field, replace
 from functools import cached_property
 from types import SimpleNamespace
@@ -13,6 +14,7 @@ from gymnasium import spaces
 from slipstream.config import arguments
 from slipstream.config.values import Json
 from slipstream.envs.core.goals import has_goals
+from slipstream.envs.core.sequences import Padded
 from slipstream.envs.core.spaces import (
     Actions,
     Observations,
@@ -295,6 +297,8 @@ def space_to_dict(space: Space) -> Json:
         return {"binary": list(space.shape)}
     if is_text(space):
         return {"text": getattr(space, "max_length", 1_000)}
+    if isinstance(space, Padded):
+        return {"element": space_to_dict(space.element), "shape": list(space.shape)}
     assert isinstance(space, spaces.Box)
     # as text: JSON has no infinity
     low, high = ([str(v) for v in _collapse_equal_bounds(bound).tolist()] for bound in (space.low, space.high))
@@ -320,6 +324,14 @@ def space_from_dict(data: dict[str, Any]) -> Space:
         return spaces.MultiBinary(data["binary"][0] if len(data["binary"]) == 1 else data["binary"])
     if "text" in data:
         return spaces.Text(data["text"])
+    if "element" in data:
+        if math.prod(data["element"]["shape"]) + 1 != data["shape"][1]:  # a policy file's limits count `shape`
+            raise ValueError("a sequence's elements do not fit its rows")
+        return Padded(_box_from_dict(data["element"]), data["shape"][0])
+    return _box_from_dict(data)
+
+
+def _box_from_dict(data: dict[str, Any]) -> spaces.Box:
     dtype, shape = np.dtype(data["dtype"]), tuple(data["shape"])
     number = float if dtype.kind == "f" else int
     low, high = (np.resize(np.array([number(v) for v in data[end]], dtype), shape) for end in ("low", "high"))

@@ -20,6 +20,7 @@ from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
 from slipstream.envs.recorded_steps import RecordedSteps
 from slipstream.envs.step_cost import MIN_TIMED_STEPS, StepCost
+from slipstream.envs.tables.evidence import Samples, may_have_tables
 from slipstream.nets import distributions
 from slipstream.nets.images import choose_default_torso
 from slipstream.rollout import Array, Environment
@@ -68,6 +69,7 @@ class RandomPlay:
         vector_size: see `Facts`.
         separate: it is a batch of single-agent environments that can be reset one by one.
         first_steps: recorded for the test of shared state.
+        samples: for the tests of tables.
     """
 
     description: Description
@@ -90,6 +92,7 @@ class RandomPlay:
     vector_size: int = 0
     separate: bool = False
     first_steps: RecordedSteps | None = None
+    samples: Samples = field(default_factory=Samples)
 
     @staticmethod
     def from_environment(env: Environment) -> RandomPlay:
@@ -202,10 +205,16 @@ def play(
     total, length, begun = 0.0, 0, time.perf_counter()
     seen = _flatten_features(d, obs) if small else origin.copy()
     seen[: len(origin)] -= origin
+    last = obs[0].ravel().copy()
+    has_samples = may_have_tables(d)
     while played.steps < steps and len(played.returns) < episodes and not enough(played):
         action = recorded() if recorded else sample_random_actions(env.head, env.agents, rng, mask)
         step = played.cost.time_step(env, action)
         first_steps.add_step(mask, action, step)
+        if has_samples:
+            following = step.obs[0].ravel() + (origin if played.features else 0)
+            played.samples.add_step(last, mask, action, step, following)
+            last = following
         if small:
             before, seen = seen, _flatten_features(d, step.obs)
             if step.valid[0]:

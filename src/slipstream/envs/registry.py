@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn, cast
 
@@ -15,6 +16,7 @@ from slipstream.envs import atari, envpool, external, factories, gym, jax_envs, 
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.core import instances
 from slipstream.envs.core.native_vector import FirstOfBatch, Native
+from slipstream.envs.core.sequences import PaddedAgents, PaddedEnv
 from slipstream.envs.core.sync_vector import Copies, close
 from slipstream.envs.factories import Distinct, Named
 from slipstream.envs.multi_agent import pettingzoo_envs, simple_spread, tuples
@@ -55,6 +57,7 @@ class Request:
         first_index: `env_index` of the first one.
         exclusive: the environment exists once.
         time_limit: steps after which episodes are truncated; 0: none but its own.
+        max_rows: see `Run`.
         wrapping: makes the batch from single environments, in the place of their family.
         discrete: the algorithm needs discrete actions, which traffic can offer.
         former_signals: see `traffic.make`.
@@ -73,6 +76,7 @@ class Request:
     first_index: int = 0
     exclusive: bool = False
     time_limit: int = 0
+    max_rows: int = field(default=0, kw_only=True)
     wrapping: Wrapping | None = None
     discrete: bool = False
     former_signals: Callable[..., Any] | None = None
@@ -200,7 +204,7 @@ def takes_index(env: str | Factory) -> bool:
 
 
 def _make_gymnasium(r: Request) -> Environment:
-    if r.time_limit or r.same_step or factories.takes_index(find_factory(r.env)):
+    if r.time_limit or r.max_rows or r.same_step or factories.takes_index(find_factory(r.env)):
         return make_single(r)
     made = gym.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart)
     return _adapt_tuple_agents(r, made, find_factory(r.env))
@@ -227,9 +231,9 @@ def make_single(r: Request) -> Environment:
     """Environments that are made one by one; the first one tells whether they are multi-agent."""
     one, first = agents.peek_first_environment(Distinct(find_factory(r.env), r.first_index, r.exclusive), r.kwargs)
     if isinstance(first, gymnasium.vector.VectorEnv):
-        if r.time_limit or r.wrapping:
+        if r.time_limit or r.max_rows or r.wrapping:
             close(first)
-            option = r.wrapping.option if r.wrapping else "time_limit"
+            option = r.wrapping.option if r.wrapping else "time_limit" if r.time_limit else "max_rows"
             raise ConfigError(f"{option}: is not for a vectorized environment")
         batch = Native(lambda: one(**r.kwargs), first.num_envs, r.seeds, r.failures, r.images_apart)
         return FirstOfBatch(batch) if r.copies == 1 else batch
@@ -238,13 +242,22 @@ def make_single(r: Request) -> Environment:
         if several:
             raise _make_time_limit_error(r)
         one = Shortened(one, r.time_limit)
+    if r.max_rows and not several:
+        one = partial(_make_padded, one, r.max_rows)
     if r.wrapping:
         return r.wrapping.make(one, r.copies, r.seeds, r.kwargs, r.failures)
     if aec.find_aec_env(first) is not None:
         return _make_aec(r, lambda: aec.AecGame(one(**r.kwargs)), aec.AecGame(first).alternating)
+    if several and r.max_rows:
+        build = agents.make_locked_factory(one, r.kwargs, getattr(one, "__name__", "env"))
+        return agents.Agents(lambda: PaddedAgents(build(), r.max_rows), r.copies, r.seeds, r.failures, r.seen)
     if several:
         return agents.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.seen)
     return _adapt_tuple_agents(r, gym.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart), one)
+
+
+def _make_padded(factory: Factory, rows: int, /, **kwargs: object) -> PaddedEnv:
+    return PaddedEnv(factory(**kwargs), rows)
 
 
 def _make_aec(r: Request, build: Callable[[], aec.AecGame], alternating: bool) -> Environment:

@@ -25,6 +25,12 @@ def list_space_changes(trained: Description, env: Description) -> list[str]:
     return list(dict.fromkeys(warnings))[:5]
 
 
+def differs_in_rows(trained: Description, env: Description) -> bool:
+    """Tell whether the observations have the same entries, of other sizes."""
+    entries = [list(_locate_entries(each.observation_space)) for each in (trained, env)]
+    return entries[0] == entries[1] and trained.shape != env.shape
+
+
 def _list_spaces(env: Description) -> list[tuple[Space, Space]]:
     """The observation and action space of each network."""
     if env.team is None or env.team.levels:

@@ -122,10 +122,14 @@ class Normalizer:
         if self.obs and raw is not None:
             # every observation but the last row's, which opens the next rollout
             seen = raw[:-1][valid] if self.whole else raw[:-1]  # a terminal observation may be a placeholder
-            parts.append(self.adjust_statistics(compute_moments(seen.reshape(-1, self.features))))
+            parts.append(self.measure_observations(seen))
         if self.reward:
             parts.append(compute_return_moments(reward, valid, ended, discounted, self.gamma, bool(self.support)))
         return np.concatenate(parts) if parts else np.zeros(0)
+
+    def measure_observations(self, raw: Array) -> Vector:
+        """Compute the moments of observations `[..., *shape]`."""
+        return self.adjust_statistics(compute_moments(raw.reshape(-1, self.features)))
 
     def adjust_statistics(self, stats: Vector) -> Vector:
         """Adjust the observation statistics in place before they are used."""
@@ -186,8 +190,16 @@ class Normalizers:
         ]
         self.invariant, self.support = invariant, support
         self.obs, self.reward, self.gamma, self.last_frozen = obs, reward, gamma, last_frozen
-        self.obs_size = count * self.each[0].obs_size
-        self.size = count * self.each[0].size
+
+    @property
+    def obs_size(self) -> int:
+        """The length of the observations' moments."""
+        return len(self.each) * self.each[0].obs_size
+
+    @property
+    def size(self) -> int:
+        """The length of all moments."""
+        return len(self.each) * self.each[0].size
 
     def use(self, pulled: Array) -> None:
         """Normalize with these moments from now on."""
@@ -234,7 +246,7 @@ class Normalizers:
             if self.obs and raw is not None:
                 rows = raw[:-1, mine][valid[:, mine]].reshape(-1, one.features)
                 frozen = self.last_frozen and one is self.each[-1]
-                of_obs.append(one.adjust_statistics(compute_moments(rows[:0] if frozen else rows)))
+                of_obs.append(one.measure_observations(rows[:0] if frozen else rows))
             if self.reward:
                 part = discounted[mine]
                 of_reward.append(

@@ -23,10 +23,10 @@ from slipstream.nets.distributions import Head
 from slipstream.nets.images import Parts, is_large_image
 from slipstream.nets.novelty import Members, Novelty
 from slipstream.nets.pieces import GAINS, Piece, lay_out_parameters
+from slipstream.nets.tables import Tables
 from slipstream.nets.torsos.joined import Joined
 from slipstream.nets.torsos.kind import Inputs, Torso, list_torsos
 from slipstream.nets.torsos.module import TorsoModule
-from slipstream.store.clipping import clip_gradient
 from slipstream.twins import compiled_twin
 
 IMAGES_PER_PASS = 256  # images per forward pass without gradients; more would not fit the cache
@@ -42,6 +42,8 @@ class Policy(nn.Module):
     heads always in float32; with gradients, `compiled` takes the place of the torsos it names.
     """
 
+    ties: Tensor | None
+
     def __init__(
         self,
         shape: tuple[int, ...],
@@ -52,37 +54,60 @@ class Policy(nn.Module):
         quantiles: int = 0,
         parts: Parts | None = None,
         explore: str = "none",
+        tables: Tables | None = None,
     ) -> None:
         """Build the network for observations of `shape`; `torso` overrides `net.torso` by a callable.
 
         `own`: with `net.critic: central`, the number of features that the actor sees; the critic sees all. `quantiles`:
         how many of each action's return are learned besides its value, see `quantile_values` of heads.py. `parts`: the
         layout of an observation that mixes vectors and images. `explore`: the exploration network: `rnd`, `ucb`.
+        `tables`: those of an observation, for the torso `table`.
         """
         super().__init__()
         self.shape, self.head, self.net = shape, head, net
         self.own = own if net.critic == "central" else None
         self.precision = "float32"
         self.compiled: dict[str, Callable[[Tensor], Tensor]] = {}
-        self.torso = make_torso(shape if self.own is None else (own,), net, torso, parts)
+        inputs = Inputs(shape, tables=tables)
+        of_actor = inputs if self.own is None else inputs.keep_first(own)
+        self.torso = make_torso(of_actor.shape, net, torso, parts, of_actor.tables)
         separate = net.critic in ("separate", "central")
         if net.critic == "auto" and net.core == "none" and torso is None and parts is None:
             kind = _find_kind(shape, net)
             separate = kind is not None and kind.has_own_critic
-        self.value_torso = make_torso(shape, replace(net, hidden=net.critic_widths), torso, parts) if separate else None
+        self.value_torso = None
+        if separate:
+            of_critic = replace(net, hidden=net.critic_widths)
+            self.value_torso = make_torso(shape, of_critic, torso, parts, inputs.drop_actions().tables)
         features = self.torso.out_features
         self.core = make_core(features, net)
         features = self.core.out_features if self.core is not None else features
-        self.pi = nn.Linear(features, head.outputs)
+        self.pi = self._make_head(features, 1)
         self.v = nn.Linear(self.value_torso.out_features if self.value_torso is not None else features, 1)
-        self.spread = nn.Linear(features, head.outputs * quantiles) if quantiles else None
-        self.log_std = nn.Parameter(torch.full((head.deviations,), net.log_std)) if head.deviations else None
+        self.spread = self._make_head(features, quantiles) if quantiles else None
+        ties = inputs.tie_deviations()
+        self.register_buffer("ties", None if ties is None else torch.from_numpy(ties), persistent=False)
+        deviations = head.deviations if ties is None else len(ties)
+        self.log_std = nn.Parameter(torch.full((deviations,), net.log_std)) if deviations else None
         self.ensemble = Members(features, head.outputs, self._make_auxiliary_torso(parts)) if explore == "ucb" else None
         self.novelty = self._make_novelty_networks(explore, parts)
 
+    def _make_head(self, features: int, repeats: int) -> Any:
+        if isinstance(self.torso, TorsoModule) and (own := self.torso.make_head(repeats)) is not None:
+            return own
+        return nn.Linear(features, self.head.outputs * repeats)
+
+    def scale_logits(self, factor: float) -> None:
+        """Multiply the logits or Q-values by a factor; it needs `torch.no_grad`."""
+        if isinstance(self.pi, nn.Linear):
+            self.pi.weight[: self.head.choices] *= factor
+            self.pi.bias[: self.head.choices] *= factor
+        else:
+            self.pi.scale_logits(self.head.choices, factor)
+
     def _make_auxiliary_torso(self, parts: Parts | None, standardized: bool = False) -> Any:
         """A small torso for the same observations; `standardized`: they come as floats of mean 0, images too."""
-        net = replace(self.net, torso="auto", hidden=(128,), activation="relu")
+        net = replace(self.net, torso="auto", tables=(), hidden=(128,), activation="relu")
         torso = make_torso(
             self.shape, replace(net, centre=False, background=False) if standardized else net, None, parts
         )
@@ -144,9 +169,12 @@ class Policy(nn.Module):
             y = x if self.value_torso is None else self._run_torso("value_torso", flat)
         if half:
             x, y, state = x.float(), y.float(), state.float()
+        if self.value_torso is None and not isinstance(self.pi, nn.Linear):
+            y = y[:, : self.v.in_features]
         params, value = self.pi(x), self.v(y)
         if self.log_std is not None:
-            params = torch.cat([params, self.log_std.expand_as(params[:, -len(self.log_std) :])], -1)
+            log_std = self.log_std if self.ties is None else self.log_std @ self.ties
+            params = torch.cat([params, log_std.expand_as(params[:, -len(log_std) :])], -1)
         if whole and self.spread is not None:
             params = torch.cat([params, self.spread(x)], -1)
         if whole and self.ensemble is not None:
@@ -170,11 +198,6 @@ class Policy(nn.Module):
     def resting(self) -> tuple[tuple[int, int], ...]:
         """Spans of its weights that an update may leave as they are: see `Layout`."""
         return ()
-
-    def clip(self, gradient: Tensor, norm: float, most: float) -> float:
-        """Scale a flat gradient of this norm to at most `most`, and return its new norm."""
-        clip_gradient(gradient.numpy(), norm, most)
-        return min(norm, most)
 
     def compile_learning(self) -> None:
         """Learn with compiled torsos from now on; each is compiled at its first call, and sees weights change.
@@ -211,7 +234,11 @@ def make_core(features: int, net: Net) -> LSTM | Attention | None:
 
 
 def make_torso(
-    shape: tuple[int, ...], net: Net, provided: Callable[..., Any] | None = None, parts: Parts | None = None
+    shape: tuple[int, ...],
+    net: Net,
+    provided: Callable[..., Any] | None = None,
+    parts: Parts | None = None,
+    tables: Tables | None = None,
 ) -> Any:
     """Make the torso that `net.torso` names, or else call `provided(shape)`.
 
@@ -223,7 +250,7 @@ def make_torso(
     if provided is None:
         kind = _find_kind(shape, net)
         if kind is not None:
-            return kind.make_module(Inputs(shape), net)
+            return kind.make_module(Inputs(shape, tables=tables), net)
         provided = _import_torso(net.torso)
     torso = provided(shape)
     if not isinstance(torso, nn.Module) or not hasattr(torso, "out_features"):
@@ -246,7 +273,7 @@ def _import_torso(name: str) -> Callable[..., Any]:
         if not callable(factory):
             raise ValueError("not callable")
     except (ImportError, ValueError, AttributeError) as error:
-        names = ["auto", *list_torsos()]
+        names = ["auto", *sorted(list_torsos())]
         hint = "".join(f" Did you mean {near}?" for near in nearest(name, names)[:1])
         raise ConfigError(
             f"net.torso: {name!r} is neither one of {', '.join(names)} nor an importable 'package.module.Torso' "

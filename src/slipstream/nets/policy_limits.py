@@ -14,7 +14,7 @@ from slipstream.config import arguments
 from slipstream.config.values import Json
 from slipstream.errors import abbreviate_value
 from slipstream.nets.images import choose_default_torso
-from slipstream.nets.torsos.kind import StatedSize, list_torsos
+from slipstream.nets.torsos.kind import StatedSize, check_counts, list_torsos
 from slipstream.store.checkpoint import Arrays
 
 BASE_ALLOWANCE, MAX_RATIO = 2**21, 16  # a file may describe BASE_ALLOWANCE + MAX_RATIO * its weights
@@ -30,15 +30,8 @@ def check_sizes(options: Json, description: Json | None, weights: Arrays) -> Non
             raise ValueError(f"{what} would take {size:,} numbers; the limit for {stored:,} weights is {limit:,}")
 
 
-def _check_counts(values: Any) -> list[int]:
-    values = arguments.decode(values)
-    if type(values) not in (list, tuple) or not all(type(n) is int and 0 <= n < 2**63 for n in values):
-        raise ValueError(f"{abbreviate_value(values)} are no sizes")
-    return list(values)
-
-
 def _count_elements(shape: Any) -> int:
-    return math.prod(max(n, 1) for n in _check_counts(shape))
+    return math.prod(max(n, 1) for n in check_counts(shape))
 
 
 def _list_leaves(space: Json) -> Iterator[Json]:
@@ -78,7 +71,7 @@ def _list_sizes(options: Json, env: Json | None) -> Iterator[tuple[str, int]]:
     yield "its actions", _count_outputs(env["head"])
     groups = [(env["shape"], env["head"])]
     if team:
-        if max(_check_counts(team["network"])) >= len(team["groups"]) or len(team["network"]) != len(team["kind"]):
+        if max(check_counts(team["network"])) >= len(team["groups"]) or len(team["network"]) != len(team["kind"]):
             raise ValueError("an agent has no network")
         kinds = [_count_features(observed) + _count_features(acted) for observed, acted in team["kinds"]]
         widths = [kinds[i] for i in team["kind"]]
@@ -88,11 +81,11 @@ def _list_sizes(options: Json, env: Json | None) -> Iterator[tuple[str, int]]:
         groups = [(shape if own <= _count_elements(shape) else [own], head) for _, shape, own, head in team["groups"]]
     total = 0
     for shape, head in groups:
-        features, images = _count_elements(shape), [_check_counts(shape)]
+        features, images = _count_elements(shape), [check_counts(shape)]
         if env["images_apart"]:
             features = _count_features(seen)
             images = [
-                _check_counts(leaf.get("shape", [])) for leaf in _list_leaves(seen) if leaf.get("dtype") == "uint8"
+                check_counts(leaf.get("shape", [])) for leaf in _list_leaves(seen) if leaf.get("dtype") == "uint8"
             ]
         total += _estimate_weight_count(options, features, images, _count_outputs(head))
     yield "its network", total
@@ -108,18 +101,19 @@ def _estimate_weight_count(options: Json, features: int, images: list[list[int]]
     size = _account_for_torso(StatedSize(net, features, images))
     features = size.features
     total = size.weights
-    hidden = _check_counts(net.get("hidden", [64, 64]))
-    core, window = _check_counts([net.get("core_size", 64), net.get("window", 16)])
-    critics, *atoms = _check_counts([algo.get(name, 0) for name in ("critics", "quantiles", "atoms")])
+    hidden = check_counts(net.get("hidden", [64, 64]))
+    core, window = check_counts([net.get("core_size", 64), net.get("window", 16)])
+    critics, *atoms = check_counts([algo.get(name, 0) for name in ("critics", "quantiles", "atoms")])
     widths = [features, *hidden, *([512] if total else [])]
+    total += size.layers * LAYER_OVERHEAD
     if net.get("core", "none") != "none":
         total += 4 * core * (core + widths[-1] + window)
         widths.append(core)
     total += _count_dense_weights([*widths, outputs * (1 if critics else max(1, *atoms))])
-    if value := _check_counts(net.get("value_hidden") or []):
+    if value := check_counts(net.get("value_hidden") or []):
         total += max(critics, 1) * _count_dense_weights([features + outputs, *value, max(1, *atoms)])
     if critics or "critic_hidden" in algo or "atoms" in algo:
-        inner = _check_counts(algo.get("critic_hidden") or hidden)
+        inner = check_counts(algo.get("critic_hidden") or hidden)
         total += max(critics, 1) * _count_dense_weights([features + outputs, *inner, max(1, *atoms)])
     return total
 

@@ -173,7 +173,8 @@ def write(s: Standalone, path: Path, about: Json) -> None:
     net = s.network
     if type(net.torso) is not MLP or not (net.core is None or type(net.core) is LSTM):
         other = net.core if type(net.torso) is MLP else net.torso
-        raise ConfigError(f"format: c takes MLPs, with or without an LSTM, not {type(other).__name__}{OTHERS}")
+        name = "net.torso table" if net.net.has_tables else type(other).__name__
+        raise ConfigError(f"format: c takes MLPs, with or without an LSTM, not {name}{OTHERS}")
     if s.dueling and net.value_torso is not None:
         raise ConfigError(f"format: c takes no dueling network whose value has a torso of its own{OTHERS}")
     source, name = Source(), make_identifier(about["name"])

@@ -26,9 +26,11 @@ from slipstream.envs.core.spaces import (
     list_leaves,
 )
 from slipstream.experience.normalizer import CLIP
+from slipstream.experience.table_normalizer import NORMALIZED_PADDING
 from slipstream.nets.cores import LSTM
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.heads import q_values
+from slipstream.nets.tables import Tables
 from slipstream.nets.torsos.module import TorsoModule
 from slipstream.rollout import Array
 from slipstream.training.assembly.architecture import is_value_based
@@ -103,6 +105,33 @@ def list_input_affines(encoder: Observations) -> list[Affine | None]:
     return pairs
 
 
+class PaddingMarker(nn.Module):
+    """Marks the padding of tables in normalized observations, as `TableNormalizer` does."""
+
+    owners: Tensor
+
+    def __init__(self, tables: Tables, features: int) -> None:
+        super().__init__()
+        self.tables = tables
+        owners = np.zeros(features, np.int64)  # of each feature, its row among those of all tables, from 1
+        first = 1
+        for t, table in enumerate(tables.each):
+            owners[table.cells] = first + np.arange(table.rows)[:, None]
+            first += table.rows
+            self.register_buffer(f"tested_{t}", torch.from_numpy(table.cells[:, : table.tested].flatten()))
+        self.register_buffer("owners", torch.from_numpy(owners))
+
+    def forward(self, raw: Tensor, normalized: Tensor) -> Tensor:
+        """Return the normalized observations with their marks."""
+        flat = raw.flatten(1)
+        present = [torch.ones_like(flat[:, :1])]
+        for t, table in enumerate(self.tables.each):
+            rows = flat.index_select(1, getattr(self, f"tested_{t}")).reshape(-1, table.rows, table.tested)
+            present.append((rows != self.tables.padding).any(-1).float())
+        is_kept = torch.cat(present, -1).index_select(1, self.owners).reshape_as(raw) > 0
+        return torch.where(is_kept, normalized, NORMALIZED_PADDING)
+
+
 class Standalone(nn.Module):
     """`standalone(*arrays) -> (parameters [B, P], value [B], action [B, ...])`, plus a hidden state `[B, S]`.
 
@@ -162,6 +191,9 @@ class Standalone(nn.Module):
         mean, scale = subject.statistics or (np.zeros(self.shape, np.float32), np.ones(self.shape, np.float32))
         self.register_buffer("mean", torch.from_numpy(mean.copy()))
         self.register_buffer("scale", torch.from_numpy(scale.copy()))
+        self.padding = None
+        if subject.tables is not None:
+            self.padding = PaddingMarker(subject.tables, math.prod(self.shape))
         self.action_space: Any = subject.decoder.space
         for name, array in get_action_affine(self.action_space).items():
             self.register_buffer(name, torch.from_numpy(array))
@@ -177,7 +209,10 @@ class Standalone(nn.Module):
         else:
             obs = encode(self.space, provided, self.encoder.parts is not None)
         if self.normalized:
+            raw = obs
             obs = ((obs - self.mean) * self.scale).clamp(-CLIP, CLIP)
+            if self.padding is not None:
+                obs = self.padding(raw, obs)
         mask = next(provided) if self.masks else None
         state = next(provided) if self.memory else torch.zeros(1, 0)
         starts = next(provided) if self.memory else torch.zeros(1, dtype=torch.bool)

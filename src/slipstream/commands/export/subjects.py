@@ -13,7 +13,9 @@ from gymnasium import spaces
 from slipstream.envs.core.spaces import Actions, Observations, make_observation_encoder
 from slipstream.nets.distributions import Head
 from slipstream.nets.multi_policy import MultiPolicy
+from slipstream.nets.tables import Tables
 from slipstream.rollout import Array
+from slipstream.training.assembly.tables import locate_raw_tables
 from slipstream.training.trained.policy import Policy
 
 
@@ -28,6 +30,7 @@ class Subject:
         name: of a team's network, where there are several.
         agents: the agents that use it, by their index.
         columns: of its distribution parameters among the team's.
+        tables: of encoded observations.
     """
 
     network: Any
@@ -39,6 +42,7 @@ class Subject:
     name: str = ""
     agents: dict[int, str] = field(default_factory=dict)
     columns: Array | slice = field(default_factory=lambda: slice(None))
+    tables: Tables | None = None
 
 
 def list_subjects(policy: Policy) -> list[Subject]:
@@ -46,7 +50,8 @@ def list_subjects(policy: Policy) -> list[Subject]:
     env, normalizer = policy.env, policy.normalizer
     if policy.description.team is None:
         statistics = (normalizer.mean, normalizer.scale) if normalizer.obs else None
-        return [Subject(copy.deepcopy(policy.network), env.encoder, env.decoder, env.head, statistics)]
+        tables = locate_raw_tables(policy.run.net, policy.description)
+        return [Subject(copy.deepcopy(policy.network), env.encoder, env.decoder, env.head, statistics, tables=tables)]
     return [_make_team_subject(policy, g) for g in range(len(env.parts))]
 
 
@@ -61,7 +66,7 @@ def _make_team_subject(policy: Policy, g: int) -> Subject:
         )
     if env.seen.central:
         network.own, network.value_torso = None, None
-        network.v = network.pi.__class__(network.pi.in_features, 1)
+        network.v = type(network.v)((network.core or network.torso).out_features, 1)
     network.shape, size, own = encoder.shape, math.prod(encoder.shape), policy.normalizer.each[g]
     mean, scale = (array.reshape(-1)[:size].reshape(encoder.shape) for array in (own.mean, own.scale))
     return Subject(
@@ -74,4 +79,5 @@ def _make_team_subject(policy: Policy, g: int) -> Subject:
         name=part.name if several else "",
         agents=agents,
         columns=team.locate_outputs(team.each[g], part.head.parameters) if several else slice(None),
+        tables=locate_raw_tables(policy.run.net, policy.description),
     )

@@ -24,7 +24,7 @@ def build(policy: Policy, mode: str, seeds: np.random.SeedSequence) -> registry.
     asked = build_request(policy.run, policy.objects, 1, seeds)
     rows, fps = registry.render(choose_env_indices(asked, policy.run, policy.objects, 0), mode)
     adapt_spaces(policy.run, rows)
-    if not policy.description.fits(describe(rows)):
+    if not (policy.description.fits(describe(rows)) or policy.run.net.has_tables):
         rows.close()
         raise ConfigError(f"env: {policy.run.env} as it renders has other observations or actions than in training")
     check_spaces(policy, rows)

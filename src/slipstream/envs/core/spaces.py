@@ -13,6 +13,7 @@ from zlib import crc32
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.envs.core.sequences import Padded
 from slipstream.errors import ConfigError, format_one_line
 from slipstream.nets.distributions import Head
 from slipstream.nets.images import Parts, find_small_image_layout, is_large_image
@@ -56,6 +57,8 @@ class Observations:
         """
         path: tuple[Any, ...] = ()
         try:
+            if isinstance(self.space, Padded):
+                return _encode_numbers(self.shape, self._affine, self.space.pad(obs, lead), lead)
             if isinstance(self.space, spaces.Box):
                 if self.dtype == np.uint8:
                     return _encode_bytes(self.shape, obs, lead)
@@ -175,10 +178,12 @@ def _check_supported(space: Space, what: str) -> None:
         parts = space.spaces.values() if isinstance(space, spaces.Dict) else space.spaces
         for part in parts:
             _check_supported(part, what)
+    elif isinstance(space, spaces.Sequence) and isinstance(space.feature_space, spaces.Box):
+        raise ConfigError(f"{what} space {space} needs its greatest length; give max_rows, such as --max-rows 50")
     elif not isinstance(space, LEAVES) and not is_text(space):
         raise ConfigError(
             f"{what} space {_name_space(space)} is not supported; supported are Box, Discrete, MultiDiscrete, "
-            "MultiBinary, Text, and Dict and Tuple of these"
+            "MultiBinary, Text, a Sequence of a Box, and Dict and Tuple of these"
         )
 
 
@@ -222,7 +227,14 @@ def _choose_leaf_encoder(space: Space, affine: Affine | None) -> Encoding:
     shape = space.shape or (1,)
     if is_image(space):
         return partial(_scale_bytes, shape)
-    return partial(_encode_numbers, shape, affine and (affine[0].reshape(shape), affine[1].reshape(shape)))
+    encode = partial(_encode_numbers, shape, affine and (affine[0].reshape(shape), affine[1].reshape(shape)))
+    if isinstance(space, Padded):
+        return partial(_encode_sequence, space, encode)
+    return encode
+
+
+def _encode_sequence(space: Padded, encode: Encoding, value: object, lead: tuple[int, ...]) -> Array:
+    return encode(space.pad(value, lead), lead)
 
 
 class _OneHot:

@@ -16,7 +16,8 @@ from slipstream.nets.kernels.layers import Layers, plan_of
 from slipstream.nets.kernels.library import Library
 from slipstream.nets.kernels.parameters import F32, Parameters, Shapes, list_linear_shapes
 from slipstream.nets.relative_goals import RelativeGoals
-from slipstream.nets.torsos.kind import CompiledTorso, Inputs, list_torsos
+from slipstream.nets.tables import Tables
+from slipstream.nets.torsos.kind import CompiledHead, CompiledTorso, Inputs, list_torsos
 from slipstream.rollout import Array
 
 
@@ -24,8 +25,9 @@ def list_parameter_shapes(of_actor: Inputs, of_critic: Inputs, head: Head, net: 
     """List the parameters of a policy whose `net.torso` and `net.critic` are not `auto`."""
     kind = list_torsos()[net.torso]
     shapes: Shapes = []
+    ties = of_actor.tie_deviations()
     if head.deviations:
-        shapes.append(("log_std", (head.deviations,)))
+        shapes.append(("log_std", (head.deviations if ties is None else len(ties),)))
     of_torso, features = kind.list_parameter_shapes("torso", of_actor, net)
     shapes += of_torso
     value_features = 0
@@ -35,7 +37,7 @@ def list_parameter_shapes(of_actor: Inputs, of_critic: Inputs, head: Head, net: 
     if net.core == "lstm":
         shapes += lstm.list_parameter_shapes(features, net.core_size)
         features = net.core_size
-    shapes += list_linear_shapes("pi", features, head.outputs)
+    shapes += kind.list_head_shapes(of_actor, net) or list_linear_shapes("pi", features, head.outputs)
     return shapes + list_linear_shapes("v", value_features or features, 1)
 
 
@@ -58,6 +60,7 @@ class CompiledPolicy:
         *,
         own: int = 0,
         relative: RelativeGoals | None = None,
+        tables: Tables | None = None,
     ) -> None:
         """`own`: with a centralized critic, the number of features that the actor sees."""
         self.library = copy(library)  # its own, for `Library.record_calls`
@@ -70,12 +73,13 @@ class CompiledPolicy:
         self.distribution = Distribution(self.library, head)
         self.shared = net.critic == "shared"
 
-        of_critic = Inputs(shape, relative)
-        of_actor = of_critic
+        of_actor = Inputs(shape, relative, tables)
+        of_critic = of_actor.drop_actions()
+        self.ties = of_actor.tie_deviations()
         self.own: int | None = None
         if net.critic == "central":
             self.own = own
-            of_actor = Inputs((own,), relative)
+            of_actor = of_actor.keep_first(own)
         flat = Parameters(self.library, list_parameter_shapes(of_actor, of_critic, head, net))
         self.flat = flat
         self.log_std: Array | None = None
@@ -92,8 +96,10 @@ class CompiledPolicy:
 
         self.encoder = self.kind.make_compiled(flat, "torso", of_actor, net)
         self.torso: Layers | None = None
-        if self.shared or self.lstm is not None:
-            self.pi = Layers(flat, plan_of(flat, "pi."))
+        self.pi: CompiledHead
+        own_head = self.encoder.make_head()
+        if self.shared or self.lstm is not None or own_head is not None:
+            self.pi = own_head or Layers(flat, plan_of(flat, "pi."))
             if self.encoder.layers:
                 self.torso = Layers(flat, self.encoder.layers)
         else:  # only the policy head reads the torso's layers, so they are one chain
@@ -138,7 +144,11 @@ class CompiledPolicy:
             return self.pi.forward(x, keep)
         params = np.empty((len(x), self.width), F32)
         self.pi.forward(x, keep, params[:, : self.outputs])
-        self.library.assign(self.log_std, False, params[:, self.outputs :])
+        log_std = self.log_std
+        if self.ties is not None:
+            log_std = np.empty((1, self.head.deviations), F32)
+            self.library.product(self.log_std, self.ties, None, False, log_std)
+        self.library.assign(log_std, False, params[:, self.outputs :])
         return params
 
     def act(self, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
@@ -176,11 +186,19 @@ class CompiledPolicy:
         """The distribution parameters `[N, P]` alone."""
         return self._compute_parameters(self._compute_features(obs, len(obs), None, None, True)[0], True)
 
+    def _set_gradient_of_log_std(self, grad: Array) -> None:
+        if self.ties is None:
+            self.library.sum_rows(grad, self.by_log_std)
+            return
+        sums = np.empty(self.head.deviations, F32)
+        self.library.sum_rows(grad, sums)
+        self.library.product(sums[None], self.ties.T, None, False, self.by_log_std[None])
+
     def backward(self, params: Array, value: Array | None) -> None:
         """Set the gradients, given those of the first rows' parameters and values; `value` None: it is not used."""
         by_params = params if params.ndim == 2 else params.reshape(-1, params.shape[-1])
         if self.log_std is not None:
-            self.library.sum_rows(by_params[:, self.outputs :], self.by_log_std)
+            self._set_gradient_of_log_std(by_params[:, self.outputs :])
             by_params = by_params[:, : self.outputs]
         if value is not None and self.value_encoder is not None:
             _backpropagate(self.v, value.reshape(-1, 1), self.value_encoder)

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import functools
 import importlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
+from slipstream.config import arguments
 from slipstream.config.options import Net
 from slipstream.config.values import Json
+from slipstream.errors import abbreviate_value
 from slipstream.nets.kernels.layers import Layer
 from slipstream.nets.kernels.parameters import Parameters, Shapes
 from slipstream.nets.relative_goals import RelativeGoals
+from slipstream.nets.tables import Tables
 from slipstream.rollout import Array
 
 if TYPE_CHECKING:
@@ -21,10 +24,29 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Inputs:
-    """What a torso is given: the shape of an encoded observation, and the transform of its goals, if any."""
+    """What a torso is given: the shape of an encoded observation, the transform of its goals, and its tables."""
 
     shape: tuple[int, ...]
     relative: RelativeGoals | None = None
+    tables: Tables | None = None
+
+    def keep_first(self, features: int) -> Inputs:
+        """Return the inputs of an actor that sees only the first features."""
+        if self.tables is None:
+            return Inputs((features,), self.relative)
+        return Inputs((features,), self.relative, replace(self.tables, features=features))
+
+    def drop_actions(self) -> Inputs:
+        """Return the inputs of a critic."""
+        if self.tables is None:
+            return self
+        return replace(self, tables=self.tables.drop_actions())
+
+    def tie_deviations(self) -> Array | None:
+        """See `Tables.tie_deviations`; None if each continuous action has its own standard deviation."""
+        if self.tables is None or not self.tables.deviations:
+            return None
+        return self.tables.tie_deviations()
 
 
 @dataclass
@@ -35,13 +57,39 @@ class StatedSize:
         net: the file's options of `net`.
         features: the inputs of the first fully connected layer.
         images: the shapes of the inputs that may pass a CNN.
-        weights: those before that layer.
+        weights: those before that layer, in so many `layers`.
     """
 
     net: Json
     features: int
     images: list[list[int]] = field(default_factory=list)
     weights: int = 0
+    layers: int = 0
+
+    def read_widths(self, name: str, default: tuple[int, ...]) -> list[int]:
+        """Read an option of `net` that lists widths."""
+        return check_counts(self.net.get(name, list(default)))
+
+
+def check_counts(values: object) -> list[int]:
+    """Return a policy file's list of sizes; raise ValueError if it is none."""
+    decoded = arguments.decode(values)
+    if type(decoded) not in (list, tuple) or not all(type(n) is int and 0 <= n < 2**63 for n in decoded):
+        raise ValueError(f"{abbreviate_value(decoded)} are no sizes")
+    return list(decoded)
+
+
+class CompiledHead(Protocol):
+    """The last layers of a policy; `Layers` explains the methods."""
+
+    def forward(self, x: Array, keep: bool = False, out: Array | None = None) -> Array:
+        """Compute the outputs."""
+
+    def backward(self, grad: Array) -> None:
+        """Set the gradients of the weights."""
+
+    def backpropagate_to_inputs(self, grad: Array) -> Array:
+        """Set them, and return the gradient of the inputs."""
 
 
 class CompiledTorso:
@@ -59,6 +107,10 @@ class CompiledTorso:
 
     def backward(self, by_features: Array) -> None:
         """Set the gradients, from those of the first rows that `encode` has returned."""
+
+    def make_head(self) -> CompiledHead | None:
+        """Make the twin of `TorsoModule.make_head`."""
+        return None
 
     def set_background(self, obs: Array) -> None:
         """Take the background of images from observations `[N, *shape]`."""
@@ -95,6 +147,10 @@ class Torso:
     def list_parameter_shapes(self, prefix: str, inputs: Inputs, net: Net) -> tuple[Shapes, int]:
         """Return the module's parameters in their order, and its `out_features`."""
         raise NotImplementedError
+
+    def list_head_shapes(self, inputs: Inputs, net: Net) -> Shapes:
+        """Return the parameters of `TorsoModule.make_head`, if it makes one."""
+        return []
 
     def make_compiled(self, flat: Parameters, prefix: str, inputs: Inputs, net: Net) -> CompiledTorso:
         """Make its twin in kernels, on the parameters whose names begin with `prefix`."""

@@ -40,6 +40,8 @@ def resolve_architecture(run: Run, env: Description) -> Net:
             raise ConfigError(f"net.critic: central is for algorithms with a critic (a3c, ppo), not {run.algorithm!r}")
         if net.critic == "auto":  # the value is part of what acts, or nothing at all
             net = replace(net, critic="shared")
+    if net.has_tables:
+        return replace(net, torso="table")
     return replace(net, torso=env.torso) if net.parts and net.torso == "auto" and env.single_box else net
 
 

@@ -73,6 +73,8 @@ def describe_compute_path(path: Library | str) -> str:
 
 def get_torso_name(run: Run, env: Description) -> str:
     """The name of the torso, which may depend on the observations."""
+    if run.net.has_tables:
+        return "table"
     if run.net.torso != "auto":
         return run.net.torso
     return env.torso if run.net.parts else "nature" if is_large_image(env.shape) else "mlp"

@@ -55,9 +55,13 @@ def build_request(
         else arguments.join_arguments(run.env_kwargs, objects.arguments),
         failures=run.limits.max_env_failures,
         seen=Seen(run.policies, run.agent_id, run.net.critic == "central"),
-        images_apart=bool(run.net.parts) and objects.torso is None and run.net.torso in ("auto", *list_image_torsos()),
+        images_apart=bool(run.net.parts)
+        and not run.net.tables
+        and objects.torso is None
+        and run.net.torso in ("auto", *list_image_torsos()),
         first_index=objects.first_index + first,
         exclusive=bool(run.exclusive),
+        max_rows=run.max_rows,
         discrete=find_algorithm(run.algorithm).by_value,
         former_signals=None if run.revised_traffic else _make_former_signals,
         revised_adapters=bool(run.revised_adapters),

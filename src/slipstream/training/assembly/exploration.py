@@ -23,7 +23,7 @@ from slipstream.exploration.ucb import UCB
 from slipstream.nets import distributions
 from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.assembly.environment import Described
-from slipstream.training.assembly.features import Feature, list_features
+from slipstream.training.assembly.features import Feature, list_features, list_features
 from slipstream.training.assembly.network import AnyNetwork, Compiled
 
 
@@ -76,11 +76,13 @@ def marks_revisits(run: Run, env: Description) -> bool:
 
 
 def compute_epsilons(
-    run: Run, steps: int, rows: NDArray[np.int64], total: int, features: Sequence[Feature] = ()
+    run: Run, steps: int, rows: NDArray[np.int64], total: int, features: Sequence[Feature] | None = None
 ) -> NDArray[np.float32]:
     """Compute epsilon for the environments `rows`, out of `total` in the run."""
     assert run.traits.explore is not None
     epsilons = np.asarray(run.traits.explore(run.algo, steps, run.total_steps, rows, total))
+    if features is None:
+        features = list_features(run)
     for feature in features:
         epsilons = feature.adjust_epsilons(epsilons, rows)
     return epsilons

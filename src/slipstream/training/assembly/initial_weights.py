@@ -73,9 +73,9 @@ def _initialize_orthogonal(run: Run, flat: FlatNetwork, env: Environment) -> Tra
 
     from slipstream.nets.policy import list_weight_decay_spans as decaying_of
     from slipstream.nets.torsos.joined import Joined
-    from slipstream.nets.torsos.mlp.module import MLP
-    from slipstream.training.assembly.torch_network import has_torso, show_first
+    from slipstream.training.assembly.torch_network import has_dense_torso, has_torso, show_first
 
     if background:  # a torch module has its other weights from the start
         show_first(network, env.reset()[0])
-    return Traits(has_torso(network, MLP, Joined), not has_torso(network, MLP), decaying_of(network))
+    is_dense = has_dense_torso(network)
+    return Traits(is_dense or has_torso(network, Joined), not is_dense, decaying_of(network))

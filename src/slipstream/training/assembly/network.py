@@ -23,6 +23,7 @@ from slipstream.store.optimizer import TargetUpdate
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.architecture import make_relative_goals, resolve_architecture
 from slipstream.training.assembly.environment import Described, describe_critics
+from slipstream.training.assembly.tables import locate_network_tables
 
 if TYPE_CHECKING:
     from slipstream.nets.multi_policy import Network
@@ -83,7 +84,8 @@ def make_compiled_network(library: Library, run: Run, env: Description) -> Compi
     if net.critic == "auto":
         separate = list_torsos()[net.torso].has_own_critic and net.core == "none"
         net = replace(net, critic="separate" if separate else "shared")
-    return CompiledPolicy(library, group.shape, group.head, net, own=group.own, relative=relative)
+    tables = locate_network_tables(run, env)
+    return CompiledPolicy(library, group.shape, group.head, net, own=group.own, relative=relative, tables=tables)
 
 
 def magnet_update(run: Run) -> float | None:

@@ -9,9 +9,11 @@ from slipstream.envs.core.goals import locate_goals
 from slipstream.envs.description import describe
 from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import Normalizer, Normalizers
+from slipstream.experience.table_normalizer import TableNormalizer
 from slipstream.training.assembly.environment import Described, describe_critics
 from slipstream.training.assembly.exploration import make_exploration
 from slipstream.training.assembly.features import list_features
+from slipstream.training.assembly.tables import locate_raw_tables
 
 
 def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
@@ -35,6 +37,12 @@ def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
         normalizer = Normalizers(
             *options, networks, run.normalize_epsilon, invariant=invariant, whole=whole, support=support
         )
+    tables = locate_raw_tables(run.net, env)
+    if tables is not None and run.normalize_observations:
+        if isinstance(normalizer, Normalizers):
+            normalizer.each = [TableNormalizer(normalizer.each[0], tables)]
+        else:
+            normalizer = TableNormalizer(normalizer, tables)
     for feature in list_features(run):
         feature.adapt_normalizer(normalizer, env)
     return normalizer

@@ -22,7 +22,7 @@ from slipstream.envs.board_games import rows as boards
 from slipstream.envs.core.fingerprint import compute_fingerprint
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.multi_agent import rows as agents
-from slipstream.envs.space_changes import list_space_changes
+from slipstream.envs.space_changes import differs_in_rows, list_space_changes
 from slipstream.envs.turn_based.rows import Turns
 from slipstream.errors import ConfigError, explain_read_errors
 from slipstream.experience import inference_client
@@ -100,7 +100,7 @@ def _take_source_policy(run: Run, setup: Setup, flat: FlatNetwork) -> None:
     setup.start = transfer.put_weights(trained, run, described, flat)
     with explain_read_errors(f"init: {run.init} has no valid spaces"):
         before = description.read_description({"environment": trained.description})
-    if before is not None:
+    if before is not None and not (run.net.has_tables and differs_in_rows(before, described)):
         setup.warnings += list_space_changes(before, described)
     if setup.directory is not None and not (setup.directory / source.FILE).exists():
         trained.write(setup.directory / source.FILE)

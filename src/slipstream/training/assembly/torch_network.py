@@ -17,6 +17,7 @@ from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.policy import Policy, initialize
 from slipstream.nets.torsos.joined import remember_background
 from slipstream.nets.torsos.mlp.module import MLP
+from slipstream.nets.torsos.module import TorsoModule
 from slipstream.rollout import Array
 from slipstream.training.assembly.architecture import (
     derive_weights_seed,
@@ -26,6 +27,7 @@ from slipstream.training.assembly.architecture import (
 )
 from slipstream.training.assembly.compute_path import get_kernels
 from slipstream.training.assembly.environment import Described, describe_critics
+from slipstream.training.assembly.tables import locate_network_tables
 
 GENERATOR = threading.RLock()  # torch has one for all threads
 
@@ -55,6 +57,7 @@ def _build_seeded_network(run: Run, objects: UserObjects, env: Description) -> N
                 quantiles=quantiles,
                 parts=kinds,
                 explore=run.explore,
+                tables=locate_network_tables(run, env),
             )
         else:
             each[part.name] = ActorCritic(
@@ -84,6 +87,12 @@ def has_torso(policy: Network, *kinds: type) -> bool:
     """Whether any of the networks has a torso of these classes."""
     each = policy.each if isinstance(policy, MultiPolicy) else [policy]
     return any(isinstance(one.torso, kinds) for one in each)
+
+
+def has_dense_torso(policy: Network) -> bool:
+    """Whether any of the networks has a built-in torso that `is_dense`."""
+    each = policy.each if isinstance(policy, MultiPolicy) else [policy]
+    return any(isinstance(one.torso, TorsoModule) and one.torso.is_dense for one in each)
 
 
 def show_first(policy: Network, obs: Array) -> None:

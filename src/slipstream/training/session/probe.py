@@ -32,6 +32,7 @@ from slipstream.envs.remote import Local, Remote
 from slipstream.envs.shared_state import Act, Player, Repetition, find_shared_state
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.envs.step_cost import MIN_TIMED_STEPS
+from slipstream.envs.tables.evidence import find_tables
 from slipstream.envs.turn_based.game import MAX_MOVES
 from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed, SlipstreamError, format_one_line
 from slipstream.rollout import Environment
@@ -122,9 +123,7 @@ def _make_act(run: Run, objects: UserObjects, env: Environment) -> Act:
     from slipstream.training.trained.loading import load
 
     policy = load(run.init, torso=objects.torso)
-    if not policy.description.fits(describe(env)):
-        raise ConfigError(f"init: {run.init} has other spaces")
-    list_space_changes(policy.description, describe(env))
+    list_space_changes(policy.adapt_to_spaces(describe(env)), describe(env))
     return lambda obs, mask, rng: policy.choose(obs, True, mask)
 
 
@@ -231,6 +230,7 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         vector_size=played.vector_size,
         returns=tuple(r for r in played.returns if np.isfinite(r)),
         warnings=tuple(filter(None, problems))[:3],
+        tables=find_tables(d, played.samples, run.net),
     )
 
 
@@ -381,5 +381,4 @@ def measure_facts(
     """
     values, failed = run_in_worker(partial(examine, algorithm=algorithm), run, objects, launcher)
     values["warnings"] += failed
-    values.update({name: tuple(value) for name, value in values.items() if isinstance(value, list)})
-    return Facts(**values)
+    return Facts.from_dict(values)

@@ -20,6 +20,7 @@ from slipstream.config.values import Json
 from slipstream.envs import description, registry
 from slipstream.envs.core import infos
 from slipstream.envs.core.instances import Instance
+from slipstream.envs.core.sequences import Padded
 from slipstream.envs.core.spaces import list_leaf_paths
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.envs.space_changes import list_space_changes
@@ -34,6 +35,7 @@ from slipstream.training.assembly.environment import get_description, make_envir
 from slipstream.training.assembly.network import Compiled, make_flat_network
 from slipstream.training.assembly.normalization import make_normalizer
 from slipstream.training.assembly.policy_contents import collect_policy_contents
+from slipstream.training.trained.resizing import ResizedPolicies
 
 ASSUMED_EPISODE_STEPS = 1_000  # where those of training are not known
 
@@ -69,6 +71,7 @@ class Policy:
         self.starts: Array = np.ones(0, bool)
         self.usage = _read_usage(run, loaded)
         self._warned_of_reset = False
+        self._resized = ResizedPolicies(self) if run.net.has_tables else None
         self.reset()
         self._steps_until_warning //= 10  # until the user's first `reset`
 
@@ -89,6 +92,36 @@ class Policy:
     def earlier_returns(self) -> list[list[float]]:
         """The recent returns of training, among which an evaluation looks for catastrophes."""
         return [self._recent_returns]
+
+    @property
+    def weights(self) -> Array:
+        """All weights as one vector, which `act` reads."""
+        return self._flat.weights
+
+    def resize(self, *rows: int) -> Policy:
+        """Return a copy for tables with these numbers of rows, to save or export it; `act` takes any number anyway.
+
+        Raises:
+            ConfigError: it is not a single agent's policy for so many tables.
+        """
+        if self._resized is None or self.description.team is not None:
+            raise ArgumentError("resize: this is not a single agent's policy for tables (net.torso table)")
+        resizer = self._resized.resizer
+        if len(rows) != len(resizer.rows) or not all(isinstance(count, int) and count > 0 for count in rows):
+            raise ArgumentError(f"resize: {rows} is not a positive number for each of {', '.join(resizer.net.tables)}")
+        return self._resized.make_copy(resizer.resize_description(rows))
+
+    def adapt_to_spaces(self, env: description.Description) -> description.Description:
+        """Let `choose` take an environment's observations, and return the spaces that it expects of them.
+
+        Raises:
+            ConfigError: the policy cannot act in the environment.
+        """
+        if self.description.fits(env):
+            return self.description
+        if self._resized is None or env.shape == self.description.shape:
+            raise ConfigError(f"env: it has {env}, but the policy was trained with {self.description}")
+        return self._resized.admit_environment(env).description
 
     def count_simulators(self, objects: UserObjects | None = None) -> int:
         """Count the environments of training if they are scarce, as they wait or take an `env_index`; else return 0."""
@@ -169,7 +202,8 @@ class Policy:
             ConfigError: the observation or the mask does not fit the environment's spaces. It is a ValueError too.
         """
         try:
-            rows, mask, many = self._encode_inputs(obs, action_mask, batched)
+            sized = self._find_size(obs, batched)
+            rows, mask, many = sized._encode_inputs(obs, action_mask, batched)
         except (ConfigError, ValueError, TypeError, LookupError) as e:
             why = str(e).removeprefix("env: ")
             if isinstance(obs, tuple) and len(obs) in (2, 5) and isinstance(obs[-1], dict):
@@ -178,12 +212,20 @@ class Policy:
                 why = f"obs is not in {format_one_line(self.description.observation_space)} ({type(e).__name__}: {e})"
             raise ArgumentError(f"act: {why}") from None
         self._warn_of_missing_reset()
-        raw = self.choose(rows, self.deterministic if deterministic is None else deterministic, mask)
+        raw = self._choose_with(sized, rows, self.deterministic if deterministic is None else deterministic, mask)
         if isinstance(self.env, Agents):
             self.starts = ~(self.env.present[0] | self.env.waits[0])  # absent agents reset their hidden state
             return self.env.decode_actions(raw)
-        chosen = self.env.decoder.decode(raw)
-        return self.env.decoder.unpack(chosen if many else chosen[0])
+        chosen = sized.env.decoder.decode(raw)
+        return sized.env.decoder.unpack(chosen if many else chosen[0])
+
+    def _find_size(self, obs: object, batched: bool | None) -> Policy:
+        """Return this policy, or its copy for the numbers of rows in an observation's tables."""
+        if self._resized is None or self.description.team is not None:
+            return self
+        if batched is None:
+            batched = self._is_batched(obs)
+        return self._resized.find_by_rows(self._resized.resizer.count_rows(obs, batched))
 
     def _warn_of_missing_reset(self) -> None:
         self._steps_until_warning -= 1
@@ -214,18 +256,24 @@ class Policy:
 
     def choose(self, rows: Array, deterministic: bool, mask: Array | None) -> Array:
         """Raw actions for encoded observations `[B, *shape]`; keeps recurrent state."""
+        if self._resized is None:
+            return self._choose_with(self, rows, deterministic, mask)
+        return self._choose_with(self._resized.find_by_shape(rows), rows, deterministic, mask)
+
+    def _choose_with(self, sized: Policy, rows: Array, deterministic: bool, mask: Array | None) -> Array:
+        head = sized.env.head
         if self.state is None or len(self.state) != len(rows):
             self.state = np.zeros((len(rows), self.state_size), np.float32)
             self.starts = np.ones(len(rows), bool)
-        params, self.state = self.forward(self._normalize_observations(rows), self.state, self.starts)
+        params, self.state = sized.forward(sized._normalize_observations(rows), self.state, self.starts)
         self.starts = np.zeros(len(rows), bool)
         if deterministic:
-            return distributions.compute_mode(self.env.head, params, mask)
+            return distributions.compute_mode(head, params, mask)
         if is_value_based(self.run):
-            choose = EpsilonGreedy(self.env.head, len(rows))
+            choose = EpsilonGreedy(head, len(rows))
             choose.epsilon[:] = 0.05
             return choose(params, self.rng, mask)
-        return distributions.sample(self.env.head, params, self.rng, mask)
+        return distributions.sample(head, params, self.rng, mask)
 
     def outputs(self, rows: Array) -> Array:
         """The logits or Q-values for encoded observations `[B, *shape]`, each as the first of an episode."""
@@ -242,6 +290,8 @@ class Policy:
         path, leaf = next(list_leaf_paths(self.env.encoder.space))
         for key in path:
             obs = obs[key]
+        if isinstance(leaf, Padded):  # its lengths may differ, so it is no array
+            return len(obs) > 0 and (np.size(obs[0]) == 0 or np.ndim(obs[0]) > len(leaf.element.shape))
         return int(np.ndim(obs)) > len(leaf.shape or ())
 
 
@@ -296,9 +346,8 @@ def check_spaces(policy: Policy, env: Environment) -> None:
         ConfigError: the policy cannot act in the environment, which is then closed.
     """
     try:
-        if not policy.description.fits(described := description.describe(env)):
-            raise ConfigError(f"env: it has {described}, but the policy was trained with {policy.description}")
-        for warning in list_space_changes(policy.description, described):
+        described = description.describe(env)
+        for warning in list_space_changes(policy.adapt_to_spaces(described), described):
             print(f"warning: {warning}", file=sys.stderr)
     except ConfigError:
         env.close()

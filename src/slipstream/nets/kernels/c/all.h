@@ -9,6 +9,7 @@
 #include "product.h"
 #include "layers.h"
 #include "lstm.h"
+#include "tables.h"
 #include "convolution.h"
 #include "random.h"
 #include "distributions.h"
@@ -25,6 +26,8 @@ const Kernel TABLE[] = {
     ENTRY(assign), ENTRY(sum_rows), ENTRY(take), ENTRY(take_flags), ENTRY(orthonormalize), ENTRY(product),
     ENTRY(activate), ENTRY(relu_backward), ENTRY(layers_forward), ENTRY(layers_backward),
     ENTRY(lstm_forward), ENTRY(lstm_backward),
+    ENTRY(mark_padding), ENTRY(pack_rows), ENTRY(rows_forward), ENTRY(rows_backward), ENTRY(pool_rows),
+    ENTRY(pool_backward), ENTRY(unpack_rows), ENTRY(unpack_backward),
     ENTRY(compare_pixels), ENTRY(select_windows), ENTRY(gather_pixels), ENTRY(gather_windows), ENTRY(scatter_windows),
     ENTRY(gather_maps), ENTRY(scatter_maps),
     ENTRY(normal), ENTRY(uniform),

@@ -19,6 +19,7 @@ from slipstream.twins import compiled_twin
 class MLP(TorsoModule):
     """Fully connected torso; uint8 input is scaled to [0, 1] here."""
 
+    is_dense = True
     relative: RelativeGoals | None = None
 
     def __init__(self, shape: tuple[int, ...], hidden: tuple[int, ...], activation: str) -> None:

@@ -44,6 +44,8 @@ SAME = (
     "net.relative_goals",
     "net.window",
     "net.heads",
+    "net.padding",
+    "net.first_row_action",
     "agent_id",
     "hierarchy.reach",
 )

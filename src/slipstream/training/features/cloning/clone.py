@@ -21,7 +21,6 @@ from slipstream.nets.policy import Policy as Network
 from slipstream.nets.policy import flatten, locate_parameters
 from slipstream.rollout import Array
 from slipstream.store import checkpoint
-from slipstream.store.running_stats import compute_moments
 from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.assembly.normalization import get_moment_sizes, make_normalizer
@@ -53,8 +52,8 @@ class Clone:
     def fit(self, examples: Examples, updates: int) -> None:
         """Fit the policy to the examples' raw actions, by Adam with a cosine schedule and decoupled weight decay."""
         if self.normalizer.obs:
-            statistics = self.normalizer.adjust_statistics(compute_moments(examples.obs.reshape(len(examples.obs), -1)))
-            statistics[[0, *range(1 + self.normalizer.features, len(statistics))]] *= STATISTICS_WEIGHT
+            statistics = self.normalizer.measure_observations(examples.obs)
+            statistics[[0, *range(1 + len(statistics) // 2, len(statistics))]] *= STATISTICS_WEIGHT
             self.moments[: len(statistics)] = statistics
             self.normalizer.use(self.moments)
         elif self.env.images and not self.fitted:
@@ -104,8 +103,10 @@ class Clone:
         with torch.no_grad():
             params = self._compute_outputs(kept, np.arange(most)[:, None])
             scale = self._find_logit_scale(params, torch.from_numpy(kept.mask))
-            for logits in (self.network.pi.weight, self.network.pi.bias, params.T):
-                logits[: self.env.head.choices] *= scale * (Q_TEMPERATURE if is_value_based(self.run) else 1)
+            if is_value_based(self.run):
+                scale *= Q_TEMPERATURE
+            self.network.scale_logits(scale)
+            params[:, : self.env.head.choices] *= scale
         with tempfile.TemporaryDirectory(prefix="slipstream-") as place:
             room, saved = Path(place), self._save_policy()
             file = collect_policy_contents(

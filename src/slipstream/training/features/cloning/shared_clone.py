@@ -15,7 +15,17 @@ from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.evaluation.jobs import run_jobs
 from slipstream.training.features.cloning.teachers import clone_teacher
 
-SHARED_OPTIONS = ("algorithm", "cloning_steps", "explore", "net.core", "net.hidden", "net.activation", "net.log_std")
+SHARED_OPTIONS = (
+    "algorithm",
+    "cloning_steps",
+    "explore",
+    "net.core",
+    "net.hidden",
+    "net.activation",
+    "net.log_std",
+    "net.torso",
+    "net.tables",
+)
 FILES = (f"checkpoints/{checkpoint.CLONE}", source.EXAMPLES_FILE, source.FILE)
 
 
