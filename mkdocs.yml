@@ -43,6 +43,7 @@ nav:
       - guides/controllers.md
       - guides/external-simulators.md
       - guides/environments.md
+      - guides/tables.md
       - guides/not-learning.md
       - guides/stable-baselines3.md
   - Runs and policies:
@@ -90,6 +91,7 @@ nav:
       - algorithms/td3.md
       - algorithms/tqc.md
       - algorithms/xqc.md
+      - algorithms/cmaes.md
   - Reference:
       - reference/commands.md
       - reference/options.md

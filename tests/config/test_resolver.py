@@ -149,6 +149,8 @@ def test_a_hint_names_an_option_that_the_algorithm_takes(algorithm: str) -> None
             assert run.has_replay or not option.startswith("replay.")
             assert option != "rule.quorum"
     batch = "replay.batch" if run.has_replay else "algo.minibatches" if "ppo" in algorithm else "algo.rollout_steps"
+    if run.is_search:
+        batch = "algo.population"
     with pytest.raises(ss.ConfigError, match=f"Did you mean '{batch}'"):
         plan_for("mine", {"algorithm": algorithm, "batch_size": 32}, SMALL)
 

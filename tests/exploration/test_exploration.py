@@ -351,7 +351,10 @@ def test_q_value_bonuses_solve_deep_sea(explore: str, tmp_path: Path) -> None:
     [
         ({"algorithm": "a3c", "explore": "ucb"}, r"learn an ensemble of values \(dqn\), not for 'a3c'"),
         ({"algorithm": "a3c", "explore": "counts", "explore_bonus": -1.0}, "explore_bonus: -1.0 is not a positive"),
-        ({"algorithm": "dqn", "explore": "ucb", "algo": {"quantiles": 8}}, "explore: ucb is incompatible with algo.quantiles: 8"),
+        (
+            {"algorithm": "dqn", "explore": "ucb", "algo": {"quantiles": 8}},
+            "explore: ucb is incompatible with algo.quantiles: 8",
+        ),
     ],
 )
 def test_invalid_requests(options: dict[str, Any], words: str, tmp_path: Path) -> None:

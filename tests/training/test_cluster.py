@@ -330,6 +330,28 @@ def test_gossip_between_nodes(nodes: Any, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+def test_a_search_on_two_nodes_is_replayed(nodes: Any, tmp_path: Path) -> None:
+    def make() -> gym.Env[Any, Any]:
+        return Calm(gym.make("Pendulum-v1", max_episode_steps=10))
+
+    def stop_when_both_have_played(progress: Any) -> None:
+        if progress.context.store.rows[:2, Counter.STEPS].min() > 100 and progress.updates > 20:
+            progress.stop()
+
+    options = {"workers": 2, "copies": 2, "total_steps": 10**6, "show": "none", "verdict": False}
+    done = ss.train(
+        make,
+        algorithm="cmaes",
+        cluster=nodes.address,
+        run=tmp_path / "r",
+        on_update=stop_when_both_have_played,
+        **options,
+    )
+    assert min(done.summary["worker_steps"]) > 0
+    assert replay(tmp_path / "r", env=make).compared_with_checkpoint
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, pytest.param({"update": "sync"}, marks=pytest.mark.slow)], ids=str)
 def test_ppo_on_two_nodes_is_replayed(options: dict[str, Any], nodes: Any, tmp_path: Path) -> None:
     def make() -> gym.Env[Any, Any]:

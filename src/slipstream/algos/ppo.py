@@ -29,6 +29,7 @@ from slipstream.config.derivation import Derived, Options
 from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
+from slipstream.config.table_defaults import uses_tables
 from slipstream.returns import gae, normalized
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
@@ -128,7 +129,7 @@ def derive_defaults(facts: Facts, asked: Options, usual_rule: str = "sync") -> D
     options = _derive_batch(facts, asked, usual_rule) | _derive_step_size(facts, asked)
     if not (facts.dimensions or facts.images or asked.get("init")):
         # At this learning rate a discrete policy would otherwise be deterministic before its critic is accurate.
-        options["algo.entropy"] = 0.05
+        options["algo.entropy"] = 0.02 if uses_tables(asked) else 0.05  # many rows have a large entropy
         options["algo.entropy_schedule"] = "linear"
     if facts.dimensions:
         # The noise has a norm of 1, but at least 0.5 in each dimension.
@@ -156,6 +157,8 @@ def _derive_batch_size(asked: Options, images: bool = False) -> int:
 def _derive_batch(facts: Facts, asked: Options, usual_rule: str) -> Options:
     environments = 8  # of all workers together
     batch = _derive_batch_size(asked, facts.images)
+    if uses_tables(asked):  # a step of this network costs more calls, which more environments share
+        environments = max(environments, batch // 60)
     workers = derivation.count_reference_workers(asked)
     copies = min(facts.most_copies or environments, environments // workers // facts.agents)
     copies = max(1, asked.get("copies", copies))
@@ -181,6 +184,8 @@ def _derive_step_size(facts: Facts, asked: Options) -> Options:
         options["algo.desired_kl"] = 0.02
         if facts.features >= 1_000:  # the CNN of a smaller grid is small enough for an MLP's learning rate
             options["algo.learning_rate"] = 5e-4
+    if uses_tables(asked) and not derivation.has_few_steps(facts, asked, derivation.FEW_STEPS):
+        options["algo.epochs"] = 4  # every row is a sample, so an epoch costs more and teaches more
     if asked.get("init") and not asked.get("teacher"):  # trained weights are only fine-tuned
         options["algo.learning_rate"] = 3e-4
     if facts.actions == "gaussian":  # its entropy has no maximum, so a bonus would grow it without end

@@ -13,6 +13,7 @@ from slipstream.config.completion import complete_run
 from slipstream.config.derivation import REFERENCE_WORKERS
 from slipstream.config.registry import find_algorithm, find_rule, get_defaults_name
 from slipstream.config.run import Run
+from slipstream.config.search_defaults import lay_out_search
 from slipstream.errors import ConfigError
 
 MIN_SIMULATORS = 8  # the fewest environments that are opened if they wait off the CPU
@@ -61,6 +62,8 @@ class BatchPlan:
     def for_cores(self, cores: int) -> Sized:
         """Adapt the run to a machine, with the user's number of workers or else the most that help."""
         run = self.run
+        if run.is_search:
+            return lay_out_search(run, self.given, cores)
         asked = run.workers if "workers" in self.given else 0
         if asked == "auto" or run.exclusive or asked < 0 or run.copies < 1 or run.algo.rollout_steps < 1:
             return raise_limits_for_workers(
@@ -89,6 +92,8 @@ class BatchPlan:
 
     def for_workers(self, workers: int) -> Run:
         """Divide the run's batch among this many workers."""
+        if self.run.is_search:
+            return replace(self.run, workers=workers)
         run = self._choose_schedule(replace(self.run, workers=workers))
         if self.sized or run.has_replay:
             pass
@@ -265,7 +270,9 @@ def raise_limits_for_workers(run: Run, given: frozenset[str], agents: int = 1) -
     if run.has_replay and "replay.capacity" not in given:
         least = run.least_rows * workers * run.copies * agents
         return replace(run, replay=replace(run.replay, capacity=max(run.replay.capacity, least)))
-    if run.processes.has_learner and not (run.has_replay or run.split.schedule or "split.max_lag" in given):
+    if run.processes.has_learner and not (
+        run.is_search or run.has_replay or run.split.schedule or "split.max_lag" in given
+    ):
         # room for every actor's rollout and the one in its queue
         lag = 2 * run.updates_per_batch * -(-workers * run.halves // max(1, run.split.batch))
         return replace(run, split=replace(run.split, max_lag=max(run.split.max_lag, lag)))

@@ -10,6 +10,7 @@ from re import fullmatch
 from slipstream.config.declarations import Condition, Declaration, Setting, list_settings, read_declarations
 from slipstream.config.registry import find_algorithm, find_rule, find_sampler, list_built_in_names, parse_compression
 from slipstream.config.run import Run
+from slipstream.config.search_defaults import check_search
 from slipstream.config.time_limits import parse_duration
 from slipstream.errors import ConfigError, unknown
 
@@ -37,7 +38,9 @@ def check_run(run: Run) -> None:
     for setting in settings:
         _check_needs(setting, run)
     _check_update(run)
-    if run.has_replay:
+    if run.is_search:
+        check_search(run, {each.name: each.value for each in settings if each.value != each.default})
+    elif run.has_replay:
         _check_replay_buffer(run)
     elif run.processes.has_learner:
         _check_rollout_queue(run)

@@ -27,6 +27,8 @@ def complete_run(run: Run) -> Run:
         replay=replace(run.replay, kind=make_name_absolute(run.replay.kind)),
         workers=run.workers or count_usable_cores(),
     )
+    if run.device == "auto" and run.is_search:
+        run = replace(run, device="cpu")
     if run.device == "auto":  # a plan or a stored run, which know the network's size, has decided it before
         run = replace(run, device=find_gpu())
     run = _decide_precision(run)

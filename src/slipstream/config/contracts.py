@@ -64,13 +64,16 @@ class Critics:
     """If not 0, XQC's critics: the outputs are the logits of evenly spaced returns in [-support, support]."""
 
 
+def _lack_loss(*arguments: object) -> None:
+    raise TypeError("an algorithm with a `Search` has no loss")
+
+
 @dataclass(frozen=True)
 class Algorithm(Contract):
     """One file of `algos/`, or a module of the user's. It knows nothing of processes, rules or environments."""
 
     FORMS: ClassVar[dict[str, str]] = {
         "Hyperparameters": "a frozen dataclass `Hyperparameters`",
-        "loss": "`loss(hyper, policy, rollout, steps, horizon)`",
     }
     REQUIRED: ClassVar[tuple[str, ...]] = (
         "rollout_steps",
@@ -80,11 +83,12 @@ class Algorithm(Contract):
         "rmsprop_decay",
         "max_gradient_norm",
     )
-    """Hyperparameters that every algorithm needs."""
+    """Hyperparameters that every algorithm with a loss needs."""
+    REQUIRED_BY_SEARCH: ClassVar[tuple[str, ...]] = ("population", "step_size", "max_episodes", "episode_steps")
 
     Hyperparameters: type
     """A frozen dataclass; every field has a default. A method `check()` may raise ConfigError."""
-    loss: Callable[..., Any]
+    loss: Callable[..., Any] = _lack_loss
     """`loss(hyper, policy, rollout, steps, horizon) -> (loss, terms)`, with the target network last if there is one."""
     learning_rate: Callable[..., float] = learning_rate
     """`learning_rate(hyper, steps, horizon)`."""
@@ -108,6 +112,8 @@ class Algorithm(Contract):
     """`magnet_update(hyper)`: the Polyak coefficient of a copy of the policy that `prepare` gets last, or None."""
     critics: Callable[..., Critics] | None = None
     """`critics(hyper)`: the Q-networks, for bounded continuous actions; `explore` then gives the random fraction."""
+    Search: Callable[..., Any] | None = field(default=None, kw_only=True)
+    """`Search(hyper, mean, step_size)`, in the place of `loss`: a search without gradients for a small policy."""
     SPLIT: bool = False
     """Workers are actors, and a separate learner computes the gradients."""
     REPLAY: bool = False
@@ -131,15 +137,23 @@ class Algorithm(Contract):
 
     def verify(self, where: str) -> None:
         """Raise ConfigError where the parts do not fit each other."""
+        if (self.loss is _lack_loss) == (self.Search is None):
+            raise ConfigError(
+                f"{where} lacks `loss(hyper, policy, rollout, steps, horizon)`, or has it beside `Search`"
+            )
         if not is_dataclass(self.Hyperparameters):
             raise ConfigError(f"{where}: `Hyperparameters` is not a dataclass")
         there = {f.name: f for f in fields(self.Hyperparameters)}
-        lacking = [n for n in self.REQUIRED if n not in there]
+        required = self.REQUIRED if self.Search is None else self.REQUIRED_BY_SEARCH
+        lacking = [n for n in required if n not in there]
         if lacking:
             raise ConfigError(f"{where}: `Hyperparameters` lacks {', '.join(lacking)}, which Slipstream reads")
         open_ = [n for n, f in there.items() if f.default is MISSING and f.default_factory is MISSING]
         if open_:
             raise ConfigError(f"{where}: `Hyperparameters` has no default for {', '.join(open_)}")
+        methods = [name for name in ("ask", "tell", "has_converged") if not hasattr(self.Search, name)]
+        if self.Search is not None and methods:
+            raise ConfigError(f"{where}: `Search` lacks {', '.join(methods)}")
         if self.prepare is not None and self.minibatch is None:
             raise ConfigError(f"{where} has `prepare` but lacks `minibatch(data, part)`")
         if self.advantage_sums is not None and self.standardize is None:

@@ -15,6 +15,7 @@ from slipstream.config.facts import Facts
 from slipstream.config.registry import find_algorithm, get_defaults_name
 from slipstream.config.request import find_foreign_options
 from slipstream.config.run import Run
+from slipstream.config.search_defaults import derive_small_policy
 from slipstream.config.table_defaults import derive_tables, uses_tables
 
 LONG_EPISODE = 120  # steps: two of the shortest rollouts
@@ -76,7 +77,9 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
     if facts.most_copies is not None and options.get("copies", Run.copies) > facts.most_copies:
         options["copies"], reasons["copies"] = facts.most_copies, "a process can hold no more of this environment"
     notes = [note for _, lines in rules.values() for note in lines]
-    return Derivation(options, reasons, notes + _list_open_questions(facts, asked, options))
+    if find_algorithm(algorithm).Search is None:
+        notes += _list_open_questions(facts, asked, options)
+    return Derivation(options, reasons, notes)
 
 
 def find_defaults_rule(algorithm: str) -> Callable[[Facts, Options], Derived] | None:
@@ -97,6 +100,11 @@ def _apply_rules(name: str, facts: Facts, asked: Options, own_torso: bool) -> di
     rules["the observation has a table"] = of_tables
     if uses_tables(of_tables[0] | asked):  # the other rules take that as given
         asked = {"net.torso": "table"} | asked | {"net.tables": facts.tables.names}
+    if algorithm.Search is not None:
+        rules["for a small policy"] = derive_small_policy(facts, asked)
+        if own_rule is not None:
+            rules[f"for {algorithm.name}"] = own_rule(facts, asked)
+        return rules
     if own_rule is not None and algorithm.explore is None:  # a policy gradient
         rules["the environment is partially observable"] = _derive_recurrence(facts, asked, own_torso)
         rules["long episodes would run in lockstep"] = _stagger(facts, asked)

@@ -105,6 +105,7 @@ class Facts:
         vector_size: `num_envs` of an environment that is already vectorized; 0 for a single one.
         copy_mib: the memory of one more environment in a process.
         process_mib: the further memory of a process's first environment, such as the data in its module.
+        ordered: a discrete action is a quantity.
     """
 
     actions: str
@@ -141,6 +142,7 @@ class Facts:
     copy_mib: float = 0.0
     process_mib: float = 0.0
     tables: TableFacts = TableFacts()
+    ordered: bool = False
 
     @staticmethod
     def from_dict(values: dict[str, Any]) -> Facts:

@@ -20,6 +20,8 @@ OTHER_NAMES = {
     "replay.batch": ("batch_size",),
     "algo.minibatches": ("batch_size",),
     "algo.rollout_steps": ("n_steps", "horizon", "batch_size"),
+    "algo.population": ("popsize", "population_size", "batch_size"),
+    "algo.step_size": ("sigma", "sigma0"),
     "algo.entropy": ("ent_coef",),
     "algo.initial_temperature": ("ent_coef",),
     "algo.value_coefficient": ("vf_coef",),

@@ -30,6 +30,7 @@ SUITS_TABLES = (
     excludes("run.explore", "is incompatible with explore: ucb", among=("ucb",)),
     excludes("run.observation_offset", "is incompatible with observation_offset, which would shift the padding"),
 )
+IS_SEARCH = requires("run.is_search", "is for the small policy of cmaes, not for {run.algorithm!r}", hides=True)
 FLAT_AGENTS = "is incompatible with hierarchy.every, whose levels have a network each"
 IS_SERVED = requires("run.named_rule.served", "is an option of update: server, not of {run.update!r}", hides=True)
 IS_GOSSIP = requires("run.update_rule.replicated", "is an option of update: gossip, not of {run.update!r}", hides=True)
@@ -145,6 +146,19 @@ class Net:
         ),
     )
     """Initial log standard deviation of continuous actions, in units of half the action range."""
+    units: int = option(8, Range(0, 64, "is not between 0 and 64"), needs=(IS_SEARCH,), kw_only=True)
+    """The most tanh units of the small policy of cmaes, which begins as a linear one; 0: it stays linear."""
+    ordered: bool = option(False, needs=(IS_SEARCH,), kw_only=True)
+    """The small policy takes each discrete action for a quantity, and has one output for it instead of its logits."""
+    averages: tuple[float, ...] = option(
+        (),
+        FRACTION_BELOW_ONE,
+        needs=(IS_SEARCH, requires("run.net.core", "is incompatible with net.core", among=("none",))),
+        kw_only=True,
+    )
+    """The decay of each moving average of the observations that the small policy has as its memory."""
+    base: bool = option(False, needs=(IS_SEARCH,), documented=False, kw_only=True)
+    """The small policy corrects a frozen network of the other options, which `init` fills."""
 
     @property
     def has_tables(self) -> bool:

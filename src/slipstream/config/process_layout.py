@@ -17,6 +17,7 @@ class Topology(StrEnum):
     ROUNDS = "actors, and a learner that takes one rollout of each"
     INDEPENDENT = "actors, and a learner that takes whichever rollouts are ready"
     REPLAY = "actors, and a learner that samples from a replay buffer"
+    SEARCH = "workers that play episodes, and a learner that ranks their policies"
 
 
 @dataclass(frozen=True)

@@ -22,7 +22,7 @@ from slipstream.config.memory import fit_into_memory
 from slipstream.config.options import Split
 from slipstream.config.plan import Origin, Plan, Source, list_values
 from slipstream.config.presets import find_derived_preset, find_preset, find_preset_for_options, has_preset
-from slipstream.config.registry import list_built_in_names
+from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.request import Request, find_foreign_options, is_exclusive
 from slipstream.config.run import Run
 from slipstream.config.time_limits import estimate_speed, get_time_limit, shorten_rollouts
@@ -194,6 +194,8 @@ def _layer_options(blank: Plan, stated: Json) -> Plan:
     if plan.facts is None:
         return _apply_preset(plan, options)
     derived = _derive_plan(plan, plan.facts, options)
+    if derived.run.is_search:  # it has no schedule and no rollouts to fit
+        return derived
     if derived.run.has_slow_steps and plan.facts.step_seconds and math.isfinite(get_time_limit(derived.run)):
         return _fit_into_time(plan, derived, plan.facts, options)
     return derived
@@ -284,6 +286,8 @@ def _get_preset_choices(request: Request, access: Access) -> Json:
 def _derive_plan(plan: Plan, facts: Facts, options: Json) -> Plan:
     """Lay the options over the derived configuration of the best algorithm that accepts them."""
     chosen = _get_preset_choices(plan.request, plan.access)
+    if options.get("algorithm") and find_algorithm(options["algorithm"]).Search is not None:
+        chosen = {}  # a budget for gradients is far too small
     origins = dict.fromkeys(chosen, Origin(Source.PRESET, f"from the preset of {plan.request.env}"))
     draft = draft_run(replace(plan.request, arguments=options, file={}), plan.access)
     options = chosen | {name: value for name, value in list_values(draft).items() if name in options}

@@ -47,7 +47,7 @@ class Run(Compatibility):
     env_kwargs: dict[str, Any] = option({}, group="environment")
     """Keyword arguments of the environment's constructor."""
     algorithm: str = option("a3c", fixed=True, in_policy=True)
-    """The algorithm: ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, or a file of your own."""
+    """The algorithm: ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, cmaes, or a file of your own."""
     update: str = "lock"
     """The update rule, by which gradients become new weights: lock, sync, server, gossip or hogwild."""
     compress: str = option(
@@ -331,6 +331,11 @@ class Run(Compatibility):
         return find_algorithm(self.algorithm)
 
     @property
+    def is_search(self) -> bool:
+        """Whether the algorithm searches for a small policy, without gradients."""
+        return self.traits.Search is not None
+
+    @property
     def first_step(self) -> int:
         """The step at which reinforcement learning begins; those before it make the initial policy."""
         return self.cloning_steps
@@ -369,6 +374,8 @@ class Run(Compatibility):
     def processes(self) -> ProcessLayout:
         """The layout of the run's processes. No other code infers it from the options."""
         algorithm = find_algorithm(self.algorithm)
+        if algorithm.Search is not None:
+            return ProcessLayout(Topology.SEARCH, ("learner",))
         if algorithm.SPLIT or self.split.schedule is not None:
             schedules = {None: Topology.QUEUE, "rounds": Topology.ROUNDS, "independent": Topology.INDEPENDENT}
             kinds = ("learner",) * max(1, self.replay.learners) + ("inference",) * (self.split.inference == "server")

@@ -24,6 +24,7 @@ class Role(IntEnum):
     NOISE = 6  # noise in a batch's loss; keyed by learner and version
     CLONING = 7
     DEVICE = 8
+    SEARCH = 9
 
 
 def derive_seeds(run: Run, role: Role, *more: int) -> np.random.SeedSequence:

@@ -14,6 +14,10 @@ class NetOptions(TypedDict, total=False):
     background: bool | None
     hidden: Sequence[int]
     value_hidden: Sequence[int] | None
+    tables: Sequence[str]
+    row_hidden: Sequence[int]
+    padding: float | None
+    first_row_action: int
     orthogonal: bool
     activation: Literal["tanh", "relu", "silu"]
     sparse: bool | None
@@ -24,9 +28,13 @@ class NetOptions(TypedDict, total=False):
     heads: int
     critic: Literal["auto", "shared", "separate", "central"]
     log_std: float
+    units: int
+    ordered: bool
+    averages: Sequence[float]
     parts: bool | None
     standardize_rnd: bool | None
     fast_lstm: bool | None
+    base: bool
 
 
 class RuleOptions(TypedDict, total=False):
@@ -161,6 +169,11 @@ class AlgoOptions(TypedDict, total=False):
     decoupled: bool | None
     rho_bar: float
     c_bar: float
+    population: int
+    step_size: float
+    max_episodes: int
+    episode_steps: int
+    full_covariance: int
     n_step: int
     double: bool
     dueling: bool
@@ -223,6 +236,7 @@ class TrainOptions(TypedDict, total=False):
     total_steps: int
     time_budget: float | str
     time_limit: int
+    max_rows: int
     stagger: int
     autoreset: Literal["next_step", "same_step"]
     target_return: float | None

@@ -63,6 +63,7 @@ class Request:
         former_signals: see `traffic.make`.
         revised_adapters: see `Run`.
         same_step: see `Run.autoreset`.
+        single: Gymnasium's environments are made one by one, even if they have a vectorized form.
         outputs: a directory for the files that a simulator is asked to write; None: they are discarded.
     """
 
@@ -77,6 +78,7 @@ class Request:
     exclusive: bool = False
     time_limit: int = 0
     max_rows: int = field(default=0, kw_only=True)
+    single: bool = field(default=False, kw_only=True)
     wrapping: Wrapping | None = None
     discrete: bool = False
     former_signals: Callable[..., Any] | None = None
@@ -204,7 +206,7 @@ def takes_index(env: str | Factory) -> bool:
 
 
 def _make_gymnasium(r: Request) -> Environment:
-    if r.time_limit or r.max_rows or r.same_step or factories.takes_index(find_factory(r.env)):
+    if r.time_limit or r.max_rows or r.same_step or r.single or factories.takes_index(find_factory(r.env)):
         return make_single(r)
     made = gym.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart)
     return _adapt_tuple_agents(r, made, find_factory(r.env))

@@ -105,6 +105,9 @@ def _estimate_weight_count(options: Json, features: int, images: list[list[int]]
     core, window = check_counts([net.get("core_size", 64), net.get("window", 16)])
     critics, *atoms = check_counts([algo.get(name, 0) for name in ("critics", "quantiles", "atoms")])
     widths = [features, *hidden, *([512] if total else [])]
+    if options.get("algorithm") == "cmaes":
+        units, averages = check_counts([net.get("units", 8), len(net.get("averages", []))])
+        total += features * (1 + averages) * (1 + units) + outputs * units
     total += size.layers * LAYER_OVERHEAD
     if net.get("core", "none") != "none":
         total += 4 * core * (core + widths[-1] + window)

@@ -1,4 +1,4 @@
-"""The format `c`: an MLP or LSTM policy as one C99 header, without includes or allocation."""
+"""The format `c`: an MLP, an LSTM policy or a small policy as one C99 header, without includes or allocation."""
 
 from __future__ import annotations
 
@@ -25,6 +25,8 @@ from slipstream.errors import ConfigError, RunFailed
 from slipstream.experience.normalizer import CLIP
 from slipstream.nets.cores import LSTM
 from slipstream.nets.relative_goals import GAIN
+from slipstream.nets.small.blocks import LOG_STD
+from slipstream.nets.small.module import SmallPolicy
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
 
@@ -124,6 +126,40 @@ def _emit_network(s: Standalone, source: Source) -> int:
     return widest
 
 
+def _emit_small_policy(s: Standalone, source: Source) -> int:
+    """As `_emit_network`. The small policy's outputs come first, as the base overwrites `x`."""
+    net = s.network
+    blocks = net.blocks
+    (block,) = blocks.each
+    features = len(blocks.plain)
+    source.statements.append(f"float z[{blocks.context}], sums[{block.outputs + blocks.units}], own[{s.head.outputs}];")
+    source.emit_loop(features, "z[i] = x[i]")
+    begun = f"state[{blocks.state_size - 1}]"
+    for n, decay in enumerate(blocks.decays.tolist()):
+        average, kept = f"state[{n * features} + i]", f"{begun} * {_format_literal(decay, 'float')}"
+        source.emit_loop(features, f"{average} = {kept} * {average} + (1.0f - {kept}) * x[i]")
+        source.emit_loop(features, f"z[{(n + 1) * features} + i] = {average} - x[i]")
+    if blocks.state_size:
+        source.statements.append(f"{begun} = 1.0f;")
+    layer = net.small[0]
+    source.emit_linear("first", layer.first.weight, layer.first.bias, "z", "sums")
+    source.emit_loop(blocks.units, f"sums[{block.outputs} + i] = $_tanh(sums[{block.outputs} + i])")
+    outer = np.hstack([np.eye(block.outputs), layer.second.numpy()])
+    if blocks.expansion is None:
+        source.emit_linear("second", outer, np.zeros(block.outputs), "sums", "own")
+    else:
+        source.emit_linear("second", outer, np.zeros(block.outputs), "sums", "y")
+        source.emit_linear("levels", blocks.expansion.T, blocks.offsets, "y", "own")
+
+    if net.net.base:
+        widest = _emit_network(s, source)
+        source.emit_loop(s.head.outputs, "parameters[i] += own[i]")
+        return max(widest, block.outputs)
+    source.emit_loop(s.head.outputs, "parameters[i] = own[i]")
+    source.emit_loop(s.head.deviations, f"parameters[{s.head.outputs} + i] = {LOG_STD}f")
+    return max(features, block.outputs)
+
+
 def _emit_action(s: Standalone, source: Source) -> None:
     """Emit the statements that compute `action` from `parameters`."""
     if not s.head.choices:
@@ -171,14 +207,16 @@ def write(s: Standalone, path: Path, about: Json) -> None:
         ConfigError: the network is neither an MLP nor an MLP with an LSTM.
     """
     net = s.network
-    if type(net.torso) is not MLP or not (net.core is None or type(net.core) is LSTM):
+    if type(net.torso) is not MLP or net.net.has_tables or not (net.core is None or type(net.core) is LSTM):
         other = net.core if type(net.torso) is MLP else net.torso
         name = "net.torso table" if net.net.has_tables else type(other).__name__
         raise ConfigError(f"format: c takes MLPs, with or without an LSTM, not {name}{OTHERS}")
     if s.dueling and net.value_torso is not None:
         raise ConfigError(f"format: c takes no dueling network whose value has a torso of its own{OTHERS}")
     source, name = Source(), make_identifier(about["name"])
-    observations, widest = _emit_encoding(s, source), _emit_network(s, source)
+    observations = _emit_encoding(s, source)
+    emit = _emit_small_policy if isinstance(net, SmallPolicy) else _emit_network
+    widest = emit(s, source)
     _emit_action(s, source)
     text = Template(TEMPLATE.read_text(encoding="utf-8")).safe_substitute(
         about="\n".join(_format_comment(s, about)),

@@ -28,6 +28,7 @@ from slipstream.experience.normalizer import CLIP
 from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import MASKED
+from slipstream.nets.small.module import SmallPolicy
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
 
@@ -235,7 +236,7 @@ def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
     net = standalone.network
     other = "; the formats onnx and torch.export do"
     for torso in (net.torso, net.value_torso or net.torso):
-        if not isinstance(torso, MLP):
+        if not isinstance(torso, MLP) or isinstance(net, SmallPolicy):
             raise ConfigError(f"format: numpy takes fully connected networks only (net.torso: mlp){other}")
     if net.core is not None:
         raise ConfigError(f"format: numpy takes no recurrent networks (net.core: {net.net.core}){other}")

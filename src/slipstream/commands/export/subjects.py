@@ -26,7 +26,7 @@ class Subject:
     Attributes:
         network: a torch module of its own.
         statistics: the mean and scale of encoded observations; None where they are not normalized.
-        has_value: False under a centralized critic, whose input an agent alone does not have.
+        has_value: False under a centralized critic, whose input an agent alone does not have, and after a search.
         name: of a team's network, where there are several.
         agents: the agents that use it, by their index.
         columns: of its distribution parameters among the team's.
@@ -51,7 +51,17 @@ def list_subjects(policy: Policy) -> list[Subject]:
     if policy.description.team is None:
         statistics = (normalizer.mean, normalizer.scale) if normalizer.obs else None
         tables = locate_raw_tables(policy.run.net, policy.description)
-        return [Subject(copy.deepcopy(policy.network), env.encoder, env.decoder, env.head, statistics, tables=tables)]
+        return [
+            Subject(
+                copy.deepcopy(policy.network),
+                env.encoder,
+                env.decoder,
+                env.head,
+                statistics,
+                not policy.run.is_search,
+                tables=tables,
+            )
+        ]
     return [_make_team_subject(policy, g) for g in range(len(env.parts))]
 
 

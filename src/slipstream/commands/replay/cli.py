@@ -62,9 +62,12 @@ def replay_command(arguments: list[str]) -> int:
         return 0
     taken = f", {r.rollouts:,} rollouts of actors" if r.rollouts else ""
     marks = f" and {r.checkpoints} checkpoint{'s' * (r.checkpoints > 1)}" if r.checkpoints else ""
+    compared = f"contributions of {r.workers} workers made {r.updates:,} updates; each loss and gradient norm{taken}"
+    if r.is_search:
+        compared = "batches of episodes; each return"
     print(
-        f"identical: {r.contributions:,} contributions of {r.workers} workers made {r.updates:,} updates; each loss "
-        f"and gradient norm{taken}, {r.checksums:,} checksums of the weights{marks} were the same, bit for bit"
+        f"identical: {r.contributions:,} {compared}, {r.checksums:,} checksums of the weights{marks} were the same, "
+        "bit for bit"
     )
     print(f"{r.steps:,} steps in {r.seconds:.1f} s; weights {r.final_checksum:016x}")
     if r.first_not_finite is not None:

@@ -14,7 +14,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +22,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.commands.replay import one_update
+from slipstream.commands.replay.result import ARITHMETIC, ENVIRONMENT
+from slipstream.commands.replay.result import Differs as Differs
+from slipstream.commands.replay.result import Replay as Replay
+from slipstream.commands.replay.search import SearchReplayer
 from slipstream.commands.replay.workers import Workers
 from slipstream.config.files import read_config, run_from_dict
 from slipstream.config.machine import describe_machine, use_one_thread
@@ -30,7 +34,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json
 from slipstream.envs import description, registry
-from slipstream.errors import ConfigError, RunFailed, quote_shell_word
+from slipstream.errors import ConfigError, quote_shell_word
 from slipstream.experience.replay_buffer.buffer import make_separate_buffer, refill
 from slipstream.nets.kernels import library
 from slipstream.rollout import Source
@@ -46,62 +50,6 @@ from slipstream.training.assembly.normalization import get_moment_sizes
 from slipstream.training.assembly.updates import count_exchanged_sums, make_optimizer
 from slipstream.training.assembly.user_objects import load_user_objects, override_env_kwargs, restore_callables
 from slipstream.training.workers.lifecycle import get_worker_state
-
-ENVIRONMENT = "an environment that is not deterministic given its seed, or whose code or version is another one now"
-ARITHMETIC = (
-    "changed code of the network or the loss; where torch computes them, other versions of torch or NumPy, another "
-    "kind of CPU, or compiled kernels on one side only (slipstream doctor)"
-)
-
-
-@dataclass(frozen=True)
-class Replay:
-    """The result of a deterministic replay.
-
-    Attributes:
-        begun: contributions before the checkpoint that it began with.
-        rollouts: of actors, that a learner consumed.
-        checkpoints: whose weights were compared.
-        cpu_seconds: spent by this process.
-        not_finite: contributions that were dropped for NaN or Inf.
-        first_not_finite: worker and update of the first of these.
-        looked_at: what `worker` was computing, if one was asked for.
-        files: the files written for it.
-    """
-
-    run: str
-    identical: bool
-    updates: int
-    contributions: int
-    checksums: int
-    workers: int
-    final_checksum: int
-    compared_with_checkpoint: bool
-    steps: int
-    seconds: float
-    begun: int = 0
-    rollouts: int = 0
-    checkpoints: int = 0
-    cpu_seconds: float = 0.0
-    not_finite: int = 0
-    first_not_finite: dict[str, int] | None = None
-    looked_at: Json | None = None
-    files: str | None = None
-
-    def to_dict(self) -> Json:
-        """Return the fields as a JSON-compatible dict."""
-        return asdict(self)
-
-
-class Differs(RunFailed):
-    """The replay differs from the record; the message names the first difference.
-
-    `event` holds the same as values: worker, update, quantity, what was recorded and what is now.
-    """
-
-    def __init__(self, text: str, **event: object) -> None:
-        super().__init__(text)
-        self.event = event
 
 
 @dataclass(frozen=True)
@@ -163,6 +111,8 @@ def replay(
     if first is not None and run_from_dict(first.state["config"]).processes.is_scheduled:
         first = None  # it has neither the rollouts in flight nor the earlier weights that the actors had
     aim = None
+    if worker is not None and options.is_search:
+        raise ConfigError(f"worker: {options.algorithm} has no gradient to look at; until_update stops its replay")
     if worker is not None:
         entry = one_update.find(entries, worker, until_update)
         if first is not None and entry < first.state["entries"]:
@@ -171,7 +121,12 @@ def replay(
     begun, spent = time.perf_counter(), time.process_time()
     compiled = all(part["parts"].get("compiled") for part in parts)
     with use_one_thread(needs_torch=not compiled), tempfile.TemporaryDirectory() as scratch:
-        done = _Replayer(directory, parts, objects, Path(scratch), entries).execute(until_update, first, aim)
+        replayer = _Replayer(directory, parts, objects, Path(scratch), entries)
+        if options.is_search:
+            starts = [int(part["entry"]) for part in parts]
+            done = SearchReplayer(directory, replayer.enter_segment, starts).execute(entries, until_update, first)
+        else:
+            done = replayer.execute(until_update, first, aim)
     return replace(done, seconds=time.perf_counter() - begun, cpu_seconds=time.process_time() - spent)
 
 
@@ -318,6 +273,11 @@ class _Replayer:
         )
 
     # -- the parts of a run ------------------------------------------------------------------------
+
+    def enter_segment(self, index: int) -> tuple[Run, UserObjects]:
+        """Return the options and the objects of a segment."""
+        run = self._enter(index)
+        return run, self.objects
 
     def _enter(self, index: int) -> Run:
         """Switch to a segment's options and environment, which a resume may have replaced."""

@@ -187,6 +187,7 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
         add("population", "Population", render_part("family", tree))
     if len(runs) == 1:
         add_chart_section("attempts", "Attempts", [], _list_attempts(first))
+        add_chart_section("weights", "Linear weights", [], _render_linear_weights(first))
         add_chart_section("episode", "One episode", charts.plot_episode(first))
     add_chart_section("environment", "Means of the environment's info", make_line_charts(said_in_info))
     add_chart_section("evaluation", "Evaluation", [charts.make_evaluation_chart(by_group)], _render_evaluation(runs))
@@ -264,6 +265,22 @@ def _list_attempts(left: RunFiles) -> str:
         if rows
         else ""
     )
+
+
+def _render_linear_weights(left: RunFiles) -> str:
+    """Tabulate the linear part of a small policy."""
+    parts = []
+    for block in left.read_linear_weights():
+        rows = [
+            [name, *map(format_number, row)] for name, row in zip(block.inputs, block.weights.tolist(), strict=True)
+        ]
+        text = "An output is the sum of these weights times their inputs, in the environment's units."
+        if block.units:
+            text += f" The policy adds {block.units} tanh units, so this table alone does not give its actions."
+        if block.is_correction:
+            text += " All of it is a correction, which is added to the outputs of the policy that the run began with."
+        parts.append(f"<p>{text}</p>{render_table(['input', *block.outputs], rows, 'Linear weights')}")
+    return render_part("linear", "".join(parts)) if parts else ""
 
 
 def _show_evaluation_details(evaluation: Json) -> str:

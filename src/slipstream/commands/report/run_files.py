@@ -8,7 +8,7 @@ import os
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from slipstream.commands.compare.one_run import read_json
 from slipstream.commands.report.metrics_file import Metrics
@@ -22,6 +22,9 @@ from slipstream.errors import ConfigError, nearest
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import find_trainer
 from slipstream.system.desktop import join_command
+
+if TYPE_CHECKING:
+    from slipstream.training.trained.linear_weights import LinearWeights
 
 LOG_END = 2**18  # bytes of the log that are read
 PLAIN = ("env", "algorithm", "update")  # their values say what they are
@@ -57,6 +60,18 @@ class RunFiles:
     def name(self) -> str:
         """The directory's own name."""
         return self.directory.name or self.directory.resolve().name
+
+    def read_linear_weights(self) -> list[LinearWeights]:
+        """Read those of a small policy. Loading a custom algorithm or torso would run its code, so it has none."""
+        torso = str(self.options.get("net.torso", "auto"))
+        if self.options.get("algorithm") != "cmaes" or not torso.isalnum():
+            return []
+        from slipstream.training.trained import linear_weights, loading
+
+        try:
+            return linear_weights.list_linear_weights(loading.load(self.directory))
+        except ConfigError:  # there is no checkpoint yet
+            return []
 
     def format_option(self, name: str) -> str:
         """An option as text, empty where unknown."""

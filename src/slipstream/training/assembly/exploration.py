@@ -23,7 +23,7 @@ from slipstream.exploration.ucb import UCB
 from slipstream.nets import distributions
 from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.assembly.environment import Described
-from slipstream.training.assembly.features import Feature, list_features, list_features
+from slipstream.training.assembly.features import Feature, list_features
 from slipstream.training.assembly.network import AnyNetwork, Compiled
 
 

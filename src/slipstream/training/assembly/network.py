@@ -10,6 +10,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, TypeAlias
 
+import numpy as np
+
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description, describe
@@ -17,19 +19,22 @@ from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.library import Library
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.nets.pieces import Piece
+from slipstream.nets.small.batched import Base, SmallNetwork
 from slipstream.nets.torsos.kind import list_torsos
 from slipstream.rollout import Array, Forward
 from slipstream.store.optimizer import TargetUpdate
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.architecture import make_relative_goals, resolve_architecture
 from slipstream.training.assembly.environment import Described, describe_critics
+from slipstream.training.assembly.search import lay_out_blocks
 from slipstream.training.assembly.tables import locate_network_tables
 
 if TYPE_CHECKING:
     from slipstream.nets.multi_policy import Network
 
 Compiled = CompiledPolicy | CompiledActorCritic
-AnyNetwork: TypeAlias = "Network | Compiled"
+TorchFree = Compiled | SmallNetwork
+AnyNetwork: TypeAlias = "Network | TorchFree"
 
 
 @dataclass(frozen=True)
@@ -44,7 +49,7 @@ class FlatNetwork:
 
     def make_acting_functions(self) -> tuple[Forward, Forward]:
         """The functions for the distribution parameters and for the values of one step."""
-        if isinstance(self.network, Compiled):
+        if isinstance(self.network, TorchFree):
             return self.network.act, self.network.value
         from slipstream.nets.acting import choose_forward, make_compiled_forward
 
@@ -59,7 +64,24 @@ class FlatNetwork:
 
 def make_flat_network(run: Run, objects: UserObjects, source: Described, on_device: bool = False) -> FlatNetwork:
     """The run's network, to be filled with weights. `on_device`: they are copied to the run's device."""
+    if run.is_search:
+        small = make_small_network(run, objects, source)
+        return FlatNetwork(small, small.weights, np.zeros_like(small.weights), small.pieces, run)
+    return _make_differentiable_network(run, objects, describe(source), on_device)
+
+
+def make_small_network(run: Run, objects: UserObjects, source: Described) -> SmallNetwork:
+    """Make the network of a search; its weights are 0."""
     env = describe(source)
+    blocks = lay_out_blocks(run, env)
+    if not run.net.base:
+        return SmallNetwork(blocks, None)
+    flat = _make_differentiable_network(run, objects, env, on_device=False)
+    act, _ = flat.make_acting_functions()
+    return SmallNetwork(blocks, Base(flat.weights, flat.pieces, flat.network.state_size, act))
+
+
+def _make_differentiable_network(run: Run, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:
     path = compute_path.choose(run, objects, env)
     if isinstance(path, Library) and not (on_device and run.device != "cpu"):
         network = make_compiled_network(path, run, env)
@@ -68,7 +90,7 @@ def make_flat_network(run: Run, objects: UserObjects, source: Described, on_devi
     from slipstream.nets.policy import flatten, locate_parameters
     from slipstream.training.assembly.torch_network import make_network
 
-    module = make_network(run, objects, env)
+    module = make_network(run, objects, env, only_base=True)
     return FlatNetwork(
         module, *flatten(module, on_device and select_device(run.device)), locate_parameters(module)[0], run
     )

@@ -22,7 +22,7 @@ def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
     if run.normalize_observations and env.dtype == np.uint8:
         what = "8-bit images" if len(env.shape) > 1 else "images and numbers, or bytes"
         raise ConfigError(f"normalize_observations: the observations are {what}, scaled by 255 instead")
-    options = env.shape, run.normalize_observations, run.normalize_rewards, run.algo.gamma
+    options = env.shape, run.normalize_observations, run.normalize_rewards, vars(run.algo).get("gamma", 1.0)
     invariant = run.unit_invariant
     whole = bool(run.whole_signal)
     critics = describe_critics(run)

@@ -25,7 +25,7 @@ from slipstream.store.parameters import Store
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.exploration import make_sampler, marks_revisits
 from slipstream.training.assembly.features import list_features, needs_raw_observations
-from slipstream.training.assembly.network import AnyNetwork, Compiled
+from slipstream.training.assembly.network import AnyNetwork, Compiled, TorchFree
 from slipstream.training.assembly.normalization import get_moment_sizes
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.worker_context import WorkerContext
@@ -142,7 +142,7 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
     """Make one of a worker's collectors; `number` distinguishes them."""
     run, network, envs = context.run, policy.network, env.copies * env.agents
     act, value = policy.flat.make_acting_functions()
-    if run.explore == "ucb" and not isinstance(network, Compiled):  # the ensemble's members, too
+    if run.explore == "ucb" and not isinstance(network, TorchFree):  # the ensemble's members, too
         from slipstream.nets.acting import make_torch_forward
 
         act = make_torch_forward(network, whole=True)[0]

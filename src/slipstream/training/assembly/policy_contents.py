@@ -57,6 +57,8 @@ def _find_equivalent_algorithm(run: Run) -> Json:
     """Find the built-in algorithm with the same network and the same way of acting as a custom one."""
     if run.algorithm in list_built_in_names("algorithm"):
         return {}
+    if run.is_search:
+        return {"algorithm": "cmaes", "algo": {}}
     algo: Json = {"gamma": run.algo.gamma}
     if (critics := describe_critics(run)) is not None:
         if critics.support:

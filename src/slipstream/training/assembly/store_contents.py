@@ -25,6 +25,7 @@ from slipstream.envs.multi_agent import rows as agents
 from slipstream.envs.space_changes import differs_in_rows, list_space_changes
 from slipstream.envs.turn_based.rows import Turns
 from slipstream.errors import ConfigError, explain_read_errors
+from slipstream.evolution import state as search_state
 from slipstream.experience import inference_client
 from slipstream.experience.logs.observation_check import check_observations
 from slipstream.experience.replay_buffer import demonstrations
@@ -32,8 +33,9 @@ from slipstream.experience.replay_buffer.buffer import count_buffer_bytes as mem
 from slipstream.experience.replay_buffer.buffer import describe
 from slipstream.experience.rollout_queue import count_slot_bytes
 from slipstream.nets.kernels.library import Library
+from slipstream.nets.small.batched import SmallNetwork
 from slipstream.rollout import Environment
-from slipstream.store.layout import Layout
+from slipstream.store.layout import Layout, pad_to_cache_line
 from slipstream.store.optimizer import get_state_layout
 from slipstream.training.assembly import compute_path, setup_messages
 from slipstream.training.assembly.environment import describe_critics, make_environment
@@ -48,6 +50,7 @@ from slipstream.training.assembly.pipeline import (
     get_ring_shapes,
 )
 from slipstream.training.assembly.run_parts import RunParts
+from slipstream.training.assembly.search import MESSAGES, BoardShape, require_copies
 from slipstream.training.assembly.updates import (
     count_exchanged_sums,
     get_weight_decay,
@@ -72,6 +75,8 @@ def plan_store(
     with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0), training=True)) as env:
         _check_turns(run, env)
         flat = make_flat_network(run, objects, env)
+        if run.is_search:
+            require_copies(run, env)
         traits = initialize(run, flat, env, own_torso=objects.torso is not None or "." in run.net.torso)
         setup = Setup(objects, directory, env, flat.pieces, flat.weights)
         if isinstance(env, agents.Agents):
@@ -146,6 +151,8 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
             *setup_messages.list_environment_warnings(run, setup.objects, env),
         ],
     )
+    if run.is_search and not run.net.base:
+        parts.path = "computed by NumPy"
     if run.device != "cpu":
         parts.path += f"; torch learns on {run.device}"
     if isinstance(env, agents.Agents):
@@ -159,6 +166,8 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
 
 def _plan_layout(run: Run, env: Environment, flat: FlatNetwork, traits: Traits) -> Layout:
     network = flat.network
+    if isinstance(network, SmallNetwork):
+        return _plan_search_layout(run, env, network)
     size = len(flat.weights)
     replicas = run.worker_count if run.update_rule.replicated else 0
     has_target = target_update(run) is not None
@@ -192,6 +201,20 @@ def _plan_layout(run: Run, env: Environment, flat: FlatNetwork, traits: Traits) 
     if len(network.beginnings) > 1:
         layout = replace(layout, networks=network.beginnings)
     return layout
+
+
+def _plan_search_layout(run: Run, env: Environment, network: SmallNetwork) -> Layout:
+    shape = BoardShape.from_run(run, network.blocks)
+    return Layout(
+        weights=len(network.weights),
+        optimizer=((search_state.NAME, search_state.count_state_floats(run, network.blocks)),),
+        moments=sum(get_moment_sizes(run, env)),
+        workers=run.worker_count + 1,
+        checksums=run.check_reads,
+        rollouts=(MESSAGES, pad_to_cache_line(8 * shape.message_size)),
+        pieces=tuple(piece.offset for piece in network.pieces),
+        sums=shape.board_size,
+    )
 
 
 def _list_unit_columns(run: Run, flat: FlatNetwork) -> tuple[tuple[int, ...], ...]:

@@ -15,6 +15,7 @@ from slipstream.nets.cores import LSTM, Accelerator
 from slipstream.nets.kernels.definitions import find_edited_file
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.policy import Policy, initialize
+from slipstream.nets.small.module import SmallPolicy
 from slipstream.nets.torsos.joined import remember_background
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.nets.torsos.module import TorsoModule
@@ -32,13 +33,16 @@ from slipstream.training.assembly.tables import locate_network_tables
 GENERATOR = threading.RLock()  # torch has one for all threads
 
 
-def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
-    """The run's network, with the weights every run of this seed begins with; or the networks of its agents."""
+def make_network(run: Run, objects: UserObjects, source: Described, only_base: bool = False) -> Network:
+    """The run's network, with the weights every run of this seed begins with; or the networks of its agents.
+
+    `only_base`: without the small policy of a search.
+    """
     with GENERATOR, torch.random.fork_rng(devices=[]):  # a torso of the user's draws from it
-        return _build_seeded_network(run, objects, describe(source))
+        return _build_seeded_network(run, objects, describe(source), run.is_search and not only_base)
 
 
-def _build_seeded_network(run: Run, objects: UserObjects, env: Description) -> Network:
+def _build_seeded_network(run: Run, objects: UserObjects, env: Description, is_small: bool) -> Network:
     seed, net = derive_weights_seed(run), resolve_architecture(run, env)
     torch.default_generator.manual_seed(seed)  # `torch.manual_seed` would seed the devices too
     parts = env.groups
@@ -47,7 +51,9 @@ def _build_seeded_network(run: Run, objects: UserObjects, env: Description) -> N
     kinds = env.encoder.parts if env.team is None else None
     each: dict[str, Policy] = {}
     for part in parts:
-        if critics is None:
+        if is_small:
+            each[part.name] = SmallPolicy(part.shape, part.head, net, objects.torso, locate_network_tables(run, env))
+        elif critics is None:
             each[part.name] = Policy(
                 part.shape,
                 part.head,

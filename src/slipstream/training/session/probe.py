@@ -24,6 +24,7 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.time_limits import get_time_limit
 from slipstream.config.values import Json
 from slipstream.envs import history, random_play, registry
+from slipstream.envs.action_order import is_action_ordered
 from slipstream.envs.core.goals import find_outermost_method
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.description import describe
@@ -230,6 +231,7 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         vector_size=played.vector_size,
         returns=tuple(r for r in played.returns if np.isfinite(r)),
         warnings=tuple(filter(None, problems))[:3],
+        ordered=is_action_ordered(d.head, played.samples),
         tables=find_tables(d, played.samples, run.net),
     )
 

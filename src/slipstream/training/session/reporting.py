@@ -47,8 +47,9 @@ class Reporting:
     def measure(self) -> Json:
         """The metrics of the time since the last line of metrics.jsonl."""
         m, run, supervisor = self.context.meter.poll(), self.context.run, self.context.supervisor
-        m["learning_rate"] = find_algorithm(run.algorithm).learning_rate(run.algo, m["steps"], run.total_steps)
-        m["learning_rate"] *= get_rate_factor(run, self.context.store)
+        if not run.is_search:
+            m["learning_rate"] = find_algorithm(run.algorithm).learning_rate(run.algo, m["steps"], run.total_steps)
+            m["learning_rate"] *= get_rate_factor(run, self.context.store)
         m |= self.usage.poll(supervisor.pool.list_pids())
         m["restarts"] = sum(seat.restarts for seat in supervisor.seats)
         return m

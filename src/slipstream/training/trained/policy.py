@@ -32,7 +32,7 @@ from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
 from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.assembly.environment import get_description, make_environment, make_stand_in
-from slipstream.training.assembly.network import Compiled, make_flat_network
+from slipstream.training.assembly.network import TorchFree, make_flat_network
 from slipstream.training.assembly.normalization import make_normalizer
 from slipstream.training.assembly.policy_contents import collect_policy_contents
 from slipstream.training.trained.resizing import ResizedPolicies
@@ -59,8 +59,8 @@ class Policy:
         if loaded.arrays["weights"].shape != flat.weights.shape:
             raise ConfigError(f"{loaded.path}: its weights do not fit a network of {len(flat.weights):,} parameters")
         flat.weights[:] = loaded.arrays["weights"]
-        self.compiled, self.state_size = isinstance(flat.network, Compiled), flat.network.state_size
-        if not isinstance(flat.network, Compiled):
+        self.compiled, self.state_size = isinstance(flat.network, TorchFree), flat.network.state_size
+        if not isinstance(flat.network, TorchFree):
             flat.network.eval()
         self.forward, self.value = flat.make_acting_functions()
         self.normalizer: Any = make_normalizer(run, self.description)

@@ -56,6 +56,9 @@ def run_worker(job: Job) -> None:
 
 def run_actor(job: Job) -> None:
     """Run an actor."""
+    if job.run.is_search:
+        _run_search_worker(job)
+        return
     from slipstream.training.workers.actor import act, make_actor
     from slipstream.training.workers.lifecycle import Life, run_lifecycle
 
@@ -64,11 +67,28 @@ def run_actor(job: Job) -> None:
 
 def run_learner(job: Job) -> None:
     """Run a learner."""
+    if job.run.is_search:
+        _run_search_learner(job)
+        return
     from slipstream.training.workers.learner import Learner
     from slipstream.training.workers.learner_loop import learn
     from slipstream.training.workers.lifecycle import Life, run_lifecycle
 
     run_lifecycle(Life(Learner, learn), job)
+
+
+def _run_search_worker(job: Job) -> None:
+    from slipstream.training.workers.lifecycle import Life, run_lifecycle
+    from slipstream.training.workers.search.worker import SearchWorker, play_jobs
+
+    run_lifecycle(Life(SearchWorker, play_jobs), job)
+
+
+def _run_search_learner(job: Job) -> None:
+    from slipstream.training.workers.lifecycle import Life, run_lifecycle
+    from slipstream.training.workers.search.learner import SearchLearner, direct_search
+
+    run_lifecycle(Life(SearchLearner, direct_search), job)
 
 
 def infer(job: Job) -> None:

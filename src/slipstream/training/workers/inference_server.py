@@ -19,7 +19,7 @@ from slipstream.store.parameters import Store
 from slipstream.store.timing import get_trace_path
 from slipstream.system.wakeup import MAX_WAIT_SECONDS
 from slipstream.training.assembly.environment import get_description
-from slipstream.training.assembly.network import Compiled, FlatNetwork, make_flat_network
+from slipstream.training.assembly.network import FlatNetwork, TorchFree, make_flat_network
 from slipstream.training.assembly.pipeline import get_inference_shapes
 from slipstream.training.workers.job import Job
 from slipstream.watch.log import Log
@@ -48,7 +48,7 @@ class Desk:
         self.store, self.row, self.boxes, self.snapshot = store, store.row, boxes, snapshot
         self.forward = policy.make_acting_functions()[0]
         self.renew: Callable[[], None] = lambda: None
-        if run.device != "cpu" and not isinstance(policy.network, Compiled):
+        if run.device != "cpu" and not isinstance(policy.network, TorchFree):
             from slipstream.nets.acting import make_device_forward
 
             self.forward, self.renew = make_device_forward(run.device, policy.network)

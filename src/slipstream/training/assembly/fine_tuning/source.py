@@ -92,6 +92,10 @@ def inherit_options(source: PolicyFile, asked: Json) -> Json:
     else:
         for name in ("normalize_rewards", "reward_scale", "net.critic"):
             kept.pop(name, None)
+    if find_algorithm(algorithm).Search is not None and find_algorithm(theirs["algorithm"]).Search is None:
+        kept["net.base"] = True
+        if theirs.get("net.critic", "auto") != "auto":
+            kept["net.critic"] = theirs["net.critic"]
     hyper = vars(find_algorithm(algorithm).Hyperparameters())
     if "random_steps" in hyper:  # a trained policy explores better than random actions do
         kept["algo.random_steps"] = 0

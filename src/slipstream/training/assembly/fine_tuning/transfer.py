@@ -19,6 +19,7 @@ from slipstream.training.assembly.fine_tuning import sb3_zip
 from slipstream.training.assembly.network import FlatNetwork
 
 POLICY = "the policy"
+SMALL = "the small policy"
 GROUPS = {  # by the first part of a parameter's name; a group is taken whole or not at all
     "torso": POLICY,
     "core": POLICY,
@@ -33,6 +34,7 @@ GROUPS = {  # by the first part of a parameter's name; a group is taken whole or
     "spread": "the quantiles",
     "ensemble": "the ensemble",
     "novelty": "RND",
+    "small": SMALL,
 }
 # With other values of these, the same weights would compute another policy.
 SAME = (
@@ -45,6 +47,8 @@ SAME = (
     "net.window",
     "net.heads",
     "net.padding",
+    "net.ordered",
+    "net.averages",
     "net.first_row_action",
     "agent_id",
     "hierarchy.reach",
@@ -72,7 +76,9 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
         weights = sb3_zip.fit(weights, env, extractor)
     here = _group_parameters({piece.name: piece.shape for piece in network.pieces})
     there = _group_parameters({name: array.shape for name, array in weights.items()})
-    _check(source, run, env, here[POLICY], there.get(POLICY, {}))
+    if SMALL in there:
+        _check(source, run, env, here.get(SMALL, {}), there[SMALL])
+    _check(source, run, env, here.get(POLICY, {}), there.get(POLICY, {}))
     fitting = [group for group in here if here[group] == there.get(group)]
     theirs, ours = (find_algorithm(name) for name in (source.options["algorithm"], run.algorithm))
     if theirs.by_value != ours.by_value or bool(theirs.critics) != bool(ours.critics):  # values of another kind
@@ -82,6 +88,8 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
             piece.view_in(network.weights)[...] = weights[piece.name]
     statistics = zip(("observation statistics", "reward statistics"), _choose_statistics(source, run), strict=True)
     taken = fitting + [f"the {name}" for name, applies in statistics if applies]
+    if run.is_search:
+        return f"starts from {run.init} (step {source.steps:,}), and searches around it"
     fresh = (
         [group for group in here if group not in fitting] + ["the optimizer"] + ["the replay buffer"] * run.has_replay
     )

@@ -87,7 +87,9 @@ class Hooks(Feature):
         if steps := source.read(self.run.init, setup.directory).steps:
             labels = f"{steps:,} steps of DAgger"
         name = self.run.init.rpartition("/")[2]
-        setup.start = f"starts from a clone of {name}, by {labels}; the critic is fitted first"
+        setup.start = f"starts from a clone of {name}, by {labels}"
+        if not self.run.is_search:
+            setup.start += "; the critic is fitted first"
         if self.run.teacher == "log" and setup.directory and not checkpoint.list_checkpoints(setup.directory):
             _, examples = checkpoint.read_part(setup.directory / source.EXAMPLES_FILE)
             setup.warnings += check_observations(examples["obs"], setup.env, "init")

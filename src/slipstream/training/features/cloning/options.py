@@ -23,6 +23,9 @@ def choose_cloning_options(run: Run, facts: Facts | None, own_torso: bool) -> Js
     options: Json = {f"algo.{name}": value for name, value in hyper.items() if name in vars(run.algo)}
     if not (algorithm.by_value or algorithm.critics) and (facts is None or facts.dimensions):
         options["net.log_std"] = LOG_STD
+    if run.is_search:
+        options["net.base"] = True
+        options["net.activation"] = "relu"
     if run.correlated_noise:  # a clone needs no wide exploration, and with little noise its bias grows
         options["correlated_noise"] = 0.0
         if facts and not (facts.images or own_torso) and run.net.torso in ("auto", "mlp"):

@@ -19,14 +19,14 @@ from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Stage
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.features import GradientHook, list_features
-from slipstream.training.assembly.network import Compiled
+from slipstream.training.assembly.network import Compiled, TorchFree
 from slipstream.training.assembly.pipeline import make_rollout_transforms
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.updates import make_compressor
 from slipstream.training.assembly.worker_context import WorkerContext, get_arrays
 from slipstream.training.workers.updates.epochs import Epochs
 from slipstream.training.workers.updates.interface import Differentiator, UpdateSettings
-from slipstream.training.workers.updates.kernels import CompiledBackward
+from slipstream.training.workers.updates.kernels import Compiled
 from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
@@ -45,7 +45,8 @@ def make_backward(context: WorkerContext, policy: PolicyCopy) -> Differentiator:
     from slipstream.nets.device import seed_device  # imports torch
     from slipstream.training.workers.updates.autograd import Backward
 
-    assert not isinstance(policy.target, Compiled)
+    assert not isinstance(policy.network, TorchFree)
+    assert not isinstance(policy.target, TorchFree)
     backward = Backward(run, policy.network, policy.target, context.log, lambda: policy.snapshot.held)
     seeds = derive_seeds(run, Role.DEVICE, context.index, context.incarnation)
     seed_device(run.device, int(seeds.generate_state(1)[0]))

@@ -1,0 +1,139 @@
+"""A small policy in NumPy, with other weights for each environment of a batch; `module.py` exports it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from slipstream.nets.pieces import Piece, lay_out_parameters
+from slipstream.nets.small.blocks import LOG_STD, Blocks
+from slipstream.rollout import Array, allocate_aligned
+
+Views = list[tuple[Array, Array, Array]]
+
+
+@dataclass(frozen=True)
+class Base:
+    """The frozen network that a small policy corrects: its weights, and `act(obs, state, starts)`, which reads them."""
+
+    weights: Array
+    pieces: list[Piece]
+    state_size: int
+    act: Callable[[Array, Array, Array], tuple[Array, Array]]
+
+
+class SmallNetwork:
+    """`weights` are those of the base, if there is one, and then `own`. A row's result depends on no other row."""
+
+    resting: tuple[tuple[int, int], ...] = ()
+    beginnings = (0,)
+
+    def __init__(self, blocks: Blocks, base: Base | None) -> None:
+        self.blocks = blocks
+        self.base = base
+        self.head = blocks.head
+        self.state_size = blocks.state_size
+        self.pieces: list[Piece] = []
+        start = 0
+        if base is not None:
+            self.state_size += base.state_size  # they exclude each other
+            self.pieces += base.pieces
+            start = len(base.weights)
+        self.pieces += [replace(piece, offset=start + piece.offset) for piece in lay_out_parameters(blocks.shapes)[0]]
+        self.weights = allocate_aligned((start + blocks.size,), np.dtype(np.float32))
+        self.own = self.weights[start:]
+        self.views = self.view_weights(self.own[None])
+
+    def view_weights(self, weights: Array) -> Views:
+        """View the weights `[B, size]` of a batch, or `[1, size]` for all of it, as `compute_outputs` takes them."""
+        views = []
+        for block in self.blocks.each:
+            first, bias, second = block.view_weights(weights)
+            views.append((first.transpose(0, 2, 1), bias[:, None], second.transpose(0, 2, 1)))
+        return views
+
+    def update_base(self) -> None:
+        """Give the base its part of `weights`."""
+        if self.base is not None:
+            self.base.weights[:] = self.weights[: len(self.base.weights)]
+
+    def compute_inputs(self, obs: Array, state: Array) -> tuple[list[Array], Array]:
+        """Return the inputs `[B, rows, inputs]` of each block, and the next moving averages."""
+        blocks = self.blocks
+        x = obs.reshape(len(obs), -1)
+        if not (blocks.tables.each or blocks.state_size):
+            return [x[:, None]], state
+        plain = x[:, blocks.plain]
+        parts = [plain]
+        if blocks.state_size:
+            decays = state[:, -1:, None] * blocks.decays[:, None]
+            averages = decays * state[:, :-1].reshape(len(x), len(blocks.decays), -1) + (1 - decays) * plain[:, None]
+            parts.append((averages - plain[:, None]).reshape(len(x), -1))
+            state = np.concatenate([averages.reshape(len(x), -1), np.ones_like(state[:, -1:])], -1)
+        rows = {}
+        for table in blocks.tables.each:
+            cells = x.take(table.cells, 1)
+            is_present = (cells[..., : table.tested] != np.float32(blocks.tables.padding)).any(-1, keepdims=True)
+            rows[table] = np.concatenate([cells * is_present, is_present], -1)
+            sums = np.ones((1, table.rows), np.float32) @ rows[table]
+            count = sums[:, 0, -1:]
+            parts += [sums[:, 0, :-1] / np.maximum(count, 1), np.log(1 + count)]
+        context = np.concatenate(parts, -1)[:, None]
+
+        inputs = []
+        for block in blocks.each:
+            if block.table is None:
+                inputs.append(context)
+            else:
+                inputs.append(np.concatenate([rows[block.table], context.repeat(block.table.rows, 1)], -1))
+        return inputs, state
+
+    def compute_outputs(self, inputs: list[Array], views: Views) -> Array:
+        """Return the small policy's own outputs `[B, outputs]`."""
+        blocks = self.blocks
+        outputs = np.empty((len(inputs[0]), self.head.outputs), np.float32)
+        for block, z, (first, bias, second) in zip(blocks.each, inputs, views, strict=True):
+            sums = z @ first
+            sums += bias
+            y = np.tanh(sums[..., block.outputs :]) @ second
+            y += sums[..., : block.outputs]
+            if block.table is not None:
+                outputs[:, block.table.outputs] = y
+                continue
+            y = y[:, 0]
+            if blocks.expansion is not None:  # each sum has one term, so the batch's size changes no bit
+                y = np.dot(y, blocks.expansion)
+                y += blocks.offsets
+            if len(blocks.each) == 1:
+                return np.asarray(y)
+            outputs[:, blocks.others] = y
+        return outputs
+
+    def add_base(self, outputs: Array, obs: Array, state: Array) -> tuple[Array, Array]:
+        """Return the distribution parameters `[B, P]` for these outputs, and the state after the base's step."""
+        if self.base is None:
+            if not self.head.deviations:
+                return outputs, state
+            params = np.full((len(obs), self.head.parameters), LOG_STD, np.float32)
+            params[:, : self.head.outputs] = outputs
+            return params, state
+        params, after = self.base.act(obs, state[:, : self.base.state_size], np.zeros(len(obs), bool))
+        params = np.array(params)
+        params[:, : self.head.outputs] += outputs
+        if self.base.state_size:
+            return params, after
+        return params, state
+
+    def act(self, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
+        """Compute the distribution parameters `[B, P]` of one step under `weights`, and the next state."""
+        self.update_base()
+        if self.state_size:
+            state = np.where(starts[:, None], np.float32(0), state)
+        inputs, state = self.compute_inputs(obs, state)
+        return self.add_base(self.compute_outputs(inputs, self.views), obs, state)
+
+    def value(self, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
+        """Return zeros, as a search learns no value function."""
+        return np.zeros(len(obs), np.float32), state
