@@ -26,7 +26,7 @@ from slipstream.training.assembly.updates import make_compressor
 from slipstream.training.assembly.worker_context import WorkerContext, get_arrays
 from slipstream.training.workers.updates.epochs import Epochs
 from slipstream.training.workers.updates.interface import Differentiator, UpdateSettings
-from slipstream.training.workers.updates.kernels import Compiled
+from slipstream.training.workers.updates.kernels import CompiledBackward
 from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
