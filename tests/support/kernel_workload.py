@@ -6,11 +6,14 @@ from collections.abc import Iterator
 from hashlib import sha256
 
 import numpy as np
+from gymnasium import spaces
 from kernels import HEADS, WIDTH, floats, kernels, random_batch, random_rollout
 
 from slipstream.algos.compiled import get_compiled_algorithm
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Net
+from slipstream.envs.core.spaces import make_action_decoder
+from slipstream.envs.tables.layout import lay_out_tables
 from slipstream.nets.distributions import Head
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.library import Library
@@ -85,10 +88,25 @@ def convolutions(library: Library, rng: np.random.Generator) -> Iterator[np.ndar
         yield policy.flat.gradient
 
 
+def tables(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
+    observations = spaces.Dict(clock=spaces.Box(0, 1, (2,)), jobs=spaces.Box(-9, 9, (37, 5)))
+    for actions, activation in ((spaces.Discrete(38), "relu"), (spaces.Box(-1, 1, (37, 2)), "silu")):
+        head = make_action_decoder(actions).head
+        net = Net(torso="table", row_hidden=(20, 32), activation=activation, critic="separate")
+        policy = CompiledPolicy(library, (187,), head, net, tables=lay_out_tables(net, observations, actions, head, 187))
+        policy.flat.initialize(0, 0.0)
+        obs = floats(rng, 9, 187)
+        obs[:, 2:] *= (rng.random((9, 37)) < 0.6).repeat(5, 1)
+        params, value = policy.evaluate(obs, 9)
+        yield params
+        policy.backward(floats(rng, *params.shape), value)
+        yield policy.flat.gradient
+
+
 def digests(library: Library) -> dict[str, str]:
     """Of each kind of work; adding 0 makes one zero of the two."""
     found = {}
-    for work in (products, policy_gradients, critics, convolutions):
+    for work in (products, policy_gradients, critics, convolutions, tables):
         results = [np.nan_to_num(array) + 0 for array in work(library, np.random.default_rng(0))]
         assert sum(map(np.count_nonzero, results)) > 1000
         found[work.__name__] = sha256(b"".join(array.tobytes() for array in results)).hexdigest()[:16]

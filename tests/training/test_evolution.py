@@ -237,3 +237,10 @@ def test_a_slow_worker_gets_only_tests_and_a_dead_ones_episodes_are_played_again
         results = dispatcher.accept(Episode(identity, index, float(index), 1), 1)
         dispatcher.assign(np.array([0.0, 10.0, 1.0]))
     assert results.get_returns().ravel().tolist() == [0, 1, 2, 3]
+
+
+@pytest.mark.slow
+def test_a_time_budget_searches_with_all_its_time(tmp_path: Path) -> None:
+    run = ss.train(Oven, algorithm="cmaes", time_budget=12, run=tmp_path / "run", show="none")
+    assert {attempt["name"].removesuffix(", for longer") for attempt in run.summary["attempts"]} <= {"default", "pilot"}
+    assert ss.load(run).run.algorithm == "cmaes"

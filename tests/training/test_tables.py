@@ -165,3 +165,15 @@ def test_agents_choose_among_their_neighbours(options: dict[str, Any], tmp_path:
         assert ss.export(run, "torch.export", env=Neighbours).difference < 1e-4
     else:
         assert ss.evaluate(run, partial(Neighbours, 9), episodes=50).mean > 0.8 * 9
+
+
+def test_a_program_that_owns_its_loop_trains_on_tables(tmp_path: Path) -> None:
+    env = Offers()
+    with ss.Agent(env.observation_space, env.action_space, total_steps=5_000, run=tmp_path / "run", wait=True) as agent:
+        while agent.training:
+            episode = agent.episode()
+            action = episode.act(env.reset()[0], action_mask=env.action_masks())
+            while not (result := env.step(action))[2]:
+                action = episode.act(result[0], result[1], action_mask=env.action_masks())
+            episode.end(result[0], result[1], terminated=True)
+    assert measure_accuracy(ss.load(agent.result), Offers(20)) > 0.5

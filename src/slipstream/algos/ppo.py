@@ -186,7 +186,7 @@ def _derive_step_size(facts: Facts, asked: Options) -> Options:
             options["algo.learning_rate"] = 5e-4
     if uses_tables(asked) and not derivation.has_few_steps(facts, asked, derivation.FEW_STEPS):
         options["algo.epochs"] = 4  # every row is a sample, so an epoch costs more and teaches more
-    if asked.get("init") and not asked.get("teacher"):  # trained weights are only fine-tuned
+    if derivation.starts_from_weights(asked):  # trained weights are only fine-tuned
         options["algo.learning_rate"] = 3e-4
     if facts.actions == "gaussian":  # its entropy has no maximum, so a bonus would grow it without end
         options["algo.entropy"] = 0.0

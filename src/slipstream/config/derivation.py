@@ -31,6 +31,11 @@ def has_few_steps(facts: Facts, asked: Options, most: int) -> bool:
     return facts.expensive and get_step_budget(asked) <= most
 
 
+def starts_from_weights(asked: Options) -> bool:
+    """Tell whether `init` names a trained policy, rather than something that is cloned first."""
+    return bool(asked.get("init")) and not asked.get("teacher")
+
+
 def count_reference_workers(asked: Options) -> int:
     """Count the workers to derive a configuration for: the user's, if the rollout shape is given too."""
     workers = asked.get("workers")

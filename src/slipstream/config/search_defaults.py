@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from slipstream.config.derivation import Derived, Options
+from slipstream.config.derivation import Derived, Options, starts_from_weights
 from slipstream.config.facts import Facts
 from slipstream.config.run import EXTERNAL, Run
 from slipstream.errors import ConfigError
@@ -32,7 +32,7 @@ def derive_small_policy(facts: Facts, asked: Options) -> Derived:
     """Choose the form of the policy. A start keeps its own normalization, and a clone gets one."""
     options: Options = {"copies": COPIES}
     lines = []
-    if asked.get("teacher"):
+    if asked.get("init") and not starts_from_weights(asked):
         options |= {"normalize_observations": not facts.bytes, "unit_invariant": True}
     if facts.ordered and not facts.tables.has_row_actions:
         options["net.ordered"] = True

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from slipstream.config.contracts import Algorithm
-from slipstream.config.derivation import Derived, Options
+from slipstream.config.derivation import Derived, Options, starts_from_weights
 from slipstream.config.facts import Facts, TableFacts
 
 
@@ -17,7 +17,7 @@ def derive_tables(algorithm: Algorithm, facts: Facts, asked: Options, own_torso:
     tables = facts.tables
     if not tables.names or own_torso or asked.get("net.torso", "auto") not in ("auto", "table"):
         return {}, []
-    if asked.get("init") and not asked.get("teacher"):  # trained weights come with their network
+    if starts_from_weights(asked):  # trained weights come with their network
         return {}, []
     subject = ", ".join(f"{name} ({rows} rows)" for name, rows in zip(tables.names, tables.rows, strict=True))
     if not uses_tables(asked):

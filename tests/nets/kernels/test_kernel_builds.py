@@ -24,6 +24,7 @@ EXPECTED = {
     "policy_gradients": "2182afd22b0f098a",
     "critics": "e81be59277b1a09d",
     "convolutions": "b1cc0e79170071ba",
+    "tables": "4f489d60170d5339",
 }
 """A change of these changes the results of recorded runs, whose deterministic replay must then be kept by a switch."""
 

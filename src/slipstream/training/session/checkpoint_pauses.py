@@ -128,6 +128,9 @@ class Checkpointing:
         states = sorted((context.directory / "workers").glob("*.state"))
         before = context.loaded.state["incarnations"] if context.loaded is not None else {}
         episodes = context.meter.episodes
+        recent = list(episodes.recent)
+        if context.run.is_search:  # the episodes of a far worse incumbent would pass for catastrophes of this one
+            recent = recent[-max(1, episodes.count // 4) :]
         state = {
             "config": run_to_dict(context.run),
             "parts": context.parts.to_dict(),
@@ -138,7 +141,7 @@ class Checkpointing:
             "weights_checksum": compute_checksum(slot.weights),
             "episodes": episodes.count,
             "returns": list(episodes.returns),
-            "recent_returns": checkpoint.pack_returns(episodes.recent),
+            "recent_returns": checkpoint.pack_returns(recent),
             "lengths": list(episodes.lengths),
             "solved_at": episodes.solved_at,
         }
