@@ -266,3 +266,10 @@ def find_rows_without_actions(mask: Array, head: Head) -> Array:
     """The rows `[B]` of a mask in which some discrete component allows no action."""
     starts = np.cumsum([0, *head.sizes[:-1]])
     return np.asarray(~np.logical_or.reduceat(mask[..., : sum(head.sizes)], starts, -1).all(-1))
+
+
+def allows_an_action(mask: Array, head: Head) -> bool:
+    """Tell whether one environment's mask allows a choice in each discrete component."""
+    if head.kind == "categorical":  # the general test takes longer than many an environment's step
+        return bool(np.count_nonzero(mask))
+    return not find_rows_without_actions(mask[None], head)[0]

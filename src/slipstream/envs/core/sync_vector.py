@@ -251,7 +251,7 @@ class Copies:
         if allowed is None and self.asks and (method := infos.find_mask_method(self.envs[b])) is not None:
             allowed = method()
         self.mask[b] = True if allowed is None else infos.to_full_mask(allowed, self.head, self.decoder.space)
-        if infos.find_rows_without_actions(self.mask[b : b + 1], self.head)[0]:
+        if not infos.allows_an_action(self.mask[b], self.head):
             raise RunFailed(f"copy {b}: the environment's action mask allows no action")
 
     def step(self, action: Array) -> Step:
