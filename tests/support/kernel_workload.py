@@ -93,7 +93,9 @@ def tables(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
     for actions, activation in ((spaces.Discrete(38), "relu"), (spaces.Box(-1, 1, (37, 2)), "silu")):
         head = make_action_decoder(actions).head
         net = Net(torso="table", row_hidden=(20, 32), activation=activation, critic="separate")
-        policy = CompiledPolicy(library, (187,), head, net, tables=lay_out_tables(net, observations, actions, head, 187))
+        policy = CompiledPolicy(
+            library, (187,), head, net, tables=lay_out_tables(net, observations, actions, head, 187)
+        )
         policy.flat.initialize(0, 0.0)
         obs = floats(rng, 9, 187)
         obs[:, 2:] *= (rng.random((9, 37)) < 0.6).repeat(5, 1)
