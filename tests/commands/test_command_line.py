@@ -278,6 +278,8 @@ PARSED = (
     "net.relative-goals",
     "replay.throttle",
     "net.orthogonal",
+    "net.ordered",
+    "net.base",
 )
 
 

@@ -302,7 +302,7 @@ def fits(text: str, pattern: str) -> bool:
 
 def test_hyperparameters_that_every_algorithm_needs_are_named() -> None:
     text = (ROOT / "docs/guides/custom-algorithms.md").read_text()
-    sentence = text.split("Every algorithm needs these hyperparameters: ")[1].split(".")[0]
+    sentence = text.split("Every algorithm with a loss needs these hyperparameters: ")[1].split(".")[0]
     assert tuple(re.findall(r"`(\w+)`", sentence)) == Algorithm.REQUIRED
 
 

@@ -129,7 +129,9 @@ def derive_defaults(facts: Facts, asked: Options, usual_rule: str = "sync") -> D
     options = _derive_batch(facts, asked, usual_rule) | _derive_step_size(facts, asked)
     if not (facts.dimensions or facts.images or asked.get("init")):
         # At this learning rate a discrete policy would otherwise be deterministic before its critic is accurate.
-        options["algo.entropy"] = 0.02 if uses_tables(asked) else 0.05  # many rows have a large entropy
+        options["algo.entropy"] = 0.05
+        if uses_tables(asked):  # a choice among many rows has a large entropy
+            options["algo.entropy"] = 0.02
         options["algo.entropy_schedule"] = "linear"
     if facts.dimensions:
         # The noise has a norm of 1, but at least 0.5 in each dimension.

@@ -27,6 +27,7 @@ from slipstream.nets.tables import Tables
 from slipstream.nets.torsos.joined import Joined
 from slipstream.nets.torsos.kind import Inputs, Torso, list_torsos
 from slipstream.nets.torsos.module import TorsoModule
+from slipstream.store.clipping import clip_gradient
 from slipstream.twins import compiled_twin
 
 IMAGES_PER_PASS = 256  # images per forward pass without gradients; more would not fit the cache
@@ -198,6 +199,11 @@ class Policy(nn.Module):
     def resting(self) -> tuple[tuple[int, int], ...]:
         """Spans of its weights that an update may leave as they are: see `Layout`."""
         return ()
+
+    def clip(self, gradient: Tensor, norm: float, most: float) -> float:
+        """Scale a flat gradient of this norm to at most `most`, and return its new norm. It is a released name."""
+        clip_gradient(gradient.numpy(), norm, most)
+        return min(norm, most)
 
     def compile_learning(self) -> None:
         """Learn with compiled torsos from now on; each is compiled at its first call, and sees weights change.

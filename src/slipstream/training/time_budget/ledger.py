@@ -83,9 +83,10 @@ class Ledger:
     def restore_inputs(self) -> tuple[Request, Facts | None]:
         """Return the resolver's inputs."""
         request, facts = arguments.decode(self.request), arguments.decode(self.facts)
-        return Request(**request | {"base": request["base"] and run_from_dict(request["base"])}), facts and Facts(
-            **facts
-        )
+        restored = Request(**request | {"base": request["base"] and run_from_dict(request["base"])})
+        if not facts:
+            return restored, None
+        return restored, Facts.from_dict(facts)
 
     def write(self, directory: Path) -> None:
         """Write it atomically, from any thread."""

@@ -7,12 +7,14 @@ import os
 import re
 import sys
 import warnings
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
+from slipstream.config.options import Net
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.source_files import drop_folder
@@ -71,7 +73,9 @@ class Policy:
         self.starts: Array = np.ones(0, bool)
         self.usage = _read_usage(run, loaded)
         self._warned_of_reset = False
-        self._resized = ResizedPolicies(self) if run.net.has_tables else None
+        self._resized: ResizedPolicies[Policy] | None = None
+        if run.net.has_tables:
+            self._resized = ResizedPolicies(self, run.net, self._rebuild)
         self.reset()
         self._steps_until_warning //= 10  # until the user's first `reset`
 
@@ -97,6 +101,14 @@ class Policy:
     def weights(self) -> Array:
         """All weights as one vector, which `act` reads."""
         return self._flat.weights
+
+    def _rebuild(self, net: Net, env: description.Description) -> Policy:
+        saved = self.snapshot()
+        saved.state["parts"] = {"environment": env.to_dict()}
+        made = Policy(replace(self.run, net=net), self.objects, saved)
+        made.usage = self.usage
+        made.file = self.file
+        return made
 
     def resize(self, *rows: int) -> Policy:
         """Return a copy for tables with these numbers of rows, to save or export it; `act` takes any number anyway.

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import math
-from dataclasses import replace
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import Generic, Protocol, TypeVar
 
+from slipstream.config.options import Net
 from slipstream.envs.description import Description
 from slipstream.envs.tables.layout import list_entries
 from slipstream.envs.tables.resizing import Resizer
@@ -13,18 +14,30 @@ from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 from slipstream.training.assembly.tables import locate_raw_tables
 
-if TYPE_CHECKING:
-    from slipstream.training.trained.policy import Policy
-
 MAX_COPIES = 256  # that are kept; each holds the weights once more
 
 
-class ResizedPolicies:
+class Trained(Protocol):
+    """What this module needs of a trained policy."""
+
+    description: Description
+
+    @property
+    def weights(self) -> Array:
+        """All weights as one vector."""
+
+
+Policy = TypeVar("Policy", bound=Trained)
+
+
+class ResizedPolicies(Generic[Policy]):
     """Makes and keeps the copies of one policy for tables."""
 
-    def __init__(self, policy: Policy) -> None:
+    def __init__(self, policy: Policy, net: Net, rebuild: Callable[[Net, Description], Policy]) -> None:
+        """`rebuild` makes the policy again, with other options and spaces."""
         self.policy = policy
-        self.resizer = Resizer(policy.run.net, policy.description)
+        self.rebuild = rebuild
+        self.resizer = Resizer(net, policy.description)
         self.by_rows: dict[tuple[int, ...], Policy] = {}
         self.by_shape: dict[tuple[int, ...], Policy] = {}  # of the environments that the policy has been given
 
@@ -43,11 +56,7 @@ class ResizedPolicies:
         has_same_entries = list_entries(env.observation_space).keys() == self.resizer.entries.keys()
         if not has_same_entries or (now.signature, env.head.kind) != (before.signature, trained.head.kind):
             raise ConfigError(f"env: it has {env}, but the policy was trained with {trained}")
-        saved = self.policy.snapshot()
-        saved.state["parts"] = {"environment": env.to_dict()}
-        copy = type(self.policy)(replace(self.policy.run, net=net), self.policy.objects, saved)
-        copy.usage = self.policy.usage
-        return copy
+        return self.rebuild(net, env)
 
     def admit_environment(self, env: Description) -> Policy:
         """Let `find_by_shape` know the encoded observations of an environment; raises as `make_copy`."""
