@@ -37,11 +37,17 @@ class Contract:
                 provided[f.name] = vars(module)[f.name]
             elif f.default is MISSING and f.default_factory is MISSING and f.name != "name":
                 missing.append(cls.FORMS[f.name])
+        missing += cls.list_missing_alternatives(set(provided))
         if missing:
             raise ConfigError(f"{where} lacks {' and '.join(missing)}")
         made = cls(name, **provided)
         made.verify(where)
         return made
+
+    @classmethod
+    def list_missing_alternatives(cls, provided: set[str]) -> list[str]:
+        """List the forms of what a module needs although its fields have defaults, as one of several would do."""
+        return []
 
     def verify(self, where: str) -> None:
         """Raise ConfigError where the parts do not fit each other."""
@@ -135,12 +141,17 @@ class Algorithm(Contract):
     PRESETS: dict[str, dict[str, Any]] = field(default_factory=dict)
     """Options that are known to work, by environment id or pattern; `*` are those for any other."""
 
+    @classmethod
+    def list_missing_alternatives(cls, provided: set[str]) -> list[str]:
+        """See `Contract.list_missing_alternatives`."""
+        if provided & {"loss", "Search"}:
+            return []
+        return ["`loss(hyper, policy, rollout, steps, horizon)`"]
+
     def verify(self, where: str) -> None:
         """Raise ConfigError where the parts do not fit each other."""
-        if (self.loss is _lack_loss) == (self.Search is None):
-            raise ConfigError(
-                f"{where} lacks `loss(hyper, policy, rollout, steps, horizon)`, or has it beside `Search`"
-            )
+        if self.loss is not _lack_loss and self.Search is not None:
+            raise ConfigError(f"{where} has both `loss` and `Search`; an algorithm has one of them")
         if not is_dataclass(self.Hyperparameters):
             raise ConfigError(f"{where}: `Hyperparameters` is not a dataclass")
         there = {f.name: f for f in fields(self.Hyperparameters)}
