@@ -189,7 +189,8 @@ def _print_result(result: Any, as_json: bool, verdict_shown: bool = True) -> int
         return code
     if not verdict_shown and result.verdict is not None:
         print(result.verdict)
-    over = f" ({s['steps'] - s['steps_asked']:,} over the budget: rollouts are finished)"
+    units = "episodes" if s.get("search") else "rollouts"
+    over = f" ({s['steps'] - s['steps_asked']:,} over the budget: {units} are finished)"
     print(
         f"\n{s['steps']:,} steps{over if s['steps'] > s['steps_asked'] else ''}, {s['updates']:,} updates in "
         f"{s['seconds']:.1f} s: {s['steps_per_second']:,.0f} steps/s; peak memory {s['peak_memory_mib']:.0f} MiB"
@@ -206,7 +207,9 @@ def _print_result(result: Any, as_json: bool, verdict_shown: bool = True) -> int
         print("no episode has ended yet")
     lapped = s.get("reads_overlapped_share")
     torn = "" if lapped is None else f"; at most {100 * lapped:.2f} % of reads were torn (hogwild)"
-    if "policy_lag_mean" in s:
+    if s.get("search"):
+        print(f"the workers waited for episodes {100 * s['wait_share']:.0f} % of the time")
+    elif "policy_lag_mean" in s:
         print(
             f"policy lag: mean {s['policy_lag_mean']:.2f}, at most {s['policy_lag_max']} updates; "
             f"{s['rollouts_dropped']} rollouts dropped; "

@@ -98,6 +98,8 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
         **({"ended": context.stop_reason} if context.stop_reason else {}),
     }
     summary["step_seconds"] = context.step_seconds
+    if run.is_search:
+        summary["search"] = True
     for service in context.services:
         summary |= service.summary()
     with suppress(OSError):
