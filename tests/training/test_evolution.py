@@ -213,6 +213,7 @@ def make_wide(shape: tuple[int, ...], dtype: type) -> gym.Env:
         (Neighbours, {}, "is for a single agent"),
         (Oven, {"explore": "counts"}, "explore: counts is for algorithms with gradients"),
         (Oven, {"net": {"core": "lstm"}}, "has net.averages"),
+        (Oven, {"net": {"log_std": -1.0}}, "net.log_std: -1.0 is for algorithms with gradients"),
         (Oven, {"algorithm": "ppo", "net": {"units": 3}}, "net.units: 3 is for the small policy of cmaes"),
     ],
 )
@@ -225,8 +226,8 @@ def test_a_slow_worker_gets_only_tests_and_a_dead_ones_episodes_are_played_again
     dispatcher = Dispatcher(BoardShape(workers=3, jobs=2, main_policies=4, weights=16, inputs=1), tick=0)
     generation = Batch(Purpose.GENERATION, 1, np.zeros((4, 16)), np.array([7]))
     test = Batch(Purpose.TEST, 2, np.zeros((2, 16)), np.array([8]))
-    dispatcher.open(test, 4)
-    dispatcher.open(generation, 0)
+    dispatcher.open_batch(test, 4)
+    dispatcher.open_batch(generation, 0)
     assert dispatcher.assign(np.array([10.0, 10.0, 1.0]))
     assert [{key[0] for key in jobs} for jobs in dispatcher.given] == [{generation.identity}] * 2 + [{test.identity}]
 
@@ -244,3 +245,9 @@ def test_a_time_budget_searches_with_all_its_time(tmp_path: Path) -> None:
     run = ss.train(Oven, algorithm="cmaes", time_budget=12, run=tmp_path / "run", show="none")
     assert {attempt["name"].removesuffix(", for longer") for attempt in run.summary["attempts"]} <= {"default", "pilot"}
     assert ss.load(run).run.algorithm == "cmaes"
+
+
+def test_a_table_needs_no_option_and_gets_no_warning_of_one(tmp_path: Path) -> None:
+    outcome = harness.train(tmp_path / "run", env=Heaters, backend="thread", **QUICK | {"total_steps": 50})
+    assert ss.load(outcome.result).run.net.has_tables
+    assert not outcome.log("changes nothing")

@@ -94,7 +94,9 @@ class Search:
 
         rate = (effective + 2) / (n + effective + 5)
         damping = 1 + 2 * max(0.0, math.sqrt((effective - 1) / (n + 1)) - 1) + rate
-        self.step_path = (1 - rate) * self.step_path + math.sqrt(rate * (2 - rate) * effective) * self._whiten(step)
+        self.step_path = (1 - rate) * self.step_path + math.sqrt(rate * (2 - rate) * effective) * self._whiten_step(
+            step
+        )
         expected_length = math.sqrt(n) * (1 - 1 / (4 * n) + 1 / (21 * n * n))
         length = float(np.linalg.norm(self.step_path)) / expected_length
         self.step_size *= math.exp(min(1.0, rate / damping * (length - 1)))
@@ -105,7 +107,7 @@ class Search:
         """Tell whether further generations would hardly move the mean."""
         return bool(self.step_size * self.deviations.max() < MIN_RELATIVE_STEP * self.first_step_size)
 
-    def _whiten(self, step: Array) -> Array:
+    def _whiten_step(self, step: Array) -> Array:
         """Return C^(-1/2) step."""
         if self.is_diagonal:
             return np.asarray(step / self.deviations)

@@ -26,6 +26,7 @@ ONLY_FOR_GRADIENTS = (
     "compile",
     "precision",
 )
+ONLY_FOR_A_BASE = ("net.log_std", "net.row_hidden", "net.critic", "net.orthogonal")
 
 
 def derive_small_policy(facts: Facts, asked: Options) -> Derived:
@@ -73,5 +74,7 @@ def check_search(run: Run, changed: dict[str, object]) -> None:
             raise ConfigError(f"{name}: {value} {lacks}")
         if name in ("normalize_observations", "net.core") and not run.net.base:
             raise ConfigError(f"{name}: {value} {lacks}, which standardizes its inputs itself, and has net.averages")
+        if name in ONLY_FOR_A_BASE and not run.net.base:
+            raise ConfigError(f"{name}: {value} {lacks}, whose policy has only net.units")
     if run.env == EXTERNAL:
         raise ConfigError(f"algorithm: {run.algorithm!r} seeds its episodes, which an external environment cannot do")

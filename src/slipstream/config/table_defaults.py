@@ -26,8 +26,10 @@ def derive_tables(algorithm: Algorithm, facts: Facts, asked: Options, own_torso:
         if not tables.is_certain:
             return {}, [f"{subject} is flattened; if the order of its rows means nothing, try net.torso table"]
 
-    options: Options = {"net.torso": "table", "net.tables": tables.names, "net.activation": "relu"}
-    options["net.hidden"] = (64,)
+    options: Options = {"net.torso": "table", "net.tables": tables.names}
+    if algorithm.Search is None or asked.get("init"):  # a small policy alone has no such layers
+        options["net.activation"] = "relu"
+        options["net.hidden"] = (64,)
     options["net.padding"] = tables.padding
     padding = asked.get("net.padding", tables.padding)
     lines = [f"one network for all rows of {subject}; net.torso mlp flattens them instead"]

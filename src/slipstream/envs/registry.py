@@ -235,7 +235,9 @@ def make_single(r: Request) -> Environment:
     if isinstance(first, gymnasium.vector.VectorEnv):
         if r.time_limit or r.max_rows or r.wrapping:
             close(first)
-            option = r.wrapping.option if r.wrapping else "time_limit" if r.time_limit else "max_rows"
+            option = "time_limit" if r.time_limit else "max_rows"
+            if r.wrapping:
+                option = r.wrapping.option
             raise ConfigError(f"{option}: is not for a vectorized environment")
         batch = Native(lambda: one(**r.kwargs), first.num_envs, r.seeds, r.failures, r.images_apart)
         return FirstOfBatch(batch) if r.copies == 1 else batch

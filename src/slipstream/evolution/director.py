@@ -25,7 +25,7 @@ UNIT_EPISODES = 16  # from which a stage takes the units of its inputs
 # Each stage measures its inputs again. While the policy improves, that helps more than the covariance that is lost.
 FIRST_GENERATIONS, STAGE_GROWTH = 25, 1.5
 SMALL_POLICY_WEIGHTS = 60  # a stage of a larger policy is longer in proportion
-GROWTH_STEP_FRACTION = 0.25  # of `algo.step_size`, for a stage that goes on from the incumbent
+GROWTH_STEP_FRACTION = 0.25  # of `algo.step_size`, for a stage that starts at the incumbent
 AVERAGED_FRACTION = 0.15  # of a stage's generations, over which the challenger averages out the noise of the mean
 
 

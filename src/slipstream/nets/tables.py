@@ -61,7 +61,7 @@ class Tables:
     padding: float = 0.0
 
     @property
-    def acted(self) -> list[Table]:
+    def with_actions(self) -> list[Table]:
         """The tables whose rows have actions."""
         return [table for table in self.each if table.width]
 

@@ -50,10 +50,10 @@ def repeat_request(
             return result
     if objects.against.value is not None:  # its name may not find it
         changes["against"] = objects.against.value
-    return reopen(directory, env, objects.torso, changes, segments)
+    return reopen_run(directory, env, objects.torso, changes, segments)
 
 
-def reopen(
+def reopen_run(
     run: str | os.PathLike[str],
     env: object,
     torso: Callable[..., object] | None,

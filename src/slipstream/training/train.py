@@ -16,7 +16,7 @@ from slipstream.training.callbacks import Callback, Callbacks
 from slipstream.training.new_run import begin
 from slipstream.training.pending import finish
 from slipstream.training.processes.launcher import Launcher
-from slipstream.training.resumed_run import reopen, repeat_request
+from slipstream.training.resumed_run import reopen_run, repeat_request
 from slipstream.training.segments import Segments
 from slipstream.training.session.planning import make_request
 from slipstream.training.session.result import Result
@@ -126,5 +126,5 @@ def resume(
         on_evaluation=on_evaluation,
         on_checkpoint=on_checkpoint,
     )
-    pending = reopen(run, env, torso, read_request(None, settings).stated, Segments(show, launcher, called))
+    pending = reopen_run(run, env, torso, read_request(None, settings).stated, Segments(show, launcher, called))
     return finish(pending, notify)

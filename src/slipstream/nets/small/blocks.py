@@ -66,7 +66,7 @@ class Blocks:
         sizes: list[tuple[int, int, Table | None]] = []
         if outputs:
             sizes.append((self.context, outputs, None))
-        sizes += [(table.columns + 1 + self.context, table.width, table) for table in self.tables.acted]
+        sizes += [(table.columns + 1 + self.context, table.width, table) for table in self.tables.with_actions]
 
         self.shapes: Shapes = []
         for i, (inputs, outputs, _) in enumerate(sizes):

@@ -56,7 +56,7 @@ class SmallPolicy(Policy):
             self.log_std = None
         self.blocks = blocks = Blocks(math.prod(shape), head, net, tables)
         self.small: Any = nn.ModuleList(BlockModule(block) for block in blocks.each)
-        places = np.concatenate([blocks.others, *(table.outputs.ravel() for table in blocks.tables.acted)])
+        places = np.concatenate([blocks.others, *(table.outputs.ravel() for table in blocks.tables.with_actions)])
         constants = {"plain": blocks.plain, "decays": blocks.decays, "order": np.argsort(places)}
         constants |= {f"cells_{t}": table.cells.ravel() for t, table in enumerate(blocks.tables.each)}
         if blocks.expansion is not None and blocks.offsets is not None:

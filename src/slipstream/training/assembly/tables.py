@@ -29,7 +29,7 @@ def locate_raw_tables(net: Net, env: Description) -> Tables | None:
             "agents or agents with different networks"
         )
     tables = lay_out_tables(net, env.observation_space, env.action_space, env.head, math.prod(env.shape))
-    if tables.acted and net.core != "none":
+    if tables.with_actions and net.core != "none":
         raise ConfigError(
             f"net.core: {net.core} would not reach the actions that are taken from a table's rows; use net.core none, "
             "or net.torso mlp"

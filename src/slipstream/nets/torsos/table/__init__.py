@@ -51,14 +51,14 @@ class DeepSets(Torso):
             for depth, (before, after) in enumerate(widths.list_row_layers(table)):
                 shapes += _list_row_layer_shapes(f"{prefix}.rows.{t}.{depth}", before, widths.context, after)
         shapes += list_mlp_shapes(f"{prefix}.pooled", [widths.pooled, *net.hidden])
-        for t in range(len(widths.tables.acted)):
+        for t in range(len(widths.tables.with_actions)):
             shapes += _list_row_layer_shapes(f"{prefix}.acting.{t}", widths.row, widths.features, widths.row)
         return shapes, widths.features
 
     def list_head_shapes(self, inputs: Inputs, net: Net) -> Shapes:
         widths = Widths(inputs, net)
         shapes: Shapes = []
-        for t, table in enumerate(widths.tables.acted):
+        for t, table in enumerate(widths.tables.with_actions):
             shapes += list_linear_shapes(f"pi.rows.{t}", widths.row, table.width)
         if shapes:
             shapes += list_linear_shapes("pi.pooled", widths.features, widths.pooled_outputs)

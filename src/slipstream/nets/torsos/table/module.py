@@ -49,7 +49,7 @@ class TableTorso(TorsoModule):
             self.rows.append(nn.ModuleList(layers))
             self.register_buffer(f"cells_{t}", torch.from_numpy(table.cells.ravel()), persistent=False)
         self.pooled = MLP((widths.pooled,), widths.hidden, activation)
-        self.acting = nn.ModuleList(RowLayer(widths.row, widths.features, widths.row) for _ in tables.acted)
+        self.acting = nn.ModuleList(RowLayer(widths.row, widths.features, widths.row) for _ in tables.with_actions)
         self.register_buffer("plain", torch.from_numpy(tables.locate_plain_features()), persistent=False)
 
     @compiled_twin("nets/torsos/table/compiled.py")
@@ -85,7 +85,7 @@ class TableTorso(TorsoModule):
 
     def make_head(self, repeats: int = 1) -> nn.Module | None:
         """See `TorsoModule.make_head`."""
-        if not self.widths.tables.acted:
+        if not self.widths.tables.with_actions:
             return None
         return RowHead(self.widths, repeats)
 
@@ -100,10 +100,12 @@ class RowHead(nn.Module):
         self.widths = widths
         self.repeats = repeats
         tables = widths.tables
-        self.rows: Any = nn.ModuleList(nn.Linear(widths.row, table.width * repeats) for table in tables.acted)
+        self.rows: Any = nn.ModuleList(nn.Linear(widths.row, table.width * repeats) for table in tables.with_actions)
         self.pooled = nn.Linear(widths.features, widths.pooled_outputs * repeats)
         self.others = len(tables.locate_other_outputs())
-        places = np.concatenate([tables.locate_other_outputs(), *(table.outputs.ravel() for table in tables.acted)])
+        places = np.concatenate(
+            [tables.locate_other_outputs(), *(table.outputs.ravel() for table in tables.with_actions)]
+        )
         order = np.argsort(places)[:, None] * repeats + np.arange(repeats)
         self.register_buffer("order", torch.from_numpy(order.ravel()), persistent=False)
 
@@ -113,7 +115,7 @@ class RowHead(nn.Module):
         of_pool = self.pooled(x[:, :start])
         first = self.others * self.repeats
         outputs = [of_pool[:, :first]]
-        for layer, table in zip(self.rows, self.widths.tables.acted, strict=True):
+        for layer, table in zip(self.rows, self.widths.tables.with_actions, strict=True):
             middle = start + table.rows * self.widths.row
             hidden = x[:, start:middle].reshape(-1, table.rows, self.widths.row)
             start = middle + table.rows
@@ -126,7 +128,7 @@ class RowHead(nn.Module):
     def scale_logits(self, choices: int, factor: float) -> None:
         """Multiply the first `choices` outputs by a factor."""
         tables = self.widths.tables
-        places = [tables.locate_other_outputs(), *(table.outputs[0] for table in tables.acted)]
+        places = [tables.locate_other_outputs(), *(table.outputs[0] for table in tables.with_actions)]
         for layer, own in zip([self.pooled, *self.rows], [np.concatenate(places), *places[1:]], strict=True):
             is_logit = torch.from_numpy(own < choices)
             layer.weight[is_logit] *= factor

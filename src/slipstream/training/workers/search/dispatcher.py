@@ -35,14 +35,14 @@ class Dispatcher:
         self.given: list[dict[tuple[int, int], tuple[int, ...]]] = [{} for _ in range(shape.workers)]
         self.serial = (tick + 1) * SERIALS_PER_TICK
 
-    def open(self, batch: Batch, first_row: int) -> None:
+    def open_batch(self, batch: Batch, first_row: int) -> None:
         """Add a batch, unless it is open."""
         if batch.identity not in self.batches:
             self.batches[batch.identity] = OpenBatch(Results(batch), deque(range(batch.episodes)), first_row)
 
     def give_audit(self, audit: Batch, worker: int) -> None:
         """Give a whole batch to an idle worker."""
-        self.open(audit, self.shape.main_policies + 2 + worker)
+        self.open_batch(audit, self.shape.main_policies + 2 + worker)
         while self.batches[audit.identity].unassigned:
             self._give(self.batches[audit.identity], worker)
 

@@ -84,7 +84,7 @@ class SearchLearner:
 
     def _open_batches(self) -> None:
         for batch in self.director.list_batches():
-            self.dispatcher.open(batch, self.shape.main_policies * (batch.purpose == Purpose.TEST))
+            self.dispatcher.open_batch(batch, self.shape.main_policies * (batch.purpose == Purpose.TEST))
 
     def _measure_speeds(self) -> Array:
         """Return each worker's steps per second: 0 if it is absent, and the highest of any if it has made none."""

@@ -17,7 +17,9 @@ class Epochs:
         self.valid_rows: list[int] = []  # of each minibatch
         if data is not None:
             order = data["order"]
-            self.valid_rows = (np.count_nonzero(data["valid"], 0)[order] * (order >= 0)).sum(1).tolist()
+            by_column = np.count_nonzero(data["valid"], 0)[order]
+            by_column[order < 0] = 0  # padding
+            self.valid_rows = by_column.sum(1).tolist()
         self.count = len(self.valid_rows)
         self.left = self.count
 
