@@ -87,6 +87,26 @@ def merge_steps_into_turns(
     return reward, next_value, terminated, truncated
 
 
+def subtract_shared_luck(advantage: Array, valid: Array, group_size: int) -> Array:
+    """Subtract the part of advantages `[T, B]` that other environments with the same seed have had at the same step.
+
+    A_i - beta M_i, where M_i is the mean advantage of the others in a group of neighbouring columns. M_i does not
+    depend on the actions of i, so it is a baseline. beta = cov(A, M) / var(M) within [0, 1] minimizes the variance; it
+    is 0 where the seed decides nothing, or where the luck depends on the actions.
+    """
+    own = np.where(valid, advantage, 0).astype(np.float64)
+    groups = own.reshape(len(own), -1, group_size)
+    others = ((groups.sum(-1, keepdims=True) - groups) / (group_size - 1)).reshape(own.shape)
+    if not valid.any():
+        return advantage
+    centred = others[valid] - others[valid].mean()
+    variance = np.square(centred).sum()
+    if not variance > 0:
+        return advantage
+    beta = min(1.0, max(0.0, (centred * own[valid]).sum() / variance))
+    return np.asarray(own - beta * others, np.float32)
+
+
 def normalized(advantage: Any, valid: Any, columns: Sequence[Any], deviation: Callable[[Any], Any]) -> Any:
     """Advantages `[T, B]` of mean 0 and standard deviation 1 over the valid rows of each network's columns.
 

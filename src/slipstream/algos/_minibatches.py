@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from slipstream.returns import normalized
+from slipstream.returns import normalized, subtract_shared_luck
 from slipstream.rollout import Array, Rollout, stacked
 from slipstream.twins import compiled_twin
 
@@ -33,7 +33,11 @@ def into_minibatches(
     `beyond_magnet` is log pi(a|s) - log magnet(a|s); see `add_magnet_penalty`.
     """
     r, T = rollout, len(rollout.action)
-    advantage = estimates["advantage"] if r.bonus is None else estimates["advantage"] + r.bonus
+    advantage = estimates["advantage"]
+    if (group_size := vars(hyper).get("group_size", 1)) > 1:  # an earlier copy of PPO's file has none
+        advantage = subtract_shared_luck(advantage, r.valid, group_size)
+    if r.bonus is not None:
+        advantage = advantage + r.bonus
     estimates = {**estimates, "advantage": advantage, **({} if r.weight is None else {"weight": r.weight})}
     if hyper.normalize_advantages and hyper.normalize_over == "rollout":
         estimates |= {

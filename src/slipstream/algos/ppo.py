@@ -27,6 +27,7 @@ from slipstream.config import derivation
 from slipstream.config.declarations import check_declared_ranges, option, requires
 from slipstream.config.derivation import Derived, Options
 from slipstream.config.facts import Facts
+from slipstream.config.long_runs import derive_long_run, is_long_run
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
 from slipstream.config.table_defaults import uses_tables
@@ -46,6 +47,13 @@ BONUS = True  # see `into_minibatches`
 TURNS = True  # see `prepare`
 LOG_IMPORTANCE = math.log(100)  # the decoupled objective caps pi / mu
 LOG_RATIO = 20.0  # and keeps pi / p from overflowing, which leaves w rho = pi / mu as it is
+HAS_CHOICES = requires("built.choices", "actions are continuous")
+HAS_MEANS = requires("built.deviations", "actions are discrete")
+USES_AUTOGRAD = requires("run.autograd", "needs autograd: true, which this run is too old to have")
+SUITS_GROUPS = (
+    requires("run.has_whole_groups", "does not divide copies: {run.copies}, the environments of each worker"),
+    requires("run.autoreset", "is incompatible with autoreset: same_step", among=("next_step",)),
+)
 SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-5, 3e-3),
     "rollout_steps": [32, 64, 128, 256, 512],
@@ -116,6 +124,18 @@ class Hyperparameters:
     decoupled: bool | None = field(default=None, kw_only=True)
     """With policy lag, clip against the policy before the batch's updates and weight by importance, rather than clip
     against the behaviour policy. It suits small steps. Default: no."""
+    barrier: float = option(
+        0.0, NOT_NEGATIVE, needs=(USES_AUTOGRAD,), acts_if=(HAS_CHOICES,), recent=True, kw_only=True
+    )
+    """Coefficient of the log barrier KL(uniform || policy), which keeps rarely useful discrete actions in play. It
+    decays as the entropy coefficient does."""
+    bound_penalty: float = option(
+        0.0, NOT_NEGATIVE, needs=(USES_AUTOGRAD,), acts_if=(HAS_MEANS,), recent=True, kw_only=True
+    )
+    """Coefficient of the squared distance by which the mean of a continuous action lies outside its bounds."""
+    group_size: int = option(1, AT_LEAST_ONE, needs=SUITS_GROUPS, recent=True, kw_only=True)
+    """So many environments play each seed together, and the luck that they share is subtracted from their advantages
+    (common random numbers). It suits returns that are mostly luck. 1: none."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -139,13 +159,15 @@ def derive_defaults(facts: Facts, asked: Options, usual_rule: str = "sync") -> D
         options["correlated_noise"] = 0.3
         if facts.sparse is None and not facts.images:  # a distant reward needs the longer traces of the default
             options["algo.gae_lambda"] = 0.9
+    lines: list[str] = []
+    if is_long_run(facts, asked):
+        of_long_run, lines = derive_long_run(facts, asked, _derive_batch_size(asked))
+        options |= of_long_run
     used = options | asked
-    if not used["algo.desired_kl"]:
-        return options, []
-    rate = used["algo.learning_rate"]
-    return options, [
-        f"learning rate at most {rate:g}, lower while the KL divergence exceeds {used['algo.desired_kl']:g}"
-    ]
+    if desired := used["algo.desired_kl"]:
+        rate = used["algo.learning_rate"]
+        lines.append(f"learning rate at most {rate:g}, lower while the KL divergence exceeds {desired:g}")
+    return options, lines
 
 
 def _derive_batch_size(asked: Options, images: bool = False) -> int:
@@ -161,9 +183,12 @@ def _derive_batch(facts: Facts, asked: Options, usual_rule: str) -> Options:
     batch = _derive_batch_size(asked, facts.images)
     if uses_tables(asked):  # a step of this network costs more calls, which more environments share
         environments = max(environments, batch // 60)
+    elif is_long_run(facts, asked):  # so that a batch has the luck of many episodes
+        environments = batch // 30
     workers = derivation.count_reference_workers(asked)
     copies = min(facts.most_copies or environments, environments // workers // facts.agents)
-    copies = max(1, asked.get("copies", copies))
+    group = max(1, asked.get("algo.group_size", 1))
+    copies = max(1, asked.get("copies", -(-copies // group) * group))
     rows = copies * facts.agents
     steps = max(1, asked.get("algo.rollout_steps", max(15, math.ceil(batch / (workers * rows)))))
     update = asked.get("update", usual_rule)
@@ -171,6 +196,8 @@ def _derive_batch(facts: Facts, asked: Options, usual_rule: str) -> Options:
     if update == "sync":  # the workers' minibatches are then one
         samples *= workers
     minibatch = max(30, min(240, batch // 4), batch // 8)
+    if is_long_run(facts, asked):
+        minibatch = 240 if uses_tables(asked) else 480
     return {
         "update": update,
         "copies": copies,
@@ -304,7 +331,7 @@ def loss(
     """
     import torch
 
-    from slipstream.nets.heads import log_prob_and_entropy
+    from slipstream.nets.heads import log_prob_and_entropy, penalize_saturation
     from slipstream.nets.tensors import compute_explained_variance
 
     valid = batch["valid"]
@@ -341,6 +368,10 @@ def loss(
     mean_entropy = (entropy * weight).sum()
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, schedule_end)
     total = policy_loss - beta * mean_entropy + hyper.value_coefficient * value_loss
+    if hyper.barrier or hyper.bound_penalty:
+        barrier = scheduled(hyper.barrier, hyper.entropy_schedule, steps, schedule_end)
+        penalty = penalize_saturation(policy.head, params, batch.get("mask"), barrier, hyper.bound_penalty)
+        total = total + (torch.where(valid, penalty, 0) * weight).sum()
     deviation = ratio.detach() - 1
     return total, {
         "loss": total,

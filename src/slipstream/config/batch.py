@@ -198,11 +198,14 @@ class BatchPlan:
         if "copies" not in self.given:
             length, most = reference.algo.rollout_steps, self.most_copies or total
             if self.light and "algo.rollout_steps" not in self.given:
-                length, most = min(length, LIGHT_STEPS), min(most, max(1, LIGHT_COPIES // self.agents))
+                length = min(length, LIGHT_STEPS)
+                most = min(most, max(1, LIGHT_COPIES // self.agents, self.workers * reference.copies))
             most = max(1, min(most, total // length))
             if run.net.core != "none" and _has_joint_batch(run) and _has_minibatches(run):
                 most = max(most, min(reference.copies, -(-self._minibatches // self.agents)))
-            exact = next(n for n in range(most, 0, -1) if total % n == 0)
+            group = run.group_size
+            most = max(group, most - most % group)
+            exact = next((n for n in range(most, 0, -group) if total % n == 0), 0)
             run = replace(run, copies=exact if 2 * exact > most else most)
         return self._set_unstated(run, rollout_steps=max(1, round(steps / run.copies)))
 

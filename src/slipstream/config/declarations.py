@@ -80,6 +80,7 @@ class Declaration:
         acts_if: the run warns if the option is set and one of these is false.
         fixed: the weights or the optimizer's state depend on it, so `resume` cannot change it. None: as its section.
         in_policy: a policy file holds it. None: as its section; False in such a section: the file has its default.
+        recent: a user's copy of an algorithm's file may lack this hyperparameter, and still take its defaults.
     """
 
     within: Range | None = None
@@ -88,6 +89,7 @@ class Declaration:
     acts_if: tuple[Condition, ...] = ()
     fixed: bool | None = None
     in_policy: bool | None = None
+    recent: bool = False
 
 
 def option(
@@ -100,10 +102,11 @@ def option(
     fixed: bool | None = None,
     in_policy: bool | None = None,
     documented: bool = True,
+    recent: bool = False,
     kw_only: bool = False,
 ) -> Value:
     """Declare a field of a dataclass as an option; see `Declaration`. Help leaves out one that is not `documented`."""
-    metadata = {KEY: Declaration(within, group, needs, acts_if, fixed, in_policy), "documented": documented}
+    metadata = {KEY: Declaration(within, group, needs, acts_if, fixed, in_policy, recent), "documented": documented}
     if isinstance(default, dict):
         factory: Callable[[], Value] = default.copy  # type: ignore[assignment]
         return field(default_factory=factory, kw_only=kw_only, metadata=metadata)

@@ -22,6 +22,7 @@ from types import ModuleType
 from typing import Any
 
 from slipstream.config.contracts import Algorithm, Compression, Contract, ReplaySampler, UpdateRule
+from slipstream.config.declarations import read_declarations
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, unknown
 
@@ -71,7 +72,9 @@ def get_defaults_name(name: str) -> str:
     if original not in list_built_in_names("algorithm"):
         raise ConfigError(str(unknown(f"algorithm: {name}: DEFAULTS_OF", original, list_built_in_names("algorithm"))))
     theirs, own = ({field.name for field in fields(get_hyperparameter_class(each))} for each in (original, name))
-    return original if theirs <= own else name
+    declared = read_declarations(get_hyperparameter_class(original))
+    recent = {option for option, declaration in declared.items() if declaration.recent}
+    return original if theirs - recent <= own else name
 
 
 def expand_a2c(options: Mapping[str, Any]) -> Json:

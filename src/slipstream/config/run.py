@@ -35,6 +35,8 @@ NO_EVALUATIONS = "needs evaluations: set evaluate_every"
 EVALUATES = requires("run.evaluate_every", NO_EVALUATIONS)
 NO_FINAL_OBSERVATIONS = "keeps no final observations, which a replay buffer and HER need"
 NO_VERDICT_EPISODES = "the verdict plays no episode; after training, use `slipstream eval RUN --against`"
+CAN_FORGET = excludes("run.obstacle_to_forgetting", "{run.obstacle_to_forgetting}")
+CLONES = requires("run.teacher", "init names no controller or log")
 NOT_GAUSSIAN = "it is for on-policy Gaussian policies"
 
 
@@ -115,6 +117,10 @@ class Run(Compatibility):
     """What `init` names, if that is cloned."""
     cloning_steps: int = option(0, documented=False, kw_only=True)
     """The first steps of the run, in which the controller is cloned."""
+    critic_steps: int = option(0, at_least(0), acts_if=(CLONES,), kw_only=True)
+    """The least steps after cloning in which only the critic learns."""
+    relative_noise: float = option(0.0, Range(0, FINITE, "is negative or NaN"), acts_if=(CLONES,), kw_only=True)
+    """The exploration of a clone, as a fraction of the variation of its teacher's own actions; 0: a fixed amount."""
     total_steps: int = option(1_000_000, at_least(0))
     """Environment steps to train for, over all workers."""
     time_budget: float | str = option(0.0, kw_only=True)
@@ -203,6 +209,11 @@ class Run(Compatibility):
     """Divide rewards by the running standard deviation of the discounted return."""
     unit_invariant: bool = option(False, group="environment", fixed=True, in_policy=True, kw_only=True)
     """Normalize without absolute thresholds, and from the first rollout on, so that units have no effect."""
+    normalize_horizon: int = option(
+        0, at_least(0), group="environment", acts_if=(CAN_FORGET,), fixed=True, kw_only=True
+    )
+    """The running statistics forget what is older than about this many steps, and the weights are rescaled so that the
+    network's outputs stay the same. It suits errors and costs that fall by orders of magnitude. 0: never."""
     reward_scale: float = option(1.0, POSITIVE, group="environment", fixed=True, in_policy=True)
     """Factor of the rewards that are learned from, after clipping and normalization. Reported returns stay raw."""
     explore: Literal["none", "counts", "rnd", "ucb"] = option(
@@ -406,6 +417,39 @@ class Run(Compatibility):
     def stays_on_device(self) -> bool:
         """Whether one learner keeps the weights on a GPU. The imitation of a clone adjusts gradients on the host."""
         return self.device != "cpu" and self.processes.hub_kinds.count("learner") == 1 and not self.teacher
+
+    @property
+    def obstacle_to_forgetting(self) -> str:
+        """The reason why `normalize_horizon` has no effect; empty if it has one."""
+        if not (self.unit_invariant and (self.normalize_observations or self.normalize_rewards)):
+            return "it needs unit_invariant, and normalize_observations or normalize_rewards"
+        if self.has_replay or self.traits.by_value or self.is_search:
+            return f"{self.algorithm} is no policy gradient"
+        if self.explore != "none" or any(vars(self.algo).get(name) for name in ("hindsight", "magnet")):
+            return "an exploration bonus, HER or a magnet keeps the units of earlier statistics"
+        if self.net.relative_goals or self.hierarchy.every:
+            return "goals keep the units of earlier statistics"
+        rule = self.update_rule
+        if rule.in_place or rule.replicated or rule.served:
+            return f"under update: {self.update} weights and statistics do not change together"
+        if self.device != "cpu" or self.split.inference == "server":
+            return "a GPU or an inference server has weights without their statistics"
+        return ""
+
+    @property
+    def forgets(self) -> bool:
+        """Whether `normalize_horizon` is in effect."""
+        return self.normalize_horizon > 0 and not self.obstacle_to_forgetting
+
+    @property
+    def group_size(self) -> int:
+        """The environments that share the seeds of their episodes: a hyperparameter that an algorithm may have."""
+        return int(vars(self.algo).get("group_size", 1))
+
+    @property
+    def has_whole_groups(self) -> bool:
+        """Whether `group_size` divides a worker's environments."""
+        return self.copies % max(1, self.group_size) == 0
 
     @property
     def has_slow_steps(self) -> bool:

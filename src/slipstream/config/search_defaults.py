@@ -20,6 +20,8 @@ ONLY_FOR_GRADIENTS = (
     "stagger",
     "autoreset",
     "normalize_rewards",
+    "normalize_horizon",
+    "critic_steps",
     "reward_scale",
     "population",
     "self_play",

@@ -30,6 +30,8 @@ def derive_tables(algorithm: Algorithm, facts: Facts, asked: Options, own_torso:
     if algorithm.Search is None or asked.get("init"):  # a small policy alone has no such layers
         options["net.activation"] = "relu"
         options["net.hidden"] = (64,)
+        if not tables.has_row_actions:  # one layer before the pooling cannot even tell whether a row is near a point
+            options["net.row_hidden"] = (32, 32)
     options["net.padding"] = tables.padding
     padding = asked.get("net.padding", tables.padding)
     lines = [f"one network for all rows of {subject}; net.torso mlp flattens them instead"]

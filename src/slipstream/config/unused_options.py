@@ -21,6 +21,7 @@ class Built:
         deviations: actions are sampled with standard deviations.
         images: the torso has convolutions.
         goals: the environment is goal-conditioned.
+        choices: some actions are discrete.
     """
 
     run: Run
@@ -28,6 +29,7 @@ class Built:
     deviations: bool
     images: bool
     goals: bool
+    choices: bool = True
 
     @property
     def own_critic(self) -> bool:

@@ -10,17 +10,18 @@ import numpy as np
 
 from slipstream.nets.kernels import library
 from slipstream.rollout import Array, Rollout
+from slipstream.store.running_stats import CLIP as CLIP
 from slipstream.store.running_stats import (
+    LARGEST,
     Vector,
     compute_invariant_mean_and_scale,
+    compute_invariant_reward_scale,
     compute_mean_and_scale,
     compute_moments,
     get_stats_size,
     merge,
 )
 
-CLIP = 10.0  # bound of normalized observations and rewards
-LARGEST = float(np.finfo(np.float32).max)  # a reward such as exp(-100) would get an infinite scale
 MAX_SUPPORT_FRACTION = 0.8  # the fraction of a categorical critic's support that the returns so far may fill
 
 
@@ -76,9 +77,7 @@ class Normalizer:
         self.scale[:] = scale.reshape(self.scale.shape)
 
     def _use_returns(self, moments: Vector) -> None:
-        mean, scale = (each[0] for each in self.mean_and_scale(moments))
-        if self.invariant and mean:  # returns that hardly vary still have a size
-            scale = min(scale or np.inf, CLIP / abs(mean))
+        scale = compute_invariant_reward_scale(moments) if self.invariant else self.mean_and_scale(moments)[1][0]
         if self.support and moments[2]:  # (E G^8 / E G^4)^(1/4) is near the largest return, however rare that is
             peak = (moments[2] + moments[4] / moments[0] / moments[2]) ** 0.25
             scale = min(scale or np.inf, MAX_SUPPORT_FRACTION * self.support / peak)
@@ -258,9 +257,17 @@ class Normalizers:
         return np.concatenate([*of_obs, *of_reward]) if self.size else np.zeros(0)
 
 
-def normalize_rollout(by: Normalizer | Normalizers, rollout: Rollout, gathered: Array, reward_scale: float) -> None:
-    """Normalize a raw rollout in place, as a collector would that had `gathered` the moments of the whole batch."""
-    if np.isfinite(gathered[: by.size]).all():
+def normalize_rollout(
+    by: Normalizer | Normalizers, rollout: Rollout, gathered: Array | None, reward_scale: float
+) -> None:
+    """Normalize a raw rollout in place, as a collector would that had `gathered` the moments of the whole batch.
+
+    `gathered` is None if the statistics forget: they then include the batch already, and its bootstrap values are raw.
+    """
+    if gathered is None:
+        assert isinstance(by, Normalizer)
+        rollout.bootstrap[rollout.has_bootstrap] *= np.float32(by.reward_scale)
+    elif np.isfinite(gathered[: by.size]).all():
         by.include(gathered[: by.size])
     if by.obs:
         obs = rollout.obs.reshape(-1, *rollout.obs.shape[2:])  # a copy, if the batch is not full

@@ -48,6 +48,27 @@ def log_prob_and_entropy(
     return log_prob, entropy
 
 
+@compiled_twin("nets/kernels/c/distributions.h")
+def penalize_saturation(head: Head, params: Tensor, mask: Tensor | None, barrier: float, bound: float) -> Tensor:
+    """Penalize outputs `[..., P]` so extreme that the policy gradient vanishes, and return the penalties `[...]`.
+
+    barrier KL(uniform || pi) over the allowed actions of each discrete component (Agarwal et al. 2021, arXiv
+    1908.00261, eq. 12), plus bound max(0, |mean| - 1)^2 / 2 for each continuous one. Unlike the entropy's gradient,
+    that of the barrier stays when an action's probability approaches 0.
+    """
+    excess = (params[..., head.choices : head.outputs].abs() - 1).relu()
+    penalty = 0.5 * bound * excess.square().sum(-1)
+    at = 0
+    for n in head.sizes if head.choices else ():
+        logits = params[..., at : at + n]
+        allowed = torch.ones_like(logits, dtype=torch.bool) if mask is None else mask[..., at : at + n]
+        at += n
+        log_p = F.log_softmax(logits.masked_fill(~allowed, MASKED), -1)
+        count = allowed.sum(-1).clamp(min=1)
+        penalty = penalty - barrier * (torch.where(allowed, log_p, 0).sum(-1) / count + count.log())
+    return penalty
+
+
 def q_values(params: Tensor, value: Tensor, dueling: bool) -> Tensor:
     """Values of actions `[..., A]`: the policy's outputs, or of a dueling network V + A - mean A.
 

@@ -33,9 +33,10 @@ from slipstream.system.files import remove_file, replace_path, sync_directory
 Arrays = dict[str, Array]
 BEST = "best"  # among the checkpoints: the policy of the best evaluation
 CLONE = "clone"  # likewise the clone of a controller or a log
+PEAK = "peak"  # likewise the policy with the highest returns in the training of a clone
 VERDICT_FILE = "verdict.json"  # in a run's directory
 VIDEO_POLICY = "filmed.safetensors"  # the policy of the video that is being recorded
-KEPT_POLICY = re.compile(r"checkpoints/(best(-until-\d+)?|clone|filmed\.safetensors)|pool/\d+\.safetensors")
+KEPT_POLICY = re.compile(r"checkpoints/(best(-until-\d+)?|clone|peak|filmed\.safetensors)|pool/\d+\.safetensors")
 NAMING_CODE = ("env", "algorithm", "net.torso", "update", "compress", "replay.kind")  # options that may be imported
 WISH = ".save"  # this file's presence requests a checkpoint
 
@@ -320,7 +321,12 @@ def read_stored_policy(path: Path) -> Loaded | SavedPolicy:
     if (path / "state.json").exists():
         return Loaded(path)
     loaded = load_newest(path)
-    return read_policy(path / "checkpoints" / CLONE) if read_verdict(loaded).get("delivers_clone") else loaded
+    verdict = read_verdict(loaded)
+    if verdict.get("delivers_clone"):
+        return read_policy(path / "checkpoints" / CLONE)
+    if verdict.get("peak_steps"):
+        return read_policy(path / "checkpoints" / PEAK)
+    return loaded
 
 
 def pack_returns(returns: Iterable[float]) -> str:

@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from slipstream.config.values import Json
 from slipstream.store.counters import EPISODE_RING_SIZE, ROW
+from slipstream.store.forgetting import Forgetting
 
 STORE_MAGIC = b"SLIPSTO1"
 
@@ -94,6 +95,7 @@ class Layout:
         kept: slots with the weights after the learner's last batches, for `split.schedule` rounds.
         networks: the offset of each network in the weights, if there are several; they are clipped separately.
         unit_columns: offset and shape `[critics, inputs, outputs]` of the weights whose columns have length 1.
+        forgetting: how moments are merged, if they forget.
     """
 
     weights: int
@@ -118,6 +120,7 @@ class Layout:
     kept: int = 0
     networks: tuple[int, ...] = ()
     unit_columns: tuple[tuple[int, ...], ...] = ()
+    forgetting: Forgetting | None = None
 
     @property
     def head_bytes(self) -> int:
@@ -196,6 +199,8 @@ def layout_from_dict(fields: Json) -> Layout:
     tuples = ("uplink", "rollouts", "replay", "pieces", "networks")
     pairs: Json = {name: tuple(fields[name]) for name in tuples if name in fields}
     spans: Json = {name: tuple(map(tuple, fields.get(name, ()))) for name in ("resting", "decaying", "unit_columns")}
+    if fields.get("forgetting"):
+        pairs["forgetting"] = Forgetting.from_dict(fields["forgetting"])
     return Layout(**{**fields, "optimizer": optimizer, **spans, **pairs})
 
 

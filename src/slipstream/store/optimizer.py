@@ -88,12 +88,13 @@ class SharedOptimizer:
         arithmetic: Arithmetic | None = None,
         max_norm: float | None = None,
         by_kl: step_size.StepSize | None = None,
+        forgets: bool = False,
     ) -> None:
         """Make views of every slot. `moment_sizes` are the parts of a slot's moments, which are merged separately.
 
         `target_update` returns the Polyak coefficient, given the updates since the target's last one; 1 is a hard
         update. `arithmetic` is torch's by default. `max_norm`: the mean gradient is clipped to it (0: only measured);
-        None where each worker has clipped its own.
+        None where each worker has clipped its own. `forgets`: moments are merged as `Layout.forgetting` says.
         """
         self.max_norm, self.row, self.networks = max_norm, store.row, store.layout.networks[1:]
         self.target_update, self.by_kl, self.unit_columns = target_update, by_kl, store.layout.unit_columns
@@ -101,6 +102,7 @@ class SharedOptimizer:
         self.options = options or Rule()
         self.resting, self.decaying, self.weight_decay = store.layout.resting, store.layout.decaying, weight_decay
         self.replicas = store.layout.replicas
+        self.forgetting = store.layout.forgetting if forgets else None
         if arithmetic is None:
             from slipstream.store.torch_arithmetic import TorchArithmetic
 
@@ -191,7 +193,7 @@ class SharedOptimizer:
             if not c.finite:
                 continue
             if len(c.moments):
-                merge_each(slot.moments, c.moments, self.moment_sizes)
+                self.merge_moments(slot, c.moments)
             if c.rows and not self.dropped(version, c):
                 used.append(c)
                 stale.append(0 if self.replicas else version - c.version)
@@ -217,6 +219,14 @@ class SharedOptimizer:
             self.target(slot, version + 1)
         slot.source = None
         return True
+
+    def merge_moments(self, slot: Slot, moments: NDArray[np.float64]) -> None:
+        """Add a contribution's moments to the slot's; the weights follow statistics that forget."""
+        if self.forgetting is None:
+            merge_each(slot.moments, moments, self.moment_sizes)
+            return
+        slot.fill()
+        self.forgetting.merge(slot.moments, moments, slot.weights)
 
     def meet(self, slot: Slot, worker: int) -> None:
         """Average a worker's replica with a neighbour's, if that is due; both continue with the mean.

@@ -10,6 +10,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 Vector = NDArray[np.float64]
+CLIP = 10.0  # bound of normalized observations and rewards
+LARGEST = float(np.finfo(np.float32).max)  # a reward such as exp(-100) would get an infinite scale
 
 
 def get_stats_size(features: int) -> int:
@@ -95,3 +97,11 @@ def compute_invariant_mean_and_scale(moments: Vector) -> tuple[Vector, Vector]:
     mean, deviation = moments[1 : 1 + d].copy(), np.sqrt(moments[1 + d :] / max(moments[0], 1))
     varies = deviation > np.maximum(1e-7 * np.abs(mean), 1e-30)
     return mean, np.divide(1.0, deviation, out=np.zeros(d), where=varies)
+
+
+def compute_invariant_reward_scale(moments: Vector) -> float:
+    """Compute the factor of the rewards from the moments of their returns; 0 while every return has been 0."""
+    mean, scale = (each[0] for each in compute_invariant_mean_and_scale(moments))
+    if mean:  # returns that hardly vary still have a size
+        scale = min(scale or np.inf, CLIP / abs(mean))
+    return min(float(scale), LARGEST)

@@ -131,5 +131,20 @@ def compute_gradient(hyper: Hyperparameters, net: CompiledPolicy, batch: Minibat
         hyper.value_coefficient,
         terms,
     )
-    net.backward(net.distribution.backward(kept, log_prob, entropy), value)
+    by_params = net.distribution.backward(kept, log_prob, entropy)
+    if hyper.barrier or hyper.bound_penalty:
+        net.library.penalize_saturation(
+            net.distribution.sizes,
+            params,
+            None if mask is None else mask.reshape(len(params), -1),
+            chosen,
+            data.get("weight"),
+            data["valid"],
+            net.distribution.components,
+            scheduled(hyper.barrier, hyper.entropy_schedule, steps, end),
+            hyper.bound_penalty,
+            by_params,
+            terms,
+        )
+    net.backward(by_params, value)
     return terms

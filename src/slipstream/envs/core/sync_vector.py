@@ -171,6 +171,7 @@ class Copies:
 
     agents = 1  # rows of each environment
     same_step = False  # a finished one is reset at once instead
+    group_size = 1  # so many neighbours begin their episodes together with one seed; the first to finish wait
 
     def __init__(
         self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, parts: bool = False
@@ -212,7 +213,7 @@ class Copies:
         for b in range(self.copies):
             HEARTBEAT.get()()
             try:
-                self._begin(b)
+                self._begin_with_group(b)
             except Exception as e:
                 replace_failed_environment(self, b, e)
         return self.obs.copy(), None if self.mask is None else self.mask.copy()
@@ -220,6 +221,23 @@ class Copies:
     def _begin(self, b: int) -> None:
         self.seeds[b], self.histories[b] = int(self.rngs[b].integers(2**31)), []
         self._open(b)
+
+    def _begin_with_group(self, b: int) -> None:
+        """Begin an episode with the seed that the first of b's group has just taken."""
+        first = b - b % self.group_size
+        if b == first:
+            self._begin(b)
+            return
+        self.seeds[b] = self.seeds[first]
+        self.histories[b] = []
+        self._open(b)
+
+    def _find_waiting(self) -> set[int]:
+        """Find the environments that have finished before others of their group."""
+        if self.group_size == 1 or not np.count_nonzero(self.ended):
+            return set()
+        groups = self.ended.reshape(-1, self.group_size)
+        return set(np.flatnonzero(groups & ~groups.all(1, keepdims=True)).tolist())
 
     def _open(self, b: int) -> None:
         result = self.envs[b].reset(seed=self.seeds[b])
@@ -259,6 +277,7 @@ class Copies:
         chosen, heartbeat, ended, events = self.decoder.decode(action), HEARTBEAT.get(), self.ended.tolist(), []
         rewards: list[float] = []  # its length is the index of the next environment
         kernels = self.kernels if self.encoder.as_is and self.kept_info is None else None
+        waiting = self._find_waiting()
         while (b := len(rewards)) < self.copies:
             heartbeat()
             try:
@@ -274,12 +293,12 @@ class Copies:
                         b = len(rewards)
                     if b == self.copies:
                         break
-                if ended[b]:
-                    heartbeat()
-                    self._begin(b)
-                else:
+                if not ended[b]:
                     reward, terminated, truncated = self._read_result(b, result)
                     self.recent.steps += 1
+                elif b not in waiting:
+                    heartbeat()
+                    self._begin_with_group(b)
             except Exception as e:
                 replace_failed_environment(self, b, e)
                 ended[b] = True
@@ -287,13 +306,15 @@ class Copies:
                 reward, terminated, truncated = 0.0, False, False
             rewards.append(reward)
             if ended[b] or terminated or truncated:
-                events.append((b, (terminated, truncated, not ended[b], ended[b])))
+                events.append((b, (terminated, truncated, not ended[b], ended[b] and b not in waiting)))
         flags = self.uneventful
         if events:
             table = np.array(flags)
             for b, own in events:
                 table[:, b] = own
             flags, self.ended = tuple(table), table[0] | table[1]
+            if waiting:
+                self.ended[list(waiting)] = True
         final = self._reset_ended(flags[3]) if events and self.same_step and self.ended.any() else None
         obs, earned = self.obs.copy(), np.array(rewards, np.float32)
         if not (events or self.infos.sums or self.failures) and self.mask is None and self.kept_info is None:
@@ -357,8 +378,9 @@ class Copies:
             close(env)
 
     def replace(self, row: int) -> None:
-        """Begin a new episode in one environment at its next step."""
-        self.ended[row] = True
+        """Begin a new episode in one environment, and in the rest of its group, at the next step."""
+        first = row - row % self.group_size
+        self.ended[first : first + self.group_size] = True
 
     def save(self) -> Saved | None:
         """Seeds and actions of the open episodes; None if one is too long to execute again."""

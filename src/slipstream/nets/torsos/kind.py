@@ -6,7 +6,7 @@ import functools
 import importlib
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from slipstream.config import arguments
 from slipstream.config.options import Net
@@ -77,6 +77,15 @@ def check_counts(values: object) -> list[int]:
     if type(decoded) not in (list, tuple) or not all(type(n) is int and 0 <= n < 2**63 for n in decoded):
         raise ValueError(f"{abbreviate_value(decoded)} are no sizes")
     return list(decoded)
+
+
+class InputLayer(NamedTuple):
+    """The names of a linear layer whose first `features` inputs have the normalizer's statistics from `first` on."""
+
+    weight: str
+    bias: str
+    first: int
+    features: int
 
 
 class CompiledHead(Protocol):
@@ -150,6 +159,10 @@ class Torso:
 
     def list_head_shapes(self, inputs: Inputs, net: Net) -> Shapes:
         """Return the parameters of `TorsoModule.make_head`, if it makes one."""
+        return []
+
+    def list_input_layers(self, prefix: str, inputs: Inputs, net: Net) -> list[InputLayer]:
+        """List the linear layers that read the observation; none if anything else reads it too."""
         return []
 
     def make_compiled(self, flat: Parameters, prefix: str, inputs: Inputs, net: Net) -> CompiledTorso:

@@ -131,6 +131,8 @@ def keeps_behaviour(run: Run) -> bool:
 
 def normalizes_late(run: Run) -> bool:
     """Whether rollouts stay raw until the statistics of their whole batch are known; see `Normalizer.include`."""
+    if run.forgets:
+        return True
     if not (run.unit_invariant and (run.normalize_observations or run.normalize_rewards)):
         return False
     if needs_raw_observations(run) or run.explore == "counts":  # these add to normalized rewards
@@ -163,6 +165,7 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         behaviour=keeps_behaviour(run),
         reward_scale=1.0 if normalizes_late(run) else run.reward_scale,
         raw=deferred or normalizes_late(run),
+        raw_values=run.forgets,
         spans=context.spans,
         numbers=context.numbers,
         warn=lambda text: context.log("warning", text),

@@ -21,6 +21,7 @@ from slipstream.envs import description, registry
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.core.fingerprint import compute_fingerprint
 from slipstream.envs.core.native_vector import Native
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.multi_agent import rows as agents
 from slipstream.envs.space_changes import differs_in_rows, list_space_changes
 from slipstream.envs.turn_based.rows import Turns
@@ -41,6 +42,7 @@ from slipstream.training.assembly import compute_path, setup_messages
 from slipstream.training.assembly.environment import describe_critics, make_environment
 from slipstream.training.assembly.features import Setup, list_features
 from slipstream.training.assembly.fine_tuning import source, transfer
+from slipstream.training.assembly.forgetting import plan_forgetting
 from slipstream.training.assembly.initial_weights import Traits, initialize
 from slipstream.training.assembly.network import AnyNetwork, FlatNetwork, make_flat_network, target_update
 from slipstream.training.assembly.normalization import get_moment_sizes
@@ -74,6 +76,7 @@ def plan_store(
         device.check_device(run.device)
     with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0), training=True)) as env:
         _check_turns(run, env)
+        _check_groups(run, env)
         flat = make_flat_network(run, objects, env)
         if run.is_search:
             require_copies(run, env)
@@ -87,7 +90,9 @@ def plan_store(
             feature.set_up(setup)
         if run.replay.demonstrations:
             _keep_demonstrations(run, setup)
-        return _plan_layout(run, env, flat, traits), flat.weights, _describe_parts(run, setup, flat.network, traits)
+        forgetting = plan_forgetting(run, objects, description.describe(env), flat.pieces)
+        layout = replace(_plan_layout(run, env, flat, traits), forgetting=forgetting)
+        return layout, flat.weights, _describe_parts(run, setup, flat.network, traits)
 
 
 def _check_turns(run: Run, env: Environment) -> None:
@@ -95,6 +100,14 @@ def _check_turns(run: Run, env: Environment) -> None:
     if isinstance(env, Turns) and not (algorithm.TURNS or algorithm.REPLAY or algorithm.DEFAULTS_OF == "nstep_q"):
         raise ConfigError(
             f"algorithm: {run.algorithm!r} lacks `TURNS = True`, and players of {run.env} wait for their turn"
+        )
+
+
+def _check_groups(run: Run, env: Environment) -> None:
+    if run.group_size > 1 and not isinstance(env, Copies):
+        raise ConfigError(
+            f"algo.group_size: {run.group_size} needs single-agent environments that are reset one by one with a seed, "
+            f"and {run.env} is vectorized, multi-agent or external; use 1"
         )
 
 
@@ -126,7 +139,8 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
     described = description.describe(env)
     path = compute_path.choose(run, setup.objects, described)
     setup_messages.add_module_messages(run, setup)
-    built = Built(run, traits.mlp, env.head.deviations > 0, traits.images, described.goals or described.has_levels)
+    has_goals = described.goals or described.has_levels
+    built = Built(run, traits.mlp, env.head.deviations > 0, traits.images, has_goals, env.head.choices > 0)
     parts = RunParts(
         environment=described.to_dict(),
         fingerprint=_fingerprint_environment(run, setup.objects, env),

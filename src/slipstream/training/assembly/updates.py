@@ -40,6 +40,7 @@ def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOpti
         arithmetic=CompiledArithmetic(kernels, a.optimizer, a.epsilon, a.rmsprop_decay) if kernels else None,
         max_norm=a.max_gradient_norm if run.processes.joint_batch else None,
         by_kl=make_kl_control(run),
+        forgets=run.forgets,
     )
 
 

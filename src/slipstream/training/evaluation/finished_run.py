@@ -58,6 +58,15 @@ class FinishedRun:
         file = self.directory / "checkpoints" / checkpoint.CLONE
         return checkpoint.read_policy(file) if self.run.teacher and file.exists() else None
 
+    @cached_property
+    def peak(self) -> SavedPolicy | None:
+        """The policy with the highest returns in the training of a clone, if the last returns are lower."""
+        with suppress(ConfigError):
+            peak = checkpoint.read_policy(self.directory / "checkpoints" / checkpoint.PEAK)
+            if self.run.teacher and peak.state["training_mean"] > np.mean(self.state["returns"] or math.inf):
+                return peak
+        return None
+
     @property
     def cloning_returns(self) -> dict[str, list[float]]:
         """The returns of the `controller` and of the `clone` during cloning."""
@@ -73,9 +82,9 @@ class FinishedRun:
 
     @property
     def last_returns(self) -> list[float]:
-        """The returns of the last quarter of the episodes, as far as the checkpoint has them."""
+        """The returns of the last quarter of the episodes, as far as the checkpoint has them; one of each group."""
         count = max(1, self.state["episodes"] // 4)
-        return [value for value in self.state["returns"][-count:] if math.isfinite(value)]
+        return [value for value in self.state["returns"][-count :: self.run.group_size] if math.isfinite(value)]
 
     @cached_property
     def trend(self) -> tuple[Trend, tuple[float, ...]]:

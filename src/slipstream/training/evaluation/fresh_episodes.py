@@ -29,6 +29,7 @@ from slipstream.training.evaluation.rounds import TEST_SEEDS, VALIDATION_SEEDS, 
 DETERMINISTIC = "deterministic"
 SAMPLED = "sampled"
 CLONE = "clone"
+PEAK = "peak"
 POLICY_EPISODES = 100
 BASELINE_EPISODES = 32  # random play and constant actions are far from a useful policy
 MANY_EPISODES = 1_000  # these show a catastrophe that happens once in 300 with a probability of 96 %
@@ -75,6 +76,8 @@ def list_quotas(finished: FinishedRun, validation: bool) -> dict[str, Quota]:
     quotas = {DETERMINISTIC: make_quota(finished.final_policy)}
     if finished.clone is not None:
         quotas[CLONE] = make_quota(finished.clone)
+    if finished.peak is not None:
+        quotas[PEAK] = make_quota(finished.peak)
     if not validation:
         quotas |= {name: Quota(rule.make, episodes, traced=True) for name, rule in finished.rules.items()}
     if finished.clone is None or not is_value_based(run):  # whose samples are epsilon-greedy

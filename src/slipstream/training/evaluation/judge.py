@@ -27,6 +27,7 @@ from slipstream.training.evaluation.finished_run import FinishedRun
 from slipstream.training.evaluation.fresh_episodes import (
     CLONE,
     DETERMINISTIC,
+    PEAK,
     SAMPLED,
     VerdictLimits,
     list_quotas,
@@ -108,7 +109,7 @@ def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdi
     verdict = _summarize_fresh_episodes(finished, played, estimates, delivered)
     if limits.validation:  # attempts are ranked by their means, with Student's margin
         return replace(verdict, margin=keep_finite(estimate_margin(estimates[delivered].returns)))
-    others = [name for name in quotas if name not in (DETERMINISTIC, SAMPLED, CLONE, *finished.kept_policies)]
+    others = [name for name in quotas if name not in (DETERMINISTIC, SAMPLED, CLONE, PEAK, *finished.kept_policies)]
     verdict = _add_comparisons(verdict, finished, played, estimates, estimates[delivered], others)
     reported = [delivered, *(other.name for other in verdict.comparisons)]
     if any(episode.cut for name in reported for episode in played.episodes.get(name, ())):
@@ -122,7 +123,7 @@ def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdi
 
 def _estimate_players(finished: FinishedRun, played: Played) -> dict[str, Estimate]:
     """Estimate each player that has a return. The catastrophes of training speak only against the run's policies."""
-    own = (DETERMINISTIC, SAMPLED, CLONE, *finished.kept_policies)
+    own = (DETERMINISTIC, SAMPLED, CLONE, PEAK, *finished.kept_policies)
     earlier = dict.fromkeys(own, finished.earlier_returns)
     earlier[finished.init_name] = [finished.cloning_returns.get("controller", [])]
     return {
@@ -147,7 +148,7 @@ def _is_one_episode(played: Played) -> bool:
 
 
 def _choose_policy(finished: FinishedRun, played: Played, estimates: dict[str, Estimate]) -> str:
-    """Choose among deterministic actions, sampled actions and the clone."""
+    """Choose among deterministic actions, sampled actions, the peak of training and the clone."""
     if DETERMINISTIC not in estimates:
         return CLONE
     chosen = DETERMINISTIC
@@ -156,6 +157,8 @@ def _choose_policy(finished: FinishedRun, played: Played, estimates: dict[str, E
         scale = max(abs(comparison.mean), abs(comparison.mean + comparison.difference))
         if comparison.outcome == "worse" and -comparison.difference > MIN_SAMPLING_GAIN * scale:
             chosen = SAMPLED
+    if PEAK in estimates and _compare_means(estimates[chosen], estimates[PEAK], played).outcome == "worse":
+        chosen = PEAK
     if CLONE in estimates and _is_clone_better(finished, played, estimates[chosen], estimates[CLONE]):
         return CLONE
     return chosen
@@ -216,6 +219,8 @@ def _summarize_fresh_episodes(
         training_mean=_find_distant_training_mean(finished, estimates.get(SAMPLED)),
         better_checkpoint=_find_better_checkpoint(finished, played, estimates, own),
     )
+    if delivered == PEAK and finished.peak is not None:
+        verdict = replace(verdict, peak_steps=finished.peak.state["steps"])
     if _is_one_episode(played):
         return replace(verdict, episodes=1, distinct=1, margin=None, low=None, high=None, catastrophe=None)
     return verdict

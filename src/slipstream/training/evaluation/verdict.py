@@ -45,6 +45,7 @@ class Verdict:
         trend: the trend of the training return: `improving`, `level`, `falling` or `unknown`.
         trend_returns: the mean training return in the third and in the last quarter of the steps.
         delivers_clone: RL has made the clone of `init` worse, so the clone is the run's policy.
+        peak_steps: likewise the steps of `checkpoints/peak`, if RL has made that policy worse; else 0.
         advice: what to do next.
         played, distinct: all fresh episodes of the policy, and those that differ from each other.
         order: what decides an episode: `seeded`, `in order` (the episodes before it), or `unseeded`.
@@ -90,6 +91,7 @@ class Verdict:
     better_checkpoint: Comparison | None = None
     env_kwargs: dict[str, str] = field(default_factory=dict, hash=False)
     lacks_rule: bool = False
+    peak_steps: int = 0
 
     @property
     def is_one_episode(self) -> bool:
@@ -164,6 +166,9 @@ def _describe_return(verdict: Verdict, mean: float) -> str:
     other_mean = format_figure(verdict.deterministic_mean or 0.0)
     if verdict.delivers_clone:
         return f"The clone is delivered: it returns {value} in {where}, and after RL {other_mean}."
+    if verdict.peak_steps:
+        subject = f"The policy of step {verdict.peak_steps:,} is delivered"
+        return f"{subject}: it returns {value} in {where}, and the final one {other_mean}."
     if verdict.deterministic:
         return f"The policy returns {value} in {where} with deterministic actions."
     return f"The policy returns {value} in {where} and samples its actions, as deterministic ones return {other_mean}."

@@ -48,6 +48,8 @@ class Actor:
         seed_worker(run, objects, seed)
         self.env = make_environment(run, objects, run.columns, seed, training=True, first=first, outputs=outputs)
         seed_worker(run, objects, seed, self.env)
+        if isinstance(self.env, Copies):
+            self.env.group_size = run.group_size
         self.policy = PolicyCopy(run, objects, self.env, learns)
         self.features = list_features(run)
         hooks = [feature.join_actor(context, self.env) for feature in self.features]
@@ -106,8 +108,8 @@ class Actor:
         """See `Run.stagger`."""
         run, done = self.context.run, self.context.rollouts
         if 0 < done * run.algo.rollout_steps < run.stagger and isinstance(self.env, Copies):
-            for row in range(run.copies):
-                place = (row * run.worker_count + self.context.index) / (run.copies * run.worker_count)
+            for row in range(0, run.copies, run.group_size):
+                place = (row * run.worker_count + self.context.index * run.group_size) / (run.copies * run.worker_count)
                 if int(place * run.stagger / run.algo.rollout_steps) == done:
                     self.env.replace(row)
 

@@ -43,6 +43,7 @@ class Learner:
         self.source: RolloutQueue | ReplayBatches = make_source(context, store, self.env, self.policy.network)
         self.gradients = Gradients(context, self.policy, self.env)
         self.late = normalizes_late(run)
+        self.forgetting = store.layout.forgetting if run.forgets else None
 
     def take_batch(self, stopped: Callable[[], bool]) -> Rollout | Drawn | None:
         """Wait for the next batch and normalize it; return None if `stopped()`, or if the actors have paused."""
@@ -57,9 +58,21 @@ class Learner:
         if isinstance(source, ReplayBatches) and len(snapshot.moments):
             source.normalize(self.policy.normalizer, self.policy.exploration)
         if self.late and isinstance(fresh, Rollout):
-            normalize_rollout(self.policy.normalizer, fresh, fresh.moments, context.run.reward_scale)
+            self._normalize_rollout(fresh)
         context.spans.add(Counter.T_COLLECT, begun, snapshot.version, fresh.steps)
         return fresh
+
+    def _normalize_rollout(self, batch: Rollout) -> None:
+        """Normalize a raw batch. Statistics that forget change first, as they will in the store before its update."""
+        policy = self.policy
+        reward_scale = self.context.run.reward_scale
+        if self.forgetting is None:
+            normalize_rollout(policy.normalizer, batch, batch.moments, reward_scale)
+            return
+        self.forgetting.merge(policy.snapshot.moments, batch.moments, policy.snapshot.weights)
+        policy.snapshot.gathered = -1  # the next pull copies the moments in any case
+        policy.use_statistics()
+        normalize_rollout(policy.normalizer, batch, None, reward_scale)
 
     @compiled_twin("training/workers/updates/bursts.py")
     def compute(self, stopped: Callable[[], bool] = lambda: False) -> Contribution | None:

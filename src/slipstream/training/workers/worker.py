@@ -77,7 +77,10 @@ class Worker:
 
     def _learn_from_held(self, rollout: Rollout) -> Contribution:
         self.held, policy, run = None, self.policy, self.context.run
-        if self.late:
+        if run.forgets:  # the weights have followed the new statistics
+            policy.use_statistics()
+            normalize_rollout(policy.normalizer, rollout, None, run.reward_scale)
+        elif self.late:
             sizes = get_normalizer_sizes(policy.normalizer)
             gathered = subtract_each(policy.snapshot.moments[: len(self.before)], self.before, sizes)
             normalize_rollout(policy.normalizer, rollout, gathered, run.reward_scale)

@@ -32,6 +32,7 @@ const Kernel TABLE[] = {
     ENTRY(gather_maps), ENTRY(scatter_maps),
     ENTRY(normal), ENTRY(uniform),
     ENTRY(sample), ENTRY(evaluate), ENTRY(evaluate_backward), ENTRY(squash), ENTRY(squash_backward),
+    ENTRY(penalize_saturation),
     ENTRY(vtrace), ENTRY(policy_loss), ENTRY(td_loss), ENTRY(quantile_loss), ENTRY(actor_loss),
     ENTRY(temperature),
     ENTRY(adam), ENTRY(rmsprop), ENTRY(sgd), ENTRY(polyak), ENTRY(any_nonzero),

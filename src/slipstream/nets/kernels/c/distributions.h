@@ -140,3 +140,50 @@ KERNEL(squash_backward, const float *params OF(N, P); const float *action, *spre
     }
     return DONE;
 }
+
+/* Adds the gradient of the penalties of `nets.heads.penalize_saturation`, as a mean over the valid samples, to
+ * `by_params`. It adds their value to the first of the `terms`. `chosen`, `weights` and `valid` are `policy_loss`'s.
+ */
+KERNEL(penalize_saturation, const int64_t *sizes OF(D); const float *params OF(N, P);
+       OPTIONAL const bool *mask OF(N, M); const int64_t *chosen OF(N); OPTIONAL const float *weights OF(S);
+       const bool *valid OF(S); Index components; double barrier, bound; float *by_params OF(N, P);
+       double *terms OF(K); Size D, N, P, M, S, K) {
+    REQUIRE(head_fits(a.sizes, a.D, a.components, a.P, a.mask, a.M) && a.K > 0);
+    Index count = 0;
+    FOR(i, a.N) {
+        REQUIRE(a.chosen[i] < a.S);
+        count += a.chosen[i] >= 0 && a.valid[a.chosen[i]];
+    }
+    float *log_p = allocate(2 * a.P);
+    if (!log_p) return NO_MEMORY;
+    float *p = log_p + a.P;
+    FOR(i, a.N) {
+        const Index s = a.chosen[i];
+        if (s < 0 || !a.valid[s]) continue;
+        const float weight = (a.weights ? a.weights[s] : 1) / count, *params = a.params + i * a.P;
+        const float barrier = weight * (float)a.barrier, bound = weight * (float)a.bound;
+        float *by_params = a.by_params + i * a.P, penalty = 0;
+        Index at = 0;
+        for (Index d = 0; d < a.D; at += a.sizes[d++]) {
+            const bool *mask = a.mask ? a.mask + i * a.M + at : NULL;
+            Index allowed = 0;
+            FOR(j, a.sizes[d]) allowed += !mask || mask[j];
+            if (!barrier || !allowed) continue;
+            softmax(params + at, mask, a.sizes[d], log_p, p);
+            const float uniform = 1.0f / allowed, log_uniform = logarithm(uniform);
+            FOR(j, a.sizes[d]) {
+                if (mask && !mask[j]) continue;
+                penalty += barrier * uniform * (log_uniform - log_p[j]);
+                by_params[at + j] += barrier * (p[j] - uniform);
+            }
+        }
+        FOR(g, a.components - a.D) {
+            const float excess = params[at + g] - clamp(params[at + g], -1, 1);
+            penalty += 0.5f * bound * excess * excess;
+            by_params[at + g] += bound * excess;
+        }
+        a.terms[0] += penalty;
+    }
+    deallocate(log_p);
+    return DONE;
+}

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from slipstream.config.options import Net
 from slipstream.nets.kernels.parameters import Parameters, Shapes, list_linear_shapes, list_mlp_shapes
-from slipstream.nets.torsos.kind import CompiledTorso, Inputs, StatedSize, Torso
+from slipstream.nets.torsos.kind import CompiledTorso, InputLayer, Inputs, StatedSize, Torso
 from slipstream.nets.torsos.table.compiled import CompiledTableTorso
 from slipstream.nets.torsos.table.widths import Widths
 
@@ -63,6 +63,22 @@ class DeepSets(Torso):
         if shapes:
             shapes += list_linear_shapes("pi.pooled", widths.features, widths.pooled_outputs)
         return shapes
+
+    def list_input_layers(self, prefix: str, inputs: Inputs, net: Net) -> list[InputLayer]:
+        if not net.hidden:
+            return []
+        tables = Widths(inputs, net).tables
+        plain = len(tables.locate_plain_features())
+        layers = [InputLayer(f"{prefix}.pooled.layers.0.weight", f"{prefix}.pooled.layers.0.bias", 0, plain)]
+        first = plain
+        for t, table in enumerate(tables.each):
+            name = f"{prefix}.rows.{t}"
+            layers.append(InputLayer(f"{name}.0.own.weight", f"{name}.0.context.bias", first, table.columns))
+            first += table.columns
+            for depth in range(len(net.row_hidden)):
+                context = f"{name}.{depth}.context"
+                layers.append(InputLayer(f"{context}.weight", f"{context}.bias", 0, plain))
+        return [layer for layer in layers if layer.features]
 
     def make_compiled(self, flat: Parameters, prefix: str, inputs: Inputs, net: Net) -> CompiledTorso:
         return CompiledTableTorso(flat, prefix, Widths(inputs, net), net.activation)

@@ -17,8 +17,10 @@ from slipstream.config.values import Json
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.description import Description
 from slipstream.experience.normalizer import Normalizer
+from slipstream.nets.distributions import compute_mode
 from slipstream.nets.policy import Policy as Network
 from slipstream.nets.policy import flatten, locate_parameters
+from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
 from slipstream.store import checkpoint
 from slipstream.training.assembly.architecture import is_value_based
@@ -26,14 +28,18 @@ from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.assembly.normalization import get_moment_sizes, make_normalizer
 from slipstream.training.assembly.policy_contents import collect_policy_contents
 from slipstream.training.assembly.torch_network import make_network, show_first
+from slipstream.training.features.cloning.fidelity import list_missed_actions
 from slipstream.training.features.cloning.losses import Examples, compute_cloning_loss, compute_outputs, split_outputs
 from slipstream.training.features.cloning.options import LOG_STD, Q_TEMPERATURE
+from slipstream.training.features.cloning.whitening import compute_whitening
 from slipstream.training.trained.policy import Policy
 
 LEARNING_RATE, IMAGE_LEARNING_RATE, WEIGHT_DECAY = 1e-2, 1e-3, 0.1
 MIN_FINAL_UPDATES, MAX_FINAL_UPDATES = 1_000, 5_000
 STATISTICS_WEIGHT = 10  # of each state of cloning, so that the normalization hardly moves under the clone
 MAX_GREEDY_PROBABILITY = 0.9  # of the greedy action on average, so that RL still explores
+FIRST_LAYER = "torso.layers.0.weight"
+MIN_DEVIATION = 1e-3  # of a raw action, below which the teacher holds it constant
 MAX_KEPT_EXAMPLES, MAX_KEPT_BYTES = 30_000, 64 * 2**20
 
 
@@ -48,6 +54,10 @@ class Clone:
         self.network, self.normalizer, self.moments = network, normalizer, np.zeros(sum(get_moment_sizes(run, env)))
         self.weights, self.gradient = flatten(network)
         self.rng, self.fitted = np.random.default_rng(derive_seeds(run, Role.CLONING, 0)), False
+        self.pieces = {piece.name: piece for piece in locate_parameters(network)[0]}
+        self.is_plain = isinstance(network.torso, MLP) and not run.net.relative_goals
+        self.whitening: Array | None = None  # of the first layer's inputs, while it is being fitted
+        self.last_whitening: Array | None = None
 
     def fit(self, examples: Examples, updates: int) -> None:
         """Fit the policy to the examples' raw actions, by Adam with a cosine schedule and decoupled weight decay."""
@@ -58,6 +68,9 @@ class Clone:
             self.normalizer.use(self.moments)
         elif self.env.images and not self.fitted:
             show_first(self.network, examples.obs[:1])
+        if self.run.relative_noise and self.network.log_std is not None:
+            self._set_deviations(examples.target)
+        self._whiten_inputs(examples)
         self.fitted, decay = True, np.zeros_like(self.weights)
         for piece in locate_parameters(self.network)[0]:
             piece.view_in(decay)[...] = WEIGHT_DECAY * (piece.decays and piece.name.startswith(("torso.", "pi.")))
@@ -77,11 +90,45 @@ class Clone:
                 update / updates * math.pi / 2
             ) ** 2
             self.weights -= rate * (step + decay * self.weights)
+        self._fold_whitening()
+
+    def _whiten_inputs(self, examples: Examples) -> None:
+        """Let an MLP take whitened observations until `_fold_whitening`. A log has too few kinds of states for it."""
+        first = self.pieces.get(FIRST_LAYER)
+        if first is None or not self.is_plain or not self.normalizer.obs or self.run.teacher != "controller":
+            return
+        obs = examples.obs.copy()
+        self.normalizer.observations(obs, obs)
+        self.whitening = compute_whitening(obs.reshape(len(obs), -1))
+        self.last_whitening = self.whitening
+        if self.whitening is not None and self.fitted:
+            first.view_in(self.weights)[:] = first.view_in(self.weights) @ np.linalg.inv(self.whitening)
+
+    def _fold_whitening(self) -> None:
+        self._multiply_layer(FIRST_LAYER, self.whitening)
+        self.whitening = None
+
+    def _multiply_layer(self, name: str, matrix: Array | None) -> None:
+        if matrix is not None and name in self.pieces:
+            weight = self.pieces[name].view_in(self.weights)
+            weight[:] = weight @ matrix
+
+    def _set_deviations(self, labels: Array) -> None:
+        """Make the action noise proportional to the labels' standard deviation, where they vary."""
+        head = self.env.head
+        deviations = labels.reshape(len(labels), -1)[:, -head.deviations :].std(0)
+        log_std = self.pieces["log_std"].view_in(self.weights)
+        if len(log_std) < len(deviations):  # the rows of a table share theirs
+            deviations = np.full(len(log_std), deviations.mean())
+        varies = deviations > MIN_DEVIATION
+        log_std[varies] = np.log(self.run.relative_noise * deviations[varies])
 
     def _compute_outputs(self, examples: Examples, rows: Array) -> torch.Tensor:
         obs = examples.obs[rows]
         if self.normalizer.obs:
             self.normalizer.observations(obs, obs)
+        if self.whitening is not None:
+            obs[...] = (obs.reshape(*rows.shape, -1) @ self.whitening).reshape(obs.shape)
         return compute_outputs(self.network, obs, examples.starts[rows])
 
     def _save_policy(self) -> checkpoint.SavedPolicy:
@@ -97,12 +144,16 @@ class Clone:
         """Fit thoroughly, and return the files of a run's directory. `returns` are of the episodes of cloning."""
         count = len(examples.obs)
         self.fit(examples, min(count, int(np.clip(count // 6, MIN_FINAL_UPDATES, MAX_FINAL_UPDATES))))
+        self._multiply_layer(f"value_{FIRST_LAYER}", self.last_whitening)
         most = min(count, MAX_KEPT_EXAMPLES, MAX_KEPT_BYTES // examples.obs[0].nbytes)
         rows = np.arange(most) if self.network.state_size else np.linspace(0, count - 1, most).astype(int)
         kept = Examples(*(array[rows] for array in vars(examples).values()))
         with torch.no_grad():
             params = self._compute_outputs(kept, np.arange(most)[:, None])
-            scale = self._find_logit_scale(params, torch.from_numpy(kept.mask))
+            head = self.env.head
+            greedy = compute_mode(head, params.numpy(), kept.mask if head.choices else None)
+            missed = list_missed_actions(head, kept.target, greedy)
+            scale = self._find_logit_scale(params, torch.from_numpy(kept.mask), self._choose_confidence(kept.target))
             if is_value_based(self.run):
                 scale *= Q_TEMPERATURE
             self.network.scale_logits(scale)
@@ -116,18 +167,30 @@ class Clone:
             checkpoint.write_part(room / source.EXAMPLES_FILE, {}, vars(replace(kept, target=params.numpy())))
             (room / "checkpoints").mkdir()
             # Without a configuration of its own, it has that of each run that starts from it.
-            state = {"steps": self.run.cloning_steps, "version": 0, "cloning": returns}
+            state = {"steps": self.run.cloning_steps, "version": 0, "cloning": returns, "missed": missed}
             replace(saved, state=state).write(room / "checkpoints" / checkpoint.CLONE)
             return {
                 str(path.relative_to(room)): path.read_bytes() for path in sorted(room.rglob("*")) if path.is_file()
             }
 
-    def _find_logit_scale(self, params: torch.Tensor, mask: torch.Tensor) -> float:
+    def _choose_confidence(self, labels: Array) -> float:
+        """Choose the mean probability of the greedy action. A teacher that rarely acts gets little noise."""
+        if not (self.run.relative_noise and self.env.head.choices):
+            return MAX_GREEDY_PROBABILITY
+        _, counts = np.unique(
+            labels.reshape(len(labels), -1)[:, : len(self.env.head.sizes)], axis=0, return_counts=True
+        )
+        unusual = 1 - counts.max() / len(labels)
+        if not unusual:
+            return MAX_GREEDY_PROBABILITY
+        return float(max(MAX_GREEDY_PROBABILITY, 1 - self.run.relative_noise * unusual))
+
+    def _find_logit_scale(self, params: torch.Tensor, mask: torch.Tensor, confidence: float) -> float:
         """Return the factor of the logits that leaves room to explore; it does not change the greedy action."""
         scale = 1.0
         while self.env.head.choices and scale > 0.01:
             log_probs, _ = split_outputs(self.env.head, scale * params, mask)
-            if torch.stack([part.amax(-1) for part in log_probs]).sum(0).exp().mean() <= MAX_GREEDY_PROBABILITY:
+            if torch.stack([part.amax(-1) for part in log_probs]).sum(0).exp().mean() <= confidence:
                 break
             scale *= 0.8
         return scale

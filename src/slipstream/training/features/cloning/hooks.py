@@ -25,7 +25,9 @@ from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.evaluation.players import ConstantPlayer, ControllerPlayer
 from slipstream.training.features.cloning import shared_clone
+from slipstream.training.features.cloning.fidelity import describe_poor_clone
 from slipstream.training.features.cloning.options import Q_TEMPERATURE, choose_cloning_options
+from slipstream.training.features.cloning.peak import PeakPolicy
 from slipstream.training.features.cloning.teachers import clone_teacher, get_controller, read_logged_actions
 from slipstream.training.session.conclusion import CLOSE_SECONDS, SHORT_RUN_SECONDS
 from slipstream.training.workers.entry_points import use_heartbeat_file
@@ -59,6 +61,11 @@ class Hooks(Feature):
     def prepare_attempts(self, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> None:
         shared_clone.provide_clone(self.run, objects, directory, should_stop)
 
+    def list_services(self) -> Sequence[type]:
+        if self.run.is_search:  # it keeps its own best policy
+            return []
+        return [PeakPolicy]
+
     def get_least_verdict_seconds(self) -> float:
         if self.run.teacher == "controller":
             return CLOSE_SECONDS
@@ -90,6 +97,10 @@ class Hooks(Feature):
         setup.start = f"starts from a clone of {name}, by {labels}"
         if not self.run.is_search:
             setup.start += "; the critic is fitted first"
+        if setup.directory and (file := setup.directory / "checkpoints" / checkpoint.CLONE).exists():
+            missed = checkpoint.read_part(file)[0].get("missed")
+            if missed and not checkpoint.list_checkpoints(setup.directory):
+                setup.warnings.append(describe_poor_clone(self.run, missed))
         if self.run.teacher == "log" and setup.directory and not checkpoint.list_checkpoints(setup.directory):
             _, examples = checkpoint.read_part(setup.directory / source.EXAMPLES_FILE)
             setup.warnings += check_observations(examples["obs"], setup.env, "init")

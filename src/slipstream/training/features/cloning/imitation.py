@@ -42,9 +42,14 @@ class Imitation:
             self.of_actor[piece.offset : piece.end] = piece.name.partition(".")[0] in ACTOR_PARTS
 
     @property
+    def actor_steps(self) -> int:
+        """The steps since the actor may move; negative before."""
+        return self.policy.snapshot.steps - self.run.cloning_steps - self.run.critic_steps
+
+    @property
     def weight(self) -> float:
         """The factor w for the weights that were pulled last."""
-        return max(0.0, 1 - (self.policy.snapshot.steps - self.run.cloning_steps) / FADE_STEPS) ** 2
+        return max(0.0, 1 - max(0, self.actor_steps) / FADE_STEPS) ** 2
 
     @property
     def active(self) -> bool:
@@ -54,7 +59,7 @@ class Imitation:
     def adjust(self) -> dict[str, float]:
         """Change the policy's gradient in place, and return the metrics of that."""
         policy, version = self.policy, self.policy.snapshot.version
-        if version < (OFF_POLICY_CRITIC_UPDATES if self.run.has_replay else CRITIC_UPDATES):
+        if self.actor_steps < 0 or version < (OFF_POLICY_CRITIC_UPDATES if self.run.has_replay else CRITIC_UPDATES):
             policy.gradient[self.of_actor] = 0
             return {}
         examples, rng = self.examples, np.random.default_rng(derive_seeds(self.run, Role.CLONING, 1, version))
