@@ -105,10 +105,21 @@ def tables(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
         yield policy.flat.gradient
 
 
+def penalties(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
+    params = 3 * floats(rng, 100, 27)
+    by_params = np.zeros_like(params)
+    terms = np.zeros(1)
+    mask = rng.random((100, 23)) < 0.7
+    samples = np.arange(100), None, rng.random(100) < 0.9
+    library.penalize_saturation(np.array([3, 20]), params, mask, *samples, 4, 0.1, 1.0, by_params, terms)
+    yield by_params
+    yield terms
+
+
 def digests(library: Library) -> dict[str, str]:
     """Of each kind of work; adding 0 makes one zero of the two."""
     found = {}
-    for work in (products, policy_gradients, critics, convolutions, tables):
+    for work in (products, policy_gradients, critics, convolutions, tables, penalties):
         results = [np.nan_to_num(array) + 0 for array in work(library, np.random.default_rng(0))]
         assert sum(map(np.count_nonzero, results)) > 1000
         found[work.__name__] = sha256(b"".join(array.tobytes() for array in results)).hexdigest()[:16]

@@ -42,6 +42,7 @@ def derive_long_run(facts: Facts, asked: Options, batch: int) -> Derived:
             options["algo.bound_penalty"] = 1.0
     if facts.actions != "gaussian":
         options["algo.barrier"] = 0.005
+        options["algo.entropy_schedule"] = "linear"
     if asked.get("teacher"):
         options["critic_steps"] = int(CRITIC_FRACTION * budget)
         if "net.log_std" not in asked:

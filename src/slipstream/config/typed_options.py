@@ -167,6 +167,9 @@ class AlgoOptions(TypedDict, total=False):
     magnet_tau: float
     desired_kl: float
     decoupled: bool | None
+    barrier: float
+    bound_penalty: float
+    group_size: int
     rho_bar: float
     c_bar: float
     population: int
@@ -233,6 +236,8 @@ class TrainOptions(TypedDict, total=False):
     agent_id: bool
     seed: int
     init: object
+    critic_steps: int
+    relative_noise: float
     total_steps: int
     time_budget: float | str
     time_limit: int
@@ -254,6 +259,7 @@ class TrainOptions(TypedDict, total=False):
     normalize_epsilon: float
     normalize_rewards: bool
     unit_invariant: bool
+    normalize_horizon: int
     reward_scale: float
     explore: Literal["none", "counts", "rnd", "ucb"]
     explore_bonus: float

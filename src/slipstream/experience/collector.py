@@ -42,7 +42,7 @@ class Collector:
         behaviour: bool = False,
         reward_scale: float = 1.0,
         raw: bool = False,
-        raw_values: bool = False,
+        forgets: bool = False,
         spans: Spans | None = None,
         numbers: NamedNumbers | None = None,
         log_prob: Callable[[Array, Array, Array | None], Array] | None = None,
@@ -50,8 +50,8 @@ class Collector:
     ) -> None:
         """`behaviour`: keep the actions' log-probabilities, for off-policy correction, by `log_prob` or in NumPy.
 
-        `raw`: normalize only the policy's input, and store raw observations. `raw_values`: store bootstrap values
-        without the normalizer's factor of the rewards. `numbers`: accumulates `info` metrics.
+        `raw`: normalize only the policy's input, and store raw observations. `forgets`: the statistics will change
+        before learning, so bootstrap values are raw too. `numbers`: accumulates `info` metrics.
         """
         described = describe(env)
         self.reward_scale, self.reward_clip = reward_scale, described.reward_clip
@@ -67,7 +67,7 @@ class Collector:
         self.stack = count_stacked_frames(described, normalizer.obs)
         self.params: Array | None = None  # [T, B, P], what the network said
         self.behaviour, self.as_given = behaviour, raw
-        self.raw_values = raw_values
+        self.forgetting = normalizer if forgets and isinstance(normalizer, Normalizer) else None
         self.log_prob = log_prob or partial(distributions.log_prob, env.head)
 
         dtype = np.float32 if normalizer.obs else env.dtype
@@ -235,8 +235,8 @@ class Collector:
         else:
             self.normalizer.observations(obs, out=seen)
         value, _ = self.value(seen, state[rows], np.zeros(len(rows), bool))
-        if self.raw_values and isinstance(self.normalizer, Normalizer):
-            value = value / np.float32(self.normalizer.reward_scale or 1)
+        if self.forgetting is not None:
+            value = value / np.float32(self.forgetting.reward_scale or 1)
         self.rollout.bootstrap[t, rows], self.rollout.has_bootstrap[t, rows] = value, True
 
     def _finish(self, r: Rollout) -> None:
@@ -261,7 +261,9 @@ class Collector:
         if self.normalizer.invariant and not self.as_given:
             self._include(r, statistics)
         if self.as_given:
-            if self.raw is not None:
+            if self.raw is not None and self.forgetting is not None:
+                self.forgetting.restore_units(self.raw, r.obs)
+            elif self.raw is not None:
                 r.obs[:] = self.raw
         elif self.normalizer.reward:
             self.normalizer.scale_rewards(r.reward)

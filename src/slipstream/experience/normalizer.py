@@ -109,6 +109,13 @@ class Normalizer:
         out *= self.scale
         np.clip(out, -CLIP, CLIP, out=out)
 
+    def restore_units(self, raw: Array, normalized: Array) -> None:
+        """Overwrite `normalized` with `raw`, clipped as it was, so that later statistics give the same input."""
+        is_clipped = np.abs(normalized) == CLIP
+        if np.count_nonzero(is_clipped):
+            raw = np.where(is_clipped, self.mean + normalized / np.where(is_clipped, self.scale, 1), raw)
+        normalized[:] = raw
+
     def scale_rewards(self, reward: Array, columns: Array | None = None) -> None:
         """Scale rewards in place."""
         reward *= self.reward_scale

@@ -166,8 +166,11 @@ class SharedOptimizer:
         if self.by_kl is None:
             return self._apply(slot, contributions, learning_rate)
         factor = self.by_kl.factor(slot)
+        steps_before = slot.steps
         made = self._apply(slot, contributions, lambda steps: learning_rate(steps) * factor)
         slot.optimizer[step_size.STATE][0] = self.by_kl.after(factor, contributions)
+        if steps_before < self.by_kl.actor_start <= slot.steps:
+            slot.optimizer[step_size.STATE][0] = step_size.MIN_FACTOR
         return made
 
     def _apply(self, slot: Slot, contributions: list[Contribution], learning_rate: Callable[[int], float]) -> bool:

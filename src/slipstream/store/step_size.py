@@ -19,6 +19,7 @@ class StepSize:
     """A factor in [0.01, 1] of the scheduled learning rate; after each batch it is multiplied by sqrt(desired / KL)."""
 
     desired: float
+    actor_start: int = 0  # the step at which a frozen actor begins to move, with the least factor
 
     def factor(self, slot: Slot) -> float:
         """Return the learning-rate factor for a slot's next update."""

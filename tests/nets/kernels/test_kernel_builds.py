@@ -25,6 +25,7 @@ EXPECTED = {
     "critics": "e81be59277b1a09d",
     "convolutions": "b1cc0e79170071ba",
     "tables": "4f489d60170d5339",
+    "penalties": "dd8a3a4d44d1af97",
 }
 """A change of these changes the results of recorded runs, whose deterministic replay must then be kept by a switch."""
 

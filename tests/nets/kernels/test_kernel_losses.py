@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+import torch
 from kernels import (
     HEADS,
     WIDTH,
@@ -28,6 +29,7 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Net
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import Head
+from slipstream.nets.heads import penalize_saturation
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.nets.policy import Policy
@@ -93,6 +95,8 @@ def test_clipped_surrogates(name: str, seed: int) -> None:
         normalize_advantages=seed > 2,
         normalize_over="rollout" if seed > 11 else "minibatch",
         decoupled=seed % 2 == 1,
+        barrier=0.3 * (seed > 3),
+        bound_penalty=2.0 * (seed > 3),
     )
     rollout.weight = np.abs(floats(rng, *rollout.reward.shape)) if seed % 4 > 1 else None
     data = get_compiled_algorithm(algorithm).prepare(hyper, ours, rollout, np.random.default_rng(0))
@@ -110,6 +114,21 @@ def test_clipped_surrogates(name: str, seed: int) -> None:
         hyper = replace(hyper, normalize_advantages=False)
     batches = get_compiled_algorithm(algorithm).minibatch(data, 1), algorithm.minibatch(data, 1)
     check(name, hyper, (ours, batches[0]), (module, batches[1]), gradient)
+
+
+def test_the_penalties_of_saturation_are_their_definitions() -> None:
+    head = Head("mixed", (3,), 2)
+    params = np.float32([[0, -30, 7, -3, 0.5, 0, 0]])
+    mask = np.array([[True, True, False]])
+    expected = 0.5 * (15 - np.log(2)) + 4 * (3 - 1) ** 2 / 2
+    penalty = penalize_saturation(head, torch.from_numpy(params), torch.from_numpy(mask), 0.5, 4)
+    assert penalty.item() == pytest.approx(expected)
+    gradient = np.zeros_like(params)
+    terms = np.zeros(1)
+    samples = np.zeros(1, np.int64), None, np.ones(1, bool)
+    kernels().penalize_saturation(np.array([3]), params, mask, *samples, 3, 0.5, 4, gradient, terms)
+    assert terms[0] == pytest.approx(expected)
+    assert gradient[0].tolist() == pytest.approx([0.25, -0.25, 0, -8, 0, 0, 0])
 
 
 @pytest.mark.parametrize("seed", range(4))

@@ -47,7 +47,9 @@ def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOpti
 def make_kl_control(run: Run) -> StepSize | None:
     """The control of the learning rate by KL divergence, if any."""
     desired = vars(run.algo).get("desired_kl") if find_algorithm(run.algorithm).prepare else 0
-    return StepSize(desired) if desired else None
+    if not desired:
+        return None
+    return StepSize(desired, run.first_step + run.critic_steps if run.teacher else 0)
 
 
 def get_rate_factor(run: Run, store: Store) -> float:

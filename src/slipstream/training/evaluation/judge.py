@@ -43,6 +43,7 @@ from slipstream.watch.wrong_behaviour import is_far_below
 
 FEW_EPISODES = 8
 MIN_SAMPLING_GAIN = 0.05  # of the larger return, for a policy to give up its deterministic actions
+MIN_SAMPLING_EFFECT = 0.1  # or of the standard deviation of its returns
 COMPARED_TRAINING_EPISODES = 20  # earlier ones are of an older policy
 NO_TIME = "that would have taken too much of the run's time"
 
@@ -155,7 +156,10 @@ def _choose_policy(finished: FinishedRun, played: Played, estimates: dict[str, E
     if SAMPLED in estimates:
         comparison = _compare_means(estimates[DETERMINISTIC], estimates[SAMPLED], played)
         scale = max(abs(comparison.mean), abs(comparison.mean + comparison.difference))
-        if comparison.outcome == "worse" and -comparison.difference > MIN_SAMPLING_GAIN * scale:
+        least_gain = MIN_SAMPLING_GAIN * scale
+        if deviation := float(np.std(estimates[DETERMINISTIC].returns)):  # returns may have a large fixed part
+            least_gain = min(least_gain, MIN_SAMPLING_EFFECT * deviation)
+        if comparison.outcome == "worse" and -comparison.difference > least_gain:
             chosen = SAMPLED
     if PEAK in estimates and _compare_means(estimates[chosen], estimates[PEAK], played).outcome == "worse":
         chosen = PEAK

@@ -72,6 +72,7 @@ class Clone:
             self._set_deviations(examples.target)
         self._whiten_inputs(examples)
         self.fitted, decay = True, np.zeros_like(self.weights)
+        is_trained = self._choose_trained_weights(examples)
         for piece in locate_parameters(self.network)[0]:
             piece.view_in(decay)[...] = WEIGHT_DECAY * (piece.decays and piece.name.startswith(("torso.", "pi.")))
         mean, square = np.zeros((2, len(self.weights)), np.float32)  # torch.optim would import torch's compiler
@@ -89,8 +90,16 @@ class Clone:
             rate = (IMAGE_LEARNING_RATE if self.env.images else LEARNING_RATE) * math.cos(
                 update / updates * math.pi / 2
             ) ** 2
-            self.weights -= rate * (step + decay * self.weights)
+            self.weights -= rate * is_trained * (step + decay * self.weights)
         self._fold_whitening()
+
+    def _choose_trained_weights(self, examples: Examples) -> Array:
+        """Mark the weights to fit. A constant action gets only the head, or the hidden units would die."""
+        is_trained = np.ones(len(self.weights), bool)
+        if (examples.target == examples.target[0]).all():
+            for name, piece in self.pieces.items():
+                piece.view_in(is_trained)[...] = name.startswith("pi.")
+        return is_trained
 
     def _whiten_inputs(self, examples: Examples) -> None:
         """Let an MLP take whitened observations until `_fold_whitening`. A log has too few kinds of states for it."""
