@@ -40,7 +40,7 @@ GROUPS: Options = (("algo.group_size", 4),)
 SCRATCH: dict[str, tuple[int, Options]] = {
     "BallBeam": (1_500_000, ()),
     "Distillation": (1_500_000, GROUPS),
-    "Reservoir": (1_500_000, GROUPS),
+    "Reservoir": (1_000_000, GROUPS),
     "Expansion": (1_500_000, (("algo.gamma", 0.997),)),
     "Futures": (1_000_000, ()),
     "CrissCross": (1_000_000, GROUPS),

@@ -15,6 +15,7 @@ MIN_EPOCHS, MAX_EPOCHS = 2, 4
 USUAL_SAMPLES = 6_000_000  # that the learner takes in a run, over all epochs
 HORIZON_FRACTION, MIN_HORIZON_BATCHES = 0.01, 3  # of the steps, for `normalize_horizon`
 CRITIC_FRACTION = 0.03  # of the steps, in which only the critic of a clone learns
+ASSUMED_EPISODE_STEPS = 500  # `init` rules out the random play that would measure them
 # The statistics cannot forget with these, or might not.
 OWN_LAYOUT = ("update", "device", "cluster", "explore", "split.inference", "algo.magnet", "algo.hindsight")
 
@@ -45,6 +46,7 @@ def derive_long_run(facts: Facts, asked: Options, batch: int) -> Derived:
         options["algo.entropy_schedule"] = "linear"
     if asked.get("teacher"):
         options["critic_steps"] = int(CRITIC_FRACTION * budget)
+        options["stagger"] = ASSUMED_EPISODE_STEPS
         if "net.log_std" not in asked:
             options["relative_noise"] = 0.5
     if any(name in asked for name in OWN_LAYOUT):
