@@ -25,7 +25,9 @@ def test_a_long_run_has_fresh_data_and_forgets() -> None:
     assert plan_for("Plant", {}, replace(PLANT, bounded=False)).run.algo.bound_penalty == 0
 
 
-@pytest.mark.parametrize("facts", [{"expensive": True}, {"waits": True}, {"agents": 3}, {"sparse": 0.0}])
+@pytest.mark.parametrize(
+    "facts", [{"expensive": True}, {"waits": True}, {"costly_copies": True}, {"agents": 3}, {"sparse": 0.0}]
+)
 def test_other_environments_keep_their_epochs(facts: dict[str, Any]) -> None:
     run = plan_for("Plant", {}, replace(PLANT, **facts)).run
     assert (run.algo.epochs, run.normalize_horizon) == (10, 0)

@@ -14,6 +14,14 @@ from slipstream.config.derivation import REFERENCE_WORKERS
 from slipstream.config.registry import find_algorithm, find_rule, get_defaults_name
 from slipstream.config.run import Run
 from slipstream.config.search_defaults import lay_out_search
+from slipstream.config.throughput import (
+    MAX_SHARDS,
+    MIN_CORES,
+    MIN_SHARD_ROWS,
+    Costs,
+    choose_layout,
+    count_batch_samples,
+)
 from slipstream.errors import ConfigError
 
 MIN_SIMULATORS = 8  # the fewest environments that are opened if they wait off the CPU
@@ -47,6 +55,7 @@ class BatchPlan:
         most_copies: in one worker, where the environment has a limit.
         agents: the number of agents in one environment, if that is known.
         light: the network is small, so that one learner keeps up with several actors.
+        costs: those of a light network's run, if they were measured.
     """
 
     run: Run
@@ -58,6 +67,7 @@ class BatchPlan:
     most_copies: int | None = None
     agents: int = 1
     light: bool = False
+    costs: Costs | None = None
 
     def for_cores(self, cores: int) -> Sized:
         """Adapt the run to a machine, with the user's number of workers or else the most that help."""
@@ -71,6 +81,8 @@ class BatchPlan:
             ), []  # measured later, nothing to choose, or for `complete_run` to refuse
         if run.waits:
             return self._add_workers_for_simulators(asked, cores)
+        if balanced := self._balance_cores(asked, cores):
+            return balanced
         if asked:
             return self._describe_batch(self.for_workers(asked))
         most, why = self._count_max_workers()
@@ -89,6 +101,32 @@ class BatchPlan:
             why = why if made.worker_count == most else INDIVISIBLE
             lines.append(f"{idle} of {cores} cores stay unused, as {why}; workers sets another number")
         return made, lines
+
+    def _balance_cores(self, workers: int, cores: int) -> Sized | None:
+        """Divide a large machine among actors and the learner's shards by their costs; None if they are unknown."""
+        if self.costs is None or cores < MIN_CORES or self.for_workers(workers or 2).split.schedule != "rounds":
+            return None
+        counts = [workers] if workers else range(2, cores)
+        runs = [run for run in map(self.for_workers, counts) if workers or self._keeps_updates(run)]
+        runs = [sharded for run in runs if _is_valid_run(run) for sharded in self._list_shardings(run, cores)]
+        if not runs:
+            return None
+        made, lines = self._describe_batch(choose_layout(runs, self.costs, cores))
+        step, gradient = 1e6 * self.costs.step, 1e6 * self.costs.gradient
+        if made.split.shards > 1:
+            costs = f"a step takes {step:.0f} us, and a sample's gradient {gradient:.1f} us"
+            lines.append(f"the learner has {made.split.shards} cores (split.shards), as {costs}")
+        if not workers and (idle := cores - made.worker_count - made.split.shards) > 0:
+            lines.append(f"{idle} of {cores} cores stay unused, as they would only wait; workers sets another number")
+        return made, lines
+
+    def _list_shardings(self, run: Run, cores: int) -> list[Run]:
+        """List the run with each number of shards that has cores and enough rows."""
+        if "split.shards" in self.given:
+            return [run] if run.worker_count + run.split.shards <= cores else []
+        rows = count_batch_samples(run) // run.algo.minibatches
+        most = max(1, min(cores - run.worker_count, rows // MIN_SHARD_ROWS, MAX_SHARDS))
+        return [replace(run, split=replace(run.split, shards=shards)) for shards in range(1, most + 1)]
 
     def for_workers(self, workers: int) -> Run:
         """Divide the run's batch among this many workers."""

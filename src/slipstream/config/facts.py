@@ -20,12 +20,14 @@ class Machine:
         missing_kernels: why there are no compiled kernels; empty if there are.
         compiles: tells whether the kernels cover the options of a run.
         free_mib: the memory that a run may take.
+        time_gradient: measures the seconds for each sample of an MLP with these inputs and hidden widths.
     """
 
     cores: int
     missing_kernels: str
     compiles: Callable[[Run], bool]
     free_mib: float = math.inf
+    time_gradient: Callable[[int, tuple[int, ...]], float] | None = None
 
 
 @dataclass(frozen=True)
@@ -106,6 +108,8 @@ class Facts:
         copy_mib: the memory of one more environment in a process.
         process_mib: the further memory of a process's first environment, such as the data in its module.
         ordered: a discrete action is a quantity.
+        costly_copies: a further copy is slow to open, or takes an `env_index`, which may name one of a few resources.
+        batched_step_seconds: the cost of a cheap step among many, on a machine whose plan needs it; else 0.
     """
 
     actions: str
@@ -143,6 +147,8 @@ class Facts:
     process_mib: float = 0.0
     tables: TableFacts = TableFacts()
     ordered: bool = False
+    costly_copies: bool = False
+    batched_step_seconds: float = 0.0
 
     @staticmethod
     def from_dict(values: dict[str, Any]) -> Facts:

@@ -21,8 +21,10 @@ OWN_LAYOUT = ("update", "device", "cluster", "explore", "split.inference", "algo
 
 
 def is_long_run(facts: Facts, asked: Options) -> bool:
-    """Tell whether one agent that observes numbers has a large budget of cheap steps with dense rewards."""
-    if get_step_budget(asked) < MIN_STEPS or facts.expensive or facts.waits or facts.most_copies is not None:
+    """Tell whether one agent that observes numbers has a large budget of cheap steps and copies, with dense rewards."""
+    if get_step_budget(asked) < MIN_STEPS or facts.expensive or facts.waits or asked.get("waits"):
+        return False
+    if facts.most_copies is not None or facts.costly_copies:
         return False
     if facts.agents > 1 or facts.game or facts.images or facts.bytes or facts.goals or facts.sparse is not None:
         return False

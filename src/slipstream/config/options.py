@@ -314,7 +314,15 @@ class Split:
     max_lag: int = option(64, AT_LEAST_ONE, needs=(HAS_LEARNER, HAS_QUEUE, NO_SCHEDULE))
     """Largest policy lag, in updates; the learner waits for slow actors to keep it."""
     threads: int = option(1, AT_LEAST_ONE, needs=(HAS_LEARNER,))
-    """Number of threads of the learner and of the inference server."""
+    """Number of torch's threads in the learner and in the inference server."""
+    shards: int = option(
+        1,
+        Range(1, 64, "is not between 1 and 64"),
+        needs=(HAS_LEARNER,),
+        acts_if=(requires("built.shardable", "it is for ppo and appo with a feed-forward MLP in the kernels"),),
+        kw_only=True,
+    )
+    """Number of parts of a minibatch, whose gradients the learner computes on as many cores."""
     double_buffer: bool = option(False, needs=(HAS_LEARNER, HAS_QUEUE, NO_SCHEDULE))
     """Select actions for half of an actor's environments while the other half steps (Atari only)."""
     inference: Literal["local", "server"] = option(

@@ -25,6 +25,7 @@ from slipstream.config.presets import find_derived_preset, find_preset, find_pre
 from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.request import Request, find_foreign_options, is_exclusive
 from slipstream.config.run import Run
+from slipstream.config.throughput import Costs
 from slipstream.config.time_limits import estimate_speed, get_time_limit, shorten_rollouts
 from slipstream.config.values import KWARGS, Json, flatten_options, nest_options
 from slipstream.errors import ConfigError
@@ -33,7 +34,15 @@ MAX_LIGHT_WEIGHTS = 50_000  # of an MLP's hidden layers, up to which learning is
 # These select the preset or say what is trained, so every intermediate plan has them.
 DEFINING_OPTIONS = ("algorithm", "total_steps", "init", *KWARGS)
 # These follow from the other options, and later ones from earlier ones.
-LAYOUT_OPTIONS = ("split.schedule", "update", "workers", "copies", "algo.rollout_steps", "algo.minibatches")
+LAYOUT_OPTIONS = (
+    "split.schedule",
+    "update",
+    "workers",
+    "split.shards",
+    "copies",
+    "algo.rollout_steps",
+    "algo.minibatches",
+)
 
 
 def resolve(request: Request, access: Access, facts: Facts | None, machine: Machine) -> Plan:
@@ -355,6 +364,7 @@ def _derive_for_algorithm(plan: Plan, facts: Facts, options: Json, algorithm: st
         most_copies=facts.most_copies,
         agents=1 if facts.game else facts.agents,
         light=_has_light_network(plan, facts),
+        costs=_measure_costs(plan, facts),
     )
     return _divide_batch(replace(plan, notes=(*(f"  {note}" for note in derived.notes), *plan.notes)), division)
 
@@ -369,6 +379,14 @@ def _has_light_network(plan: Plan, facts: Facts) -> bool:
     compiled = not plan.access.own_torso and plan.machine.compiles(replace(run, split=Split()))
     single = not (facts.images or facts.game or run.hierarchy.every)
     return plain and compiled and single and weights <= MAX_LIGHT_WEIGHTS
+
+
+def _measure_costs(plan: Plan, facts: Facts) -> Costs | None:
+    """Measure the costs of a step and of a gradient, where they decide the layout."""
+    time_gradient = plan.machine.time_gradient
+    if time_gradient is None or not facts.batched_step_seconds or not _has_light_network(plan, facts):
+        return None
+    return Costs(facts.batched_step_seconds, time_gradient(facts.features, tuple(plan.run.net.hidden)))
 
 
 def _divide_batch(plan: Plan, division: BatchPlan) -> Plan:

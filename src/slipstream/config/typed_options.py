@@ -60,6 +60,7 @@ class SplitOptions(TypedDict, total=False):
     batch: int
     max_lag: int
     threads: int
+    shards: int
     double_buffer: bool
     inference: Literal["local", "server"]
     inference_batch: int

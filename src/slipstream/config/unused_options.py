@@ -22,6 +22,7 @@ class Built:
         images: the torso has convolutions.
         goals: the environment is goal-conditioned.
         choices: some actions are discrete.
+        shardable: the learner can split its minibatches.
     """
 
     run: Run
@@ -30,6 +31,7 @@ class Built:
     images: bool
     goals: bool
     choices: bool = True
+    shardable: bool = True
 
     @property
     def own_critic(self) -> bool:

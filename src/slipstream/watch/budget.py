@@ -206,7 +206,7 @@ def _split(run: Run, actors: dict[str, float], work: dict[str, float], learner: 
         "learn less from each step (--replay.samples-per-insert), or with more learners if cores are free "
         "(--replay.learners)"
         if run.has_replay
-        else "give it larger batches (--split.batch) or threads (--split.threads)"
+        else "give it larger batches (--split.batch) or cores (--split.shards, or --split.threads for torch)"
     )
     return Bottleneck(
         "actors",

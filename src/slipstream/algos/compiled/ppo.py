@@ -93,8 +93,10 @@ def _gather_columns(net: CompiledPolicy, array: Array, columns: Array) -> Array:
     return out
 
 
-def compute_gradient(hyper: Hyperparameters, net: CompiledPolicy, batch: Minibatch, steps: int, horizon: int) -> Array:
-    """Set the gradient of a minibatch; returns `TERMS`. It can be recorded for data `cast_to_kernel_types`."""
+def compute_gradient(
+    hyper: Hyperparameters, net: CompiledPolicy, batch: Minibatch, steps: int, horizon: int, terms: Array | None = None
+) -> Array:
+    """Set a minibatch's gradient, and fill and return `terms`. It can be recorded for data `cast_to_kernel_types`."""
     data, columns, standard = batch
     chosen, state, starts = columns, None, None
     if net.state_size:
@@ -108,7 +110,9 @@ def compute_gradient(hyper: Hyperparameters, net: CompiledPolicy, batch: Minibat
     mask = _gather_columns(net, data["mask"], columns) if "mask" in data else None
     log_prob, entropy, kept = net.distribution.evaluate(params, _gather_columns(net, data["action"], columns), mask)
 
-    end, terms = hyper.schedule_steps or horizon, np.empty(len(TERMS))
+    end = hyper.schedule_steps or horizon
+    if terms is None:
+        terms = np.empty(len(TERMS))
     net.library.policy_loss(
         log_prob,  # these three become the loss's gradients
         entropy,

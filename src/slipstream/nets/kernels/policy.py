@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from copy import copy
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 
@@ -61,8 +62,10 @@ class CompiledPolicy:
         own: int = 0,
         relative: RelativeGoals | None = None,
         tables: Tables | None = None,
+        vectors: tuple[Array, Array] | None = None,
     ) -> None:
-        """`own`: with a centralized critic, the number of features that the actor sees."""
+        """`own`: with a centralized critic, the features that the actor sees. `vectors`: its weights and gradient."""
+        self.make_alike = partial(CompiledPolicy, library, shape, head, net, own=own, relative=relative, tables=tables)
         self.library = copy(library)  # its own, for `Library.record_calls`
         self.shape = shape
         self.head = head
@@ -81,6 +84,8 @@ class CompiledPolicy:
             self.own = own
             of_actor = of_actor.keep_first(own)
         flat = Parameters(self.library, list_parameter_shapes(of_actor, of_critic, head, net))
+        if vectors is not None:
+            flat.weights, flat.gradient = vectors
         self.flat = flat
         self.log_std: Array | None = None
         if head.deviations:
@@ -115,6 +120,10 @@ class CompiledPolicy:
         self.recordable = self.encoder.recordable and self.lstm is None  # kernels alone compute its gradient
         # whether `pi` takes observations as they are
         self.direct = self.recordable and not self.encoder.learns and self.torso is None and self.own is None
+
+    def replicate(self, gradient: Array) -> CompiledPolicy:
+        """Make a policy for another thread, with the same memory of weights and a gradient of its own."""
+        return self.make_alike(vectors=(self.flat.weights, gradient))
 
     def networks(self, obs: object) -> list[slice]:
         """Group the columns of `obs [T, B, ...]` by network; this policy has only one."""

@@ -110,6 +110,12 @@ def make_compiled_network(library: Library, run: Run, env: Description) -> Compi
     return CompiledPolicy(library, group.shape, group.head, net, own=group.own, relative=relative, tables=tables)
 
 
+def can_shard(run: Run, network: AnyNetwork) -> bool:
+    """Tell whether `split.shards` can take effect: kernels alone compute the gradient of PPO's loss, on the CPU."""
+    is_recordable = isinstance(network, CompiledPolicy) and network.recordable
+    return is_recordable and run.traits.prepare is not None and run.device == "cpu"
+
+
 def magnet_update(run: Run) -> float | None:
     """The Polyak coefficient of the run's magnet, which is stored as a target network; None if it has none."""
     rule = find_algorithm(run.algorithm).magnet_update

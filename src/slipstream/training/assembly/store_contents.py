@@ -44,7 +44,7 @@ from slipstream.training.assembly.features import Setup, list_features
 from slipstream.training.assembly.fine_tuning import source, transfer
 from slipstream.training.assembly.forgetting import plan_forgetting
 from slipstream.training.assembly.initial_weights import Traits, initialize
-from slipstream.training.assembly.network import AnyNetwork, FlatNetwork, make_flat_network, target_update
+from slipstream.training.assembly.network import AnyNetwork, FlatNetwork, can_shard, make_flat_network, target_update
 from slipstream.training.assembly.normalization import get_moment_sizes
 from slipstream.training.assembly.pipeline import (
     describe_buffer_row,
@@ -140,7 +140,15 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
     path = compute_path.choose(run, setup.objects, described)
     setup_messages.add_module_messages(run, setup)
     has_goals = described.goals or described.has_levels
-    built = Built(run, traits.mlp, env.head.deviations > 0, traits.images, has_goals, env.head.choices > 0)
+    built = Built(
+        run,
+        traits.mlp,
+        env.head.deviations > 0,
+        traits.images,
+        has_goals,
+        env.head.choices > 0,
+        can_shard(run, network),
+    )
     parts = RunParts(
         environment=described.to_dict(),
         fingerprint=_fingerprint_environment(run, setup.objects, env),

@@ -36,6 +36,7 @@ from slipstream.experience.logs.data_frames import is_data_frame, store_data_fra
 from slipstream.experience.logs.steps import is_table
 from slipstream.nets import policy_file
 from slipstream.nets.kernels import library
+from slipstream.nets.kernels.timing import time_gradient
 from slipstream.store import checkpoint
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.fine_tuning import source
@@ -120,7 +121,8 @@ def describe_machine() -> Machine:
     kernels = library.find()
     free = measure_free_memory()
     cores = max(1, min(count_usable_cores(), int(free // WORKER_MIB)))
-    return Machine(cores, kernels if isinstance(kernels, str) else "", compute_path.covers_original, free)
+    missing = kernels if isinstance(kernels, str) else ""
+    return Machine(cores, missing, compute_path.covers_original, free, time_gradient)
 
 
 def find_access(request: Request, objects: UserObjects) -> Access:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import tempfile
+import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
@@ -18,9 +19,11 @@ from gymnasium import spaces
 from slipstream.algos.compiled import has_kernels
 from slipstream.config.defaults import rank_algorithms
 from slipstream.config.facts import Facts
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
+from slipstream.config.throughput import MIN_CORES
 from slipstream.config.time_limits import get_time_limit
 from slipstream.config.values import Json
 from slipstream.envs import history, random_play, registry
@@ -58,6 +61,9 @@ MAX_EXPENSIVE_STEPS, MAX_EXPENSIVE_SECONDS = 200, 2.5  # of random play
 TIME_FRACTION, MIN_HURRIED_STEPS = 0.05, 3  # of a limit of time, for random play; and its steps in any case
 MIN_HISTORY_STEPS = 100  # from which finding no use for the history is evidence
 MAX_MEAN_TO_RANGE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
+COSTLY_COPY_SECONDS = 0.2  # to open and reset one
+RETIMED_STEPS, MAX_RETIMED_SECONDS = 200, 5e-4
+BATCH_CALL_SECONDS = 15e-6  # of a step that many environments would share
 _sizes = WeakKeyDictionary[Environment, float]()  # MiB by which making it has grown the process
 
 
@@ -128,6 +134,17 @@ def _make_act(run: Run, objects: UserObjects, env: Environment) -> Act:
     return lambda obs, mask, rng: policy.choose(obs, True, mask)
 
 
+def time_batched_step(run: Run, objects: UserObjects, env: Environment, facts: Facts) -> float:
+    """Estimate `Facts.batched_step_seconds`. The bookkeeping of random play would dwarf a step of microseconds."""
+    if run.exclusive or facts.waits or not 0 < facts.step_seconds < MAX_RETIMED_SECONDS:
+        return facts.step_seconds
+    act = _make_act(run, objects, env)
+    rng = np.random.default_rng(0)
+    seconds = random_play.measure_step_cost(env, lambda obs, mask: act(obs, mask, rng), RETIMED_STEPS).cost.seconds
+    assert seconds is not None
+    return max(seconds - BATCH_CALL_SECONDS, seconds / 4)
+
+
 def _open_second_player(run: Run, objects: UserObjects) -> Player:
     env = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 5), training=True, first=1)
     return Player(env, partial(_make_act, run, objects, env), seed=1)
@@ -146,7 +163,7 @@ def compare_copies(
     The copy is opened where training would open it: in this process, or in its own. `note` gets the facts that hold
     if this process never returns.
     """
-    facts = replace(facts, copy_mib=_sizes.get(env, 0.0))
+    facts = replace(facts, copy_mib=_sizes.get(env, 0.0), costly_copies=registry.takes_index(objects.env or run.env))
     alone = run.copies == 1 or (facts.waits if run.waits is None else run.waits)
     only_one = run.exclusive or (run.workers == 1 and alone and run.copies in (1, Run.copies) and run.population == 1)
     # Vectorized environments and the built-in families keep their copies apart themselves.
@@ -163,6 +180,7 @@ def compare_copies(
         try:
             note(replace(facts, conflict=f"{unopened} (it hangs or crashes)"))
             before = measure_own_mib()
+            begun = time.perf_counter()
             other = Remote(make) if alone and run.backend == "process" else Local(make)
             cleanup.callback(other.close)
             other.call(Player.restart)
@@ -172,6 +190,8 @@ def compare_copies(
         if isinstance(other, Local):  # the first copy has also paid for imports, and for data that copies share
             own = max(0.0, measure_own_mib() - before)
             facts = replace(facts, copy_mib=own, process_mib=max(0.0, facts.copy_mib - own))
+            if time.perf_counter() - begun > COSTLY_COPY_SECONDS:
+                facts = replace(facts, costly_copies=True)
         note(untested)
         if repetition.is_undisturbed_by(other):
             return facts
@@ -346,6 +366,8 @@ def examine(run: Run, objects: UserObjects, file: Path, algorithm: str | None = 
         asked = {"algorithm": algorithm, "total_steps": run.total_steps}
         if facts.waits and not has_kernels(find_algorithm(rank_algorithms(facts, asked)[0][0])):
             announce_torch()  # the CPU is idle while the copies are compared
+        if count_usable_cores() >= MIN_CORES and played.steps and not played.failures:
+            facts = replace(facts, batched_step_seconds=time_batched_step(run, objects, env, facts))
         write(compare_copies(run, objects, env, played, facts, write))
 
 

@@ -18,6 +18,7 @@
 #include "critic_losses.h"
 #include "optimizers.h"
 #include "store.h"
+#include "shards.h"
 
 #define ENTRY(name) {#name, name##_declaration, name##_entry}
 
@@ -37,5 +38,6 @@ const Kernel TABLE[] = {
     ENTRY(temperature),
     ENTRY(adam), ENTRY(rmsprop), ENTRY(sgd), ENTRY(polyak), ENTRY(any_nonzero),
     ENTRY(pull), ENTRY(commit), ENTRY(meet),
+    ENTRY(signal_update), ENTRY(await_update), ENTRY(sum_shards),
     {NULL, NULL, NULL},
 };

@@ -37,6 +37,7 @@ from slipstream.system.files import get_native_handle
 from slipstream.training.assembly.network import target_update
 from slipstream.training.assembly.updates import get_rate_factor, get_weight_decay
 from slipstream.training.workers.updates.gradients import Gradients
+from slipstream.training.workers.updates.shards import ShardedBackward
 
 BEGUN, PULLED, COMPUTED, LOCKED, PUBLISHED, STALENESS, APPLIED, NORM, TERMS = range(9)  # as in c/store.h's log
 PHASES = Counter.T_PULL, Counter.T_GRADIENT, Counter.T_WAIT, Counter.T_APPLY  # between its times
@@ -54,6 +55,7 @@ class Program:
     names: tuple[str, ...]  # the first is the loss
     terms: Array
     limits: Array  # of the terms, above which an update is not ordinary
+    repeat: Callable[[Calls], object]  # makes these calls among others
 
 
 class Bursts:
@@ -88,24 +90,32 @@ class Bursts:
             return 0
         order, standard = g.epochs.data["order"], g.epochs.data.get("standard")
         if self.recorded_for[0] is not g.epochs.data or self.recorded_for[1] != steps:
-            rows, hyper = np.zeros(order.shape[1], np.int64), g.learning.run.algo
-            data, own = ppo.cast_to_kernel_types(g.epochs.data), None if standard is None else np.zeros(2, np.float32)
             self.standards = np.zeros((len(order), 2), np.float32)
-            with self.net.library.record_calls() as calls:
-                if own is not None:
-                    self.net.library.take(self.standards, self.done, own[None])
-                terms = ppo.compute_gradient(
-                    hyper, cast(CompiledPolicy, self.net), (data, rows, own), steps, self.run.total_steps
-                )
-            self.program, self.recorded_for = (
-                Program(calls, rows, ppo.TERMS, terms, ppo.limits(hyper)),
-                (g.epochs.data, steps),
-            )
+            self.program = self._record_minibatch(g.epochs.data, steps)
+            self.recorded_for = g.epochs.data, steps
         if standard is not None:
             self.standards[: g.left] = standard[-g.left :, 0]
         done = self._run(order[-g.left : -1], steps, rollouts=self.context.rollouts - 1)
         g.epochs.advance(done)
         return done
+
+    def _record_minibatch(self, data: ppo.Data, steps: int) -> Program:
+        learning = self.gradients.learning
+        hyper = learning.run.algo
+        library = self.net.library
+        standard = learning.standard if isinstance(learning, ShardedBackward) else np.zeros(2, np.float32)
+        calls: Calls = []
+        if "standard" in data:
+            calls.append((library.take, (self.standards, self.done, standard[None])))
+        if isinstance(learning, ShardedBackward):
+            learning.record(data, steps)
+            calls += learning.calls
+            return Program(calls, learning.rows, ppo.TERMS, learning.terms, ppo.limits(hyper), learning.repeat)
+        rows = np.zeros(data["order"].shape[1], np.int64)
+        batch = ppo.cast_to_kernel_types(data), rows, standard if "standard" in data else None
+        with library.record_calls(calls):
+            terms = ppo.compute_gradient(hyper, cast(CompiledPolicy, self.net), batch, steps, self.run.total_steps)
+        return Program(calls, rows, ppo.TERMS, terms, ppo.limits(hyper), library.repeat)
 
     def learn_from_replay(self, source: ReplayBatches) -> None:
         """Learn from SAC's batches that have been sampled already, as far as the replay ratio allows."""
@@ -125,7 +135,7 @@ class Bursts:
             with self.net.library.record_calls() as calls, target.library.record_calls(calls):
                 batch = sac.gather_transitions(net, drawn, rows, batch)
                 terms = sac.compute_gradient(self.run.algo, net, batch, target, counter)
-            self.program = Program(calls, rows, sac.TERMS, terms, np.full(len(terms), np.inf))
+            self.program = Program(calls, rows, sac.TERMS, terms, np.full(len(terms), np.inf), net.library.repeat)
             self.recorded_for = drawn, 0
         marks = compute_fingerprints(drawn, source.used, n, count)
         done = self._run(order, steps, self.context.rollouts + np.arange(count), marks, version + count, moments)
@@ -215,7 +225,7 @@ class Bursts:
             )
         context.row[Counter.PHASE], snapshot.held, begun = Phase.GRADIENT, -1, perf_counter()
         apply = library.commit if self.rounds is None else library.meet
-        library.repeat([(library.pull, pull), *program.calls, (apply, (*last, done, log))])
+        program.repeat([(library.pull, pull), *program.calls, (apply, (*last, done, log))])
         count = int(done[0])
         if count and self.rounds is not None:
             self.rounds.finish(int(context.row[Counter.OFFERED]) - 1)

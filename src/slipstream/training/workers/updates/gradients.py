@@ -12,6 +12,7 @@ import numpy as np
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.description import describe
+from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.rollout import Array, Drawn, Rollout, Saved
 from slipstream.store.clipping import clip_gradient, count_clipping
 from slipstream.store.contribution import NO_SUMS, Contribution
@@ -19,7 +20,7 @@ from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Stage
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.features import GradientHook, list_features
-from slipstream.training.assembly.network import Compiled, TorchFree
+from slipstream.training.assembly.network import Compiled, TorchFree, can_shard
 from slipstream.training.assembly.pipeline import make_rollout_transforms
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.updates import make_compressor
@@ -27,6 +28,7 @@ from slipstream.training.assembly.worker_context import WorkerContext, get_array
 from slipstream.training.workers.updates.epochs import Epochs
 from slipstream.training.workers.updates.interface import Differentiator, UpdateSettings
 from slipstream.training.workers.updates.kernels import CompiledBackward
+from slipstream.training.workers.updates.shards import ShardedBackward
 from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
@@ -40,6 +42,8 @@ def make_backward(context: WorkerContext, policy: PolicyCopy) -> Differentiator:
     run = context.run
     if UpdateSettings.from_run(run).standardizes:
         run = replace(run, algo=replace(run.algo, normalize_advantages=False))
+    if run.split.shards > 1 and can_shard(run, policy.network):
+        return ShardedBackward(run, cast(CompiledPolicy, policy.network))
     if isinstance(policy.network, Compiled):
         return CompiledBackward(run, policy.network, policy.target)
     from slipstream.nets.device import seed_device  # imports torch

@@ -58,7 +58,7 @@ class UpdateSettings:
     Attributes:
         hyper: the algorithm's hyperparameters.
         joint: several workers compute each update together, and the optimizer clips their mean.
-        standardizes: advantages are standardized outside the loss: across workers, or on the host of a device.
+        standardizes: advantages are standardized outside the loss: across workers or shards, or for a device.
         shares_kl: workers exchange the KL divergence after each minibatch, as it can stop the epochs.
         reports_kl: the KL divergence controls the learning rate.
         needs_read: a gradient travels with the weights that it was computed from.
@@ -80,7 +80,7 @@ class UpdateSettings:
         return UpdateSettings(
             hyper=run.algo,
             joint=joint,
-            standardizes=(joint or run.stays_on_device) and run.traits.standardize is not None,
+            standardizes=(joint or run.stays_on_device or run.split.shards > 1) and run.traits.standardize is not None,
             shares_kl=joint and bool(vars(run.algo).get("target_kl")),
             reports_kl=make_kl_control(run) is not None,
             needs_read=run.rule_options.delay_compensation != "none",
