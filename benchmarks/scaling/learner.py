@@ -145,9 +145,8 @@ def print_shards(turns: int) -> None:
         runs = [configure(shards=shards, epochs=epochs, minibatches=8) for shards in (1, 2)]
         one, two = np.array([[time_parts(run)[1] for run in runs] for _ in range(turns)]).T
         each_step = 1e6 * one / throughput.count_batch_samples(runs[0])
-        print(
-            f"| {epochs} | {median_and_range(each_step.tolist(), '.1f')} | {median_and_range((one / two).tolist(), '.2f')} |"
-        )
+        ratio = median_and_range((one / two).tolist(), ".2f")
+        print(f"| {epochs} | {median_and_range(each_step.tolist(), '.1f')} | {ratio} |")
 
 
 def measure_costs() -> Costs:

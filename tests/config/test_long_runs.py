@@ -26,7 +26,8 @@ def test_a_long_run_has_fresh_data_and_forgets() -> None:
 
 
 @pytest.mark.parametrize(
-    "facts", [{"expensive": True}, {"waits": True}, {"costly_copies": True}, {"agents": 3}, {"sparse": 0.0}]
+    "facts",
+    [{"expensive": True}, {"waits": True}, {"costly_copies": True}, {"lockstep": 999}, {"agents": 3}, {"sparse": 0.0}],
 )
 def test_other_environments_keep_their_epochs(facts: dict[str, Any]) -> None:
     run = plan_for("Plant", {}, replace(PLANT, **facts)).run

@@ -15,16 +15,19 @@ MIN_EPOCHS, MAX_EPOCHS = 2, 4
 USUAL_SAMPLES = 6_000_000  # that the learner takes in a run, over all epochs
 HORIZON_FRACTION, MIN_HORIZON_BATCHES = 0.01, 3  # of the steps, for `normalize_horizon`
 CRITIC_FRACTION = 0.03  # of the steps, in which only the critic of a clone learns
-ASSUMED_EPISODE_STEPS = 500  # `init` rules out the random play that would measure them
+MAX_EPISODE_STEPS = 500
 # The statistics cannot forget with these, or might not.
 OWN_LAYOUT = ("update", "device", "cluster", "explore", "split.inference", "algo.magnet", "algo.hindsight")
 
 
 def is_long_run(facts: Facts, asked: Options) -> bool:
-    """Tell whether one agent that observes numbers has a large budget of cheap steps and copies, with dense rewards."""
+    """Tell whether one agent that observes numbers has many cheap steps and copies, short episodes and dense rewards."""
     if get_step_budget(asked) < MIN_STEPS or facts.expensive or facts.waits or asked.get("waits"):
         return False
     if facts.most_copies is not None or facts.costly_copies:
+        return False
+    # With many environments and white noise, the policy would settle before any episode has got far.
+    if max(facts.length, facts.lockstep) > MAX_EPISODE_STEPS:
         return False
     if facts.agents > 1 or facts.game or facts.images or facts.bytes or facts.goals or facts.sparse is not None:
         return False
@@ -48,7 +51,7 @@ def derive_long_run(facts: Facts, asked: Options, batch: int) -> Derived:
         options["algo.entropy_schedule"] = "linear"
     if asked.get("teacher"):
         options["critic_steps"] = int(CRITIC_FRACTION * budget)
-        options["stagger"] = ASSUMED_EPISODE_STEPS
+        options["stagger"] = MAX_EPISODE_STEPS  # `init` rules out the random play that would measure them
         if "net.log_std" not in asked:
             options["relative_noise"] = 0.5
     if any(name in asked for name in OWN_LAYOUT):
