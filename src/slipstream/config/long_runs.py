@@ -21,7 +21,7 @@ OWN_LAYOUT = ("update", "device", "cluster", "explore", "split.inference", "algo
 
 
 def is_long_run(facts: Facts, asked: Options) -> bool:
-    """Tell whether one agent that observes numbers has many cheap steps and copies, short episodes and dense rewards."""
+    """Tell whether one agent that observes numbers has cheap steps and copies, short episodes and dense rewards."""
     if get_step_budget(asked) < MIN_STEPS or facts.expensive or facts.waits or asked.get("waits"):
         return False
     if facts.most_copies is not None or facts.costly_copies:
@@ -51,7 +51,7 @@ def derive_long_run(facts: Facts, asked: Options, batch: int) -> Derived:
         options["algo.entropy_schedule"] = "linear"
     if asked.get("teacher"):
         options["critic_steps"] = int(CRITIC_FRACTION * budget)
-        options["stagger"] = MAX_EPISODE_STEPS  # `init` rules out the random play that would measure them
+        options["stagger"] = MAX_EPISODE_STEPS  # `init` rules out the random play that would tell
         if "net.log_std" not in asked:
             options["relative_noise"] = 0.5
     if any(name in asked for name in OWN_LAYOUT):
