@@ -3,7 +3,7 @@
     python -m benchmarks.learning.remedies [--parts scratch ablations rule clones others] [--seeds 5] [--only NAME ...]
 
 scratch    the tasks on which short runs fail; 0 is the naive rule, and 1 the classical method
-ablations  the same runs without one remedy, on the two tasks that it was made for
+ablations  the same runs without one remedy, on the tasks that it was made for
 rule       all ten tasks from the naive rule with no option, on at most three seeds
 clones     the clone alone, with and without whitened inputs or a second layer for the rows of a table
 others     easier tasks with the options of a long run and of a shorter one, on one seed: scores, or else returns
@@ -39,17 +39,18 @@ TABLE: Options = (("net.torso", "table"),)
 GROUPS: Options = (("algo.group_size", 4),)
 SCRATCH: dict[str, tuple[int, Options]] = {
     "BallBeam": (1_500_000, ()),
-    "Distillation": (1_500_000, GROUPS),
+    "Distillation": (1_000_000, GROUPS),
     "Reservoir": (1_000_000, GROUPS),
-    "Expansion": (1_500_000, (("algo.gamma", 0.997),)),
+    "Expansion": (1_000_000, (("algo.gamma", 0.997),)),
     "Futures": (1_000_000, ()),
     "CrissCross": (1_000_000, GROUPS),
+    "LostSales": (1_000_000, GROUPS),
 }
 ABLATIONS: dict[tuple[str, Any], tuple[str, ...]] = {
     ("normalize_horizon", 0): ("BallBeam", "Expansion"),
     ("algo.bound_penalty", 0): ("Futures", "Distillation"),
-    ("algo.barrier", 0): ("Expansion", "CrissCross"),
-    ("algo.group_size", 1): ("CrissCross", "Distillation"),
+    ("algo.barrier", 0): ("Expansion",),
+    ("algo.group_size", 1): ("CrissCross", "LostSales"),
 }
 OTHERS = ("Cruise", "Maintenance", "Reactor", "Courier")
 OTHERS_OF_SUITE = ("pendulum", "acrobot", "mountain-car-continuous", "lander-continuous")
@@ -153,6 +154,8 @@ def print_table(title: str, rows: Iterable[tuple[str, list[Job]]], only: list[st
 def list_scratch_jobs(task: str, seeds: int, *changes: tuple[str, Any]) -> list[Job]:
     """List the runs of a task from scratch."""
     steps, options = SCRATCH[task]
+    if task != "Expansion":  # only there can the verdict deliver another policy, which samples its actions
+        options = (*options, ("verdict", False))
     return [Job(task, seed, steps, (*options, *changes)) for seed in range(seeds)]
 
 
