@@ -21,6 +21,7 @@ def test_a_long_run_has_fresh_data_and_forgets() -> None:
     long = plan_for("Plant", {"total_steps": 3_000_000, "workers": 2}, PLANT).run
     assert (short.algo.epochs, short.forgets, short.algo.bound_penalty, short.copies) == (10, False, 0, 8)
     assert (long.algo.epochs, long.forgets, long.algo.bound_penalty, long.copies) == (2, True, 1, 64)
+    assert (short.correlated_noise, long.correlated_noise) == (0.3, 0)
     assert long.algo.barrier == 0 < plan_for("Plant", {}, Facts("categorical")).run.algo.barrier
     assert plan_for("Plant", {}, replace(PLANT, bounded=False)).run.algo.bound_penalty == 0
 

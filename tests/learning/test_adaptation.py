@@ -155,7 +155,7 @@ def test_the_initial_noise_has_a_norm_of_1_where_actions_are_few(dimensions: int
     def make() -> gym.Env:
         return gym.wrappers.TransformAction(Valve(), lambda a: np.int16(a[:1]), gym.spaces.Box(-8, 8, (dimensions,)))
 
-    run = configured(make)
+    run = configured(make, total_steps=100_000)
     assert (np.exp(run.net.log_std), run.correlated_noise) == (pytest.approx(deviation, abs=0.01), 0.3)
 
 

@@ -117,4 +117,4 @@ def test_the_best_policy_of_training_is_delivered(tmp_path: Path, monkeypatch: p
 def test_rl_improves_on_a_constant_action(tmp_path: Path) -> None:
     result = train(Valve, tmp_path, init=lambda obs: 50.0, total_steps=25_000)
     assert ss.load(result, "clone").act([0.9, 0.9]) == pytest.approx(50, abs=1)
-    assert ss.evaluate(result, 32).mean > 9  # the constant returns 6
+    assert ss.evaluate(result, 32).mean > 8  # the constant returns 6

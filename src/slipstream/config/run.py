@@ -352,6 +352,11 @@ class Run(Compatibility):
         return self.cloning_steps
 
     @property
+    def actor_start(self) -> int:
+        """The step before which the actor stays as it is."""
+        return self.first_step + self.critic_steps if self.teacher else 0
+
+    @property
     def plays_evaluations(self) -> bool:
         """Whether the policy is evaluated during training or after it."""
         return bool(self.evaluate_every or self.verdict)

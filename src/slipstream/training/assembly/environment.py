@@ -110,7 +110,7 @@ def make_environment(
         time_limit=run.time_limit if training else 0,
         outputs=outputs,
         same_step=training and run.autoreset == "same_step",
-        single=run.is_search,
+        single=run.is_search or (training and run.group_size > 1),
     )
     if training and objects.stand_in is not None:
         asked = replace(asked, env=objects.stand_in, kwargs={})

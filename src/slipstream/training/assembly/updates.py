@@ -49,7 +49,7 @@ def make_kl_control(run: Run) -> StepSize | None:
     desired = vars(run.algo).get("desired_kl") if find_algorithm(run.algorithm).prepare else 0
     if not desired:
         return None
-    return StepSize(desired, run.first_step + run.critic_steps if run.teacher else 0)
+    return StepSize(desired, run.actor_start)
 
 
 def get_rate_factor(run: Run, store: Store) -> float:

@@ -44,7 +44,7 @@ class Imitation:
     @property
     def actor_steps(self) -> int:
         """The steps since the actor may move; negative before."""
-        return self.policy.snapshot.steps - self.run.cloning_steps - self.run.critic_steps
+        return self.policy.snapshot.steps - self.run.actor_start
 
     @property
     def weight(self) -> float:
