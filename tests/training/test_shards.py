@@ -105,7 +105,7 @@ def test_the_cores_go_where_the_time_does() -> None:
     assert cheap.worker_count + cheap.split.shards < 32
     assert usual.split.shards > 2
     assert slow.split.shards == 1
-    assert plan_on(64, 20e-6, split={"shards": 2}).worker_count < usual.worker_count
+    assert plan_on(64, 20e-6, split={"shards": 1}).worker_count < usual.worker_count
     assert plan_on(64, 20e-6, workers=3).split.shards == 1
 
 

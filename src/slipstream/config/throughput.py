@@ -19,7 +19,7 @@ FORWARD_FRACTION = 1 / 3  # of a gradient
 
 @dataclass(frozen=True)
 class Costs:
-    """Seconds of one core. A plan measures the first two; the others vary little with the environment.
+    """Seconds of one core. A plan measures the first two; the others are from a Xeon at 2.0 GHz.
 
     Attributes:
         step: of one environment among many.
@@ -35,13 +35,13 @@ class Costs:
 
     step: float
     gradient: float
-    call: float = 60e-6
-    rollout: float = 500e-6
-    update: float = 40e-6
-    shard: float = 10e-6
-    sample: float = 0.5e-6
-    part: float = 100e-6
-    thread: float = 400e-6
+    call: float = 80e-6
+    rollout: float = 1.6e-3
+    update: float = 75e-6
+    shard: float = 22e-6
+    sample: float = 2.5e-6
+    part: float = 80e-6
+    thread: float = 1.9e-3
 
 
 def predict_actor_seconds(run: Run, costs: Costs) -> float:
