@@ -53,7 +53,7 @@ ABLATIONS: dict[tuple[str, Any], tuple[str, ...]] = {
     ("algo.group_size", 1): ("CrissCross", "LostSales"),
 }
 OTHERS = ("Cruise", "Maintenance", "Reactor", "Courier")
-OTHERS_OF_SUITE = ("pendulum", "acrobot", "mountain-car-continuous", "lander-continuous")
+OTHERS_OF_SUITE = ("pendulum", "acrobot", "lander-continuous")
 
 
 @dataclass(frozen=True)
