@@ -58,8 +58,10 @@ def penalize_saturation(head: Head, params: Tensor, mask: Tensor | None, barrier
     """
     excess = (params[..., head.choices : head.outputs].abs() - 1).relu()
     penalty = 0.5 * bound * excess.square().sum(-1)
+    if not head.choices:
+        return penalty
     at = 0
-    for n in head.sizes if head.choices else ():
+    for n in head.sizes:
         logits = params[..., at : at + n]
         allowed = torch.ones_like(logits, dtype=torch.bool) if mask is None else mask[..., at : at + n]
         at += n
