@@ -151,12 +151,12 @@ def print_table(title: str, rows: Iterable[tuple[str, list[Job]]], only: list[st
         print(f"| {jobs[0].task} | {label} | {each} | {statistics.median(scores):.2f} | {seconds:.0f} |", flush=True)
 
 
-def list_scratch_jobs(task: str, seeds: int, *changes: tuple[str, Any]) -> list[Job]:
+def list_scratch_jobs(task: str, seeds: range, *changes: tuple[str, Any]) -> list[Job]:
     """List the runs of a task from scratch."""
     steps, options = SCRATCH[task]
     if task != "Expansion":  # only there can the verdict deliver another policy, which samples its actions
         options = (*options, ("verdict", False))
-    return [Job(task, seed, steps, (*options, *changes)) for seed in range(seeds)]
+    return [Job(task, seed, steps, (*options, *changes)) for seed in seeds]
 
 
 def describe_options(options: Options) -> str:
@@ -164,7 +164,7 @@ def describe_options(options: Options) -> str:
     return ", ".join(f"`{name} {value}`" for name, value in options)
 
 
-def list_clone_rows(seeds: int) -> list[tuple[str, list[Job]]]:
+def list_clone_rows(seeds: range) -> list[tuple[str, list[Job]]]:
     """List the runs that end soon after cloning."""
     quick: Options = (("backend", "thread"), ("verdict", False), ("cloning_steps", 5_000))
     sides: list[tuple[str, str, Options, bool]] = [
@@ -177,7 +177,7 @@ def list_clone_rows(seeds: int) -> list[tuple[str, list[Job]]]:
         ("Crowd", "one row layer", (*TABLE, ("net.row_hidden", (32,))), True),
     ]
     return [
-        (label, [Job(task, seed, 5_100, (*quick, *options), True, whitens) for seed in range(seeds)])
+        (label, [Job(task, seed, 5_100, (*quick, *options), True, whitens) for seed in seeds])
         for task, label, options, whitens in sides
     ]
 
@@ -198,9 +198,10 @@ def main() -> None:
     parts = ["scratch", "ablations", "rule", "clones", "others"]
     parser.add_argument("--parts", nargs="+", choices=parts, default=parts)
     parser.add_argument("--seeds", type=int, default=5)
+    parser.add_argument("--first-seed", type=int, default=0, help="skip the seeds below it, to complete a table")
     parser.add_argument("--only", nargs="+", choices=list(scoring.DEVELOPMENT), default=[])
     arguments = parser.parse_args()
-    seeds = arguments.seeds
+    seeds = range(arguments.first_seed, arguments.seeds)
     print(about())
     print("c: the clone was delivered; p: the peak of training; s: the policy samples its actions")
     if "scratch" in arguments.parts:
@@ -217,10 +218,7 @@ def main() -> None:
         ]
         print_table("change", rows, arguments.only)
     if "rule" in arguments.parts:
-        rows = [
-            ("naive rule", [Job(task, seed, from_rule=True) for seed in range(min(3, seeds))])
-            for task in scoring.DEVELOPMENT
-        ]
+        rows = [("naive rule", [Job(task, seed, from_rule=True) for seed in seeds[:3]]) for task in scoring.DEVELOPMENT]
         print_table("start", rows, arguments.only)
     if "clones" in arguments.parts:
         print_table("clone", list_clone_rows(seeds), arguments.only)

@@ -192,3 +192,50 @@ def test_a_misjudged_cost_and_missing_updates_are_reported(tmp_path: Path) -> No
     ).read_text()
     assert "--step-cost cheap may learn more" in log
     assert "planned updates" in log
+
+
+class Server(Regulator):
+    """A waiting regulator that logs its resets in a folder, and keeps its `shared` attribute there."""
+
+    def __init__(self, folder: str, shared: str, env_index: int = 0) -> None:
+        self.log = Path(folder, f"resets-{env_index}")
+        self.files = {
+            name: Path(folder, name if name == shared else f"{name}-{env_index}") for name in ("goal", "level")
+        }
+        self.is_seeded = shared != "nothing, but unseeded"
+        if shared == "port" and env_index:
+            raise OSError("the port is in use")
+
+    def _write(self, name: str, value: float) -> None:
+        draft = self.log.with_suffix(".draft")
+        draft.write_text(str(value))
+        draft.replace(self.files[name])
+
+    def reset(self, *, seed=None, options=None):
+        with self.log.open("a") as log:
+            log.write("x")
+        self._write("goal", random.Random(seed if self.is_seeded else None).random())
+        self._write("level", 0)
+        return np.float32([0]), {}
+
+    def step(self, action):
+        time.sleep(0.006)
+        level = float(self.files["level"].read_text()) + 1 + action
+        self._write("level", level)
+        return np.float32([level]), float(self.files["goal"].read_text()), False, False, {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("shared", "conflict"),
+    [("", ""), ("goal", "share state"), ("level", "share state"), ("port", "in use"), ("nothing, but unseeded", "")],
+)
+def test_waiting_simulators_are_compared_during_random_play(shared: str, conflict: str, tmp_path: Path) -> None:
+    request, objects = planning.make_request(Server, None, {"env_kwargs": {"folder": str(tmp_path), "shared": shared}})
+    facts = planning.make_plan(request, objects).facts
+    assert facts.waits
+    assert conflict in facts.conflict
+    assert bool(facts.conflict) == bool(conflict)
+    assert ((tmp_path / "resets-0").read_text() == "x") == (not shared)
+    low, high = facts.ranges
+    assert high - low <= 2 * probe.MAX_EXPENSIVE_STEPS  # the steps of a second copy are not among the facts

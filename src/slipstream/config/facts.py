@@ -110,6 +110,7 @@ class Facts:
         ordered: a discrete action is a quantity.
         costly_copies: a further copy is slow to open, or takes an `env_index`, which may name one of a few resources.
         batched_step_seconds: the cost of a cheap step among many, on a machine whose plan needs it; else 0.
+        action_seconds: the time in which what `init` names chooses an action.
     """
 
     actions: str
@@ -149,6 +150,7 @@ class Facts:
     ordered: bool = False
     costly_copies: bool = False
     batched_step_seconds: float = 0.0
+    action_seconds: float = 0.0
 
     @staticmethod
     def from_dict(values: dict[str, Any]) -> Facts:

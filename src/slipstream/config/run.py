@@ -449,7 +449,7 @@ class Run(Compatibility):
     @property
     def group_size(self) -> int:
         """The environments that share the seeds of their episodes: a hyperparameter that an algorithm may have."""
-        return int(vars(self.algo).get("group_size", 1))
+        return 1 if self.algo is None else int(vars(self.algo).get("group_size", 1))
 
     @property
     def has_whole_groups(self) -> bool:

@@ -70,6 +70,7 @@ class RandomPlay:
         separate: it is a batch of single-agent environments that can be reset one by one.
         first_steps: recorded for the test of shared state.
         samples: for the tests of tables.
+        action_seconds: the median time of choosing an action, where that is not done at random.
     """
 
     description: Description
@@ -93,6 +94,7 @@ class RandomPlay:
     separate: bool = False
     first_steps: RecordedSteps | None = None
     samples: Samples = field(default_factory=Samples)
+    action_seconds: float = 0.0
 
     @staticmethod
     def from_environment(env: Environment) -> RandomPlay:
@@ -201,6 +203,7 @@ def play(
                 env.encoder.view_floats(obs).ravel()[feature.place], posinf=0, neginf=0
             )
         env.encoder = replace(env.encoder, offset=tuple(origin.tolist()), scale=())
+        first_steps.offset = env.encoder.offset
     low, high = np.full((2, len(origin)), np.nan)
     total, length, begun = 0.0, 0, time.perf_counter()
     seen = _flatten_features(d, obs) if small else origin.copy()
@@ -268,9 +271,14 @@ def _encode_actions(head: distributions.Head, actions: Array) -> Array:
 def measure_step_cost(env: Environment, act: Callable[[Array, Array | None], Array], steps: int) -> RandomPlay:
     """Measure the cost of some steps, whose raw actions `act(obs, mask)` chooses."""
     played, (obs, mask) = RandomPlay.from_environment(env), env.reset()
+    seconds = []
     for _ in range(steps):
-        step = played.cost.time_step(env, act(obs, mask))
+        begun = time.perf_counter()
+        action = act(obs, mask)
+        seconds.append(time.perf_counter() - begun)
+        step = played.cost.time_step(env, action)
         obs, mask, played.steps = step.obs, step.mask, played.steps + env.agents
+    played.action_seconds = float(np.median(seconds))
     return played
 
 

@@ -3,28 +3,51 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from copy import deepcopy
+from copy import copy, deepcopy
+from dataclasses import replace
+from zlib import crc32
 
 from slipstream.rollout import Array, Environment, Step
 
-MAX_STEPS = 36
+MAX_STEPS = 2_500
 
 
 class RecordedSteps:
-    """The seeds, actions and outcomes of an environment's steps, from its next reset on."""
+    """The seeds, actions and outcomes of an environment's steps, from its next reset on.
+
+    Attributes:
+        offset: with which the observations were encoded, if that is not the environment's own.
+        mask: of the next action.
+    """
 
     def __init__(self, env: Environment) -> None:
         self.rngs = deepcopy(getattr(env, "rngs", []))
         self.steps: list[tuple[int, Array, int]] = []  # an action between the hashes of its mask and its outcome
+        self.offset: tuple[float, ...] = ()
+        self.mask: Array | None = None
+
+    @property
+    def is_full(self) -> bool:
+        """Whether further steps go unrecorded."""
+        return len(self.steps) >= MAX_STEPS
 
     def add_step(self, mask: Array | None, action: Array, step: Step) -> None:
         """Record a step whose action was chosen under `mask`."""
-        if len(self.steps) < MAX_STEPS:
+        self.mask = step.mask
+        if not self.is_full:
             self.steps.append((_hash_arrays(mask), action.copy(), _hash_outcome(step)))
 
+    def copy(self) -> RecordedSteps:
+        """Return the steps so far."""
+        copied = copy(self)
+        copied.steps = list(self.steps)
+        return copied
+
     def repeat_steps(self, env: Environment) -> Iterator[Step]:
-        """Make the recorded steps again, and yield them for as long as their outcomes are the same."""
+        """Make the recorded steps again, in any copy, and yield them for as long as their outcomes are the same."""
         vars(env)["rngs"][:] = deepcopy(self.rngs)
+        if self.offset:
+            vars(env)["encoder"] = replace(vars(env)["encoder"], offset=self.offset, scale=())
         _, mask = env.reset()
         for allowed, action, outcome in self.steps:
             if _hash_arrays(mask) != allowed:  # the action may be illegal now
@@ -40,4 +63,4 @@ def _hash_outcome(step: Step) -> int:
 
 
 def _hash_arrays(*arrays: Array | None) -> int:
-    return hash(b"".join(array.tobytes() for array in arrays if array is not None))
+    return crc32(b"".join(array.tobytes() for array in arrays if array is not None))

@@ -9,6 +9,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Generic, Protocol, TypeVar, cast
 
 import cloudpickle
@@ -57,6 +58,15 @@ class Remote(Generic[Held]):
             stdout=subprocess.PIPE,
             env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
         )
+        self.hold(make)
+
+    @classmethod
+    def prepare(cls, make: Callable[[], Held]) -> Remote[Held]:
+        """Start the process and import what `make` needs, without making the object; `hold` does that."""
+        return cls(cast(Callable[[], Held], partial(_make_nothing, make)))
+
+    def hold(self, make: Callable[[], Held]) -> None:
+        """Make the object; raises as `call`."""
         self._exchange(make, STARTING_SECONDS)
 
     def call(self, method: Callable[[Held], Answer]) -> Answer:
@@ -89,6 +99,10 @@ class Remote(Generic[Held]):
                 self.process.communicate(timeout=CLOSING_SECONDS)
             self.process.kill()
             self.process.wait()
+
+
+def _make_nothing(make: object) -> None:
+    """Do nothing; unpickling `make` has imported its modules."""
 
 
 def serve() -> None:

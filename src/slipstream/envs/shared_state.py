@@ -72,7 +72,7 @@ class Repetition:
 
     def __init__(self, env: Environment, first_steps: RecordedSteps | None, step_seconds: float) -> None:
         """Make the steps before the other copy is opened."""
-        self.count = _count_compared_steps(step_seconds)
+        self.count = count_compared_steps(step_seconds)
         long_enough = first_steps is not None and len(first_steps.steps) >= self.count + self.count // 2
         self.same_steps = first_steps.repeat_steps(env) if first_steps and long_enough else iter(())
         self.repeats_alone = len(list(islice(self.same_steps, self.count // 2))) == self.count // 2
@@ -87,7 +87,8 @@ class Repetition:
         return self.repeats_alone
 
 
-def _count_compared_steps(step_seconds: float) -> int:
+def count_compared_steps(step_seconds: float) -> int:
+    """Count the steps over which a disturbance is looked for."""
     return int(np.clip(COMPARISON_SECONDS / max(step_seconds, 1e-6), MIN_COMPARED_STEPS, MAX_COMPARED_STEPS))
 
 
@@ -105,7 +106,7 @@ def find_shared_state(
     """
     deadline = time.monotonic() + seconds
     step_seconds = max(step_seconds, 1e-6)
-    steps = _count_compared_steps(step_seconds)
+    steps = count_compared_steps(step_seconds)
     generators = get_global_generators()
     alone = _record_trajectory(player, None, steps)
     for confirmed in range(CONFIRMATIONS):

@@ -35,6 +35,17 @@ class StepCost:
         self.samples.append((cpu, wall - cpu if blocked else 0.0))
         return step
 
+    @property
+    def mean_seconds(self) -> float:
+        """The plain mean of the steps so far, of which there is at least one."""
+        samples = list(self.samples)  # another thread may add some
+        return sum(map(sum, samples)) / len(samples)
+
+    def has_waited(self, steps: int) -> bool:
+        """Tell whether each of the last steps has mostly waited."""
+        last = self.samples[-steps:]
+        return len(last) == steps and all(waited > max(2 * computed, MIN_WAIT_SECONDS) for computed, waited in last)
+
     def _select_settled(self) -> list[tuple[float, float]]:
         return sorted(self.samples[len(self.samples) // 2 :], key=sum)[:-1]
 

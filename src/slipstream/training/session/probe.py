@@ -5,9 +5,9 @@ from __future__ import annotations
 import dataclasses
 import json
 import tempfile
-import time
+import threading
 from collections.abc import Callable
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -28,17 +28,17 @@ from slipstream.config.time_limits import get_time_limit
 from slipstream.config.values import Json
 from slipstream.envs import history, random_play, registry
 from slipstream.envs.action_order import is_action_ordered
+from slipstream.envs.concurrent_copy import ConcurrentCopy
 from slipstream.envs.core.goals import find_outermost_method
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.description import describe
 from slipstream.envs.random_play import RandomPlay
-from slipstream.envs.remote import Local, Remote
-from slipstream.envs.shared_state import Act, Player, Repetition, find_shared_state
-from slipstream.envs.space_changes import list_space_changes
+from slipstream.envs.remote import Remote
+from slipstream.envs.shared_state import Player
 from slipstream.envs.step_cost import MIN_TIMED_STEPS
 from slipstream.envs.tables.evidence import find_tables
 from slipstream.envs.turn_based.game import MAX_MOVES
-from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed, SlipstreamError, format_one_line
+from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed
 from slipstream.rollout import Environment
 from slipstream.store.checkpoint import write_file
 from slipstream.system.resources import measure_own_mib
@@ -47,7 +47,9 @@ from slipstream.training.assembly.features import list_features
 from slipstream.training.processes.keeper import KeeperPool
 from slipstream.training.processes.launcher import Launcher, announce_torch
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
+from slipstream.training.session import copy_comparison
 from slipstream.training.session.prepare import wait_for
+from slipstream.training.session.probe_actions import make_act
 from slipstream.training.workers.entry_points import use_heartbeat_file
 
 MAX_STEPS, MAX_EPISODES = 2_000, 300  # limits of random play; it also takes at most a twentieth of the budget
@@ -61,7 +63,6 @@ MAX_EXPENSIVE_STEPS, MAX_EXPENSIVE_SECONDS = 200, 2.5  # of random play
 TIME_FRACTION, MIN_HURRIED_STEPS = 0.05, 3  # of a limit of time, for random play; and its steps in any case
 MIN_HISTORY_STEPS = 100  # from which finding no use for the history is evidence
 MAX_MEAN_TO_RANGE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
-COSTLY_COPY_SECONDS = 0.2  # to open and reset one
 RETIMED_STEPS, MAX_RETIMED_SECONDS = 200, 5e-4
 BATCH_CALL_SECONDS = 15e-6  # of a step that many environments would share
 _sizes = WeakKeyDictionary[Environment, float]()  # MiB by which making it has grown the process
@@ -85,18 +86,28 @@ def _make_one_copy(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
     return run, env
 
 
-def play(run: Run, objects: UserObjects, env: Environment) -> RandomPlay:
-    """Play the steps from which a run's configuration is derived. The clock limits only expensive steps."""
+def play(
+    run: Run, objects: UserObjects, env: Environment, follow: Callable[[RandomPlay], None] = lambda _: None
+) -> RandomPlay:
+    """Play the steps from which a run's configuration is derived. The clock limits only expensive steps.
+
+    `follow` gets the record before each random step.
+    """
+
+    def is_enough(played: RandomPlay) -> bool:
+        follow(played)
+        return _costs_too_much(run, played)
+
     rng = np.random.default_rng(derive_seeds(run, Role.EVALUATION, 4))
     if run.init:  # random actions may harm a real machine
         with suppress(ConfigError):  # a source that does not fit is reported when its weights are taken
             is_safe = any(feature.may_step_exclusive_environment() for feature in list_features(run))
             if run.total_steps and (is_safe or not run.exclusive):
-                act = _make_act(run, objects, env)
+                act = make_act(run, objects, env)
                 return random_play.measure_step_cost(env, lambda obs, mask: act(obs, mask, rng), 2 * MIN_TIMED_STEPS)
         return RandomPlay.from_environment(env)
     steps = max(min(MAX_STEPS, run.total_steps // 20), 2 * MIN_TIMED_STEPS * env.agents) if run.total_steps else 0
-    played = random_play.play(env, steps, MAX_EPISODES, rng, partial(_costs_too_much, run))
+    played = random_play.play(env, steps, MAX_EPISODES, rng, is_enough)
     if (played.description.turns or played.description.two_players) and not played.returns and not run.exclusive:
         # a game that never ends is rejected now
         return random_play.play(env, MAX_MOVES + 1, 1, rng, lambda p: p.seconds > MAX_GAME_SECONDS)
@@ -119,91 +130,25 @@ def _is_expensive(run: Run, played: RandomPlay) -> bool:
     return bool(played.cost.expensive) if run.step_cost is None else run.step_cost == "expensive"
 
 
-def _make_act(run: Run, objects: UserObjects, env: Environment) -> Act:
-    """Return the probe's action function: the source in `init`, or else random play. A log lends its first action."""
-    if not run.init:
-        return lambda obs, mask, rng: random_play.sample_random_actions(env.head, env.agents, rng, mask)
-    for feature in list_features(run):
-        act = feature.make_probe_actor(objects, env)
-        if act is not None:
-            return act
-    from slipstream.training.trained.loading import load
-
-    policy = load(run.init, torso=objects.torso)
-    list_space_changes(policy.adapt_to_spaces(describe(env)), describe(env))
-    return lambda obs, mask, rng: policy.choose(obs, True, mask)
-
-
 def time_batched_step(run: Run, objects: UserObjects, env: Environment, facts: Facts) -> float:
     """Estimate `Facts.batched_step_seconds`. The bookkeeping of random play would dwarf a step of microseconds."""
     if run.exclusive or facts.waits or not 0 < facts.step_seconds < MAX_RETIMED_SECONDS:
         return facts.step_seconds
-    act = _make_act(run, objects, env)
+    act = make_act(run, objects, env)
     rng = np.random.default_rng(0)
     seconds = random_play.measure_step_cost(env, lambda obs, mask: act(obs, mask, rng), RETIMED_STEPS).cost.seconds
     assert seconds is not None
     return max(seconds - BATCH_CALL_SECONDS, seconds / 4)
 
 
-def _open_second_player(run: Run, objects: UserObjects) -> Player:
-    env = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 5), training=True, first=1)
-    return Player(env, partial(_make_act, run, objects, env), seed=1)
+def add_copy_costs(run: Run, objects: UserObjects, env: Environment, facts: Facts) -> Facts:
+    """Add what the first copy tells about the costs of further ones."""
+    return replace(facts, copy_mib=_sizes.get(env, 0.0), costly_copies=registry.takes_index(objects.env or run.env))
 
 
-def compare_copies(
-    run: Run,
-    objects: UserObjects,
-    env: Environment,
-    played: RandomPlay,
-    facts: Facts,
-    note: Callable[[Facts], None] = lambda _: None,
-) -> Facts:
-    """Add to the facts whether a second copy disturbs `env`, if training would open one.
-
-    The copy is opened where training would open it: in this process, or in its own. `note` gets the facts that hold
-    if this process never returns.
-    """
-    facts = replace(facts, copy_mib=_sizes.get(env, 0.0), costly_copies=registry.takes_index(objects.env or run.env))
-    alone = run.copies == 1 or (facts.waits if run.waits is None else run.waits)
-    only_one = run.exclusive or (run.workers == 1 and alone and run.copies in (1, Run.copies) and run.population == 1)
-    # Vectorized environments and the built-in families keep their copies apart themselves.
-    if only_one or not {"envs", "rngs"} <= set(vars(env)) or registry.find_family(objects.env or run.env).copies:
-        return facts
-    untested = replace(facts, unmeasured=facts.unmeasured | {"conflict": "the environment could not be stepped"})
-    if played.failures or not played.steps:
-        return untested
-    make = partial(_open_second_player, run, objects)
-    unopened = "a second environment cannot be opened beside the first"
-    note(untested)
-    with ExitStack() as cleanup, suppress(RunFailed):  # training reports an environment that keeps raising
-        repetition = Repetition(env, played.first_steps, facts.step_seconds)
-        try:
-            note(replace(facts, conflict=f"{unopened} (it hangs or crashes)"))
-            before = measure_own_mib()
-            begun = time.perf_counter()
-            other = Remote(make) if alone and run.backend == "process" else Local(make)
-            cleanup.callback(other.close)
-            other.call(Player.restart)
-        except Exception as error:
-            cause = error if isinstance(error, SlipstreamError) else f"{type(error).__name__}: {error}"
-            return replace(facts, conflict=f"{unopened} ({format_one_line(cause)})")
-        if isinstance(other, Local):  # the first copy has also paid for imports, and for data that copies share
-            own = max(0.0, measure_own_mib() - before)
-            facts = replace(facts, copy_mib=own, process_mib=max(0.0, facts.copy_mib - own))
-            if time.perf_counter() - begun > COSTLY_COPY_SECONDS:
-                facts = replace(facts, costly_copies=True)
-        note(untested)
-        if repetition.is_undisturbed_by(other):
-            return facts
-        player = Player(env, partial(_make_act, run, objects, env), seed=0)
-        seconds = max(3.0, 4 * TIME_FRACTION * get_time_limit(run))
-        conflict = find_shared_state(
-            player, other, facts.step_seconds, played.lengths, seconds, repetition.seems_unseeded
-        )
-        if conflict is not None:
-            return replace(facts, conflict=conflict)
-        return replace(facts, unmeasured=facts.unmeasured | {"conflict": "it ignores its seed, and time is short"})
-    return untested
+def compare_copies(run: Run, objects: UserObjects, env: Environment, played: RandomPlay, facts: Facts) -> Facts:
+    """Add to the facts whether a second copy disturbs `env`, after random play has ended."""
+    return copy_comparison.compare_copies(run, objects, env, played, add_copy_costs(run, objects, env, facts))
 
 
 def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
@@ -246,6 +191,7 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         penalizes_termination=played.penalizes_termination,
         waits=bool(played.cost.waits),
         step_seconds=played.cost.seconds or 0.0,
+        action_seconds=played.action_seconds,
         unmeasured=_list_unmeasured(run, played, bool(hidden)),
         lockstep=0 if _is_expensive(run, played) and not played.lengths else played.lockstep,
         vector_size=played.vector_size,
@@ -349,26 +295,85 @@ def computes_goal_rewards(env: Environment) -> bool:
     return describe(env).relabels and find_outermost_method(env.envs[0], "compute_reward") is not None  # type: ignore[attr-defined]
 
 
+class Examination:
+    """Finds the facts of an open environment, and writes down those that hold if this process never returns."""
+
+    def __init__(self, run: Run, objects: UserObjects, env: Environment, file: Path, algorithm: str | None) -> None:
+        self.run = run
+        self.objects = objects
+        self.env = env
+        self.file = file
+        self.algorithm = algorithm
+        self.goals = computes_goal_rewards(env)
+        self.lock = threading.RLock()
+        self.is_opening = False
+        self.note(collect_facts(run, RandomPlay.from_environment(env), self.goals))
+
+    def note(self, facts: Facts) -> None:
+        """Write the facts so far."""
+        with self.lock:
+            self.facts: Facts = facts
+            if self.is_opening:
+                facts = replace(facts, conflict=copy_comparison.HANGS)
+            write_file(self.file, json.dumps(dataclasses.asdict(facts)).encode())
+
+    def find_facts(self) -> Facts:
+        """Play at random, and compare two copies. Waiting simulators do both at the same time."""
+        run = self.run
+        may_wait = run.waits is not False and run.backend == "process" and not run.init
+        if not (may_wait and copy_comparison.needs_comparison(run, self.objects, self.env, waits=True)):
+            return self._compare_in_turns(*self._play())
+        make = partial(copy_comparison.open_second_player, run, self.objects)
+        with closing(ConcurrentCopy(make, self._note_opening)) as second:
+            played, facts = self._play(second.follow)
+            is_independent = False
+            with suppress(RunFailed):
+                is_independent = second.conclude(self.env)
+            if second.first_step is None:
+                return self._compare_in_turns(played, facts)
+            conflict = copy_comparison.describe_unopened(second.error) if second.error else ""
+            is_comparable = copy_comparison.has_process_for_each_copy(run, facts.waits) and not played.failures
+            if is_comparable and is_independent:
+                return facts
+            if is_comparable and second.proof.done() and second.remote is not None:
+                undisturbed = replace(played, lengths=second.list_undisturbed_lengths(played))
+                facts = self._compare_in_turns(undisturbed, facts, second.remote)
+                if not (conflict := facts.conflict):
+                    return facts
+        played, facts = self._play()  # the second copy may have disturbed the first time
+        return (
+            replace(facts, conflict=conflict) if conflict and is_comparable else self._compare_in_turns(played, facts)
+        )
+
+    def _note_opening(self, is_opening: bool) -> None:
+        with self.lock:
+            self.is_opening = is_opening
+            self.note(self.facts)
+
+    def _play(self, follow: Callable[[RandomPlay], None] = lambda _: None) -> tuple[RandomPlay, Facts]:
+        run = self.run
+        played = play(run, self.objects, self.env, follow)
+        facts = add_copy_costs(run, self.objects, self.env, collect_facts(run, played, self.goals))
+        self.note(facts)
+        asked = {"algorithm": self.algorithm, "total_steps": run.total_steps}
+        if facts.waits and not has_kernels(find_algorithm(rank_algorithms(facts, asked)[0][0])):
+            announce_torch()  # the CPU is idle while the copies are compared
+        if count_usable_cores() >= MIN_CORES and played.steps and not played.failures:
+            facts = replace(facts, batched_step_seconds=time_batched_step(run, self.objects, self.env, facts))
+        return played, facts
+
+    def _compare_in_turns(self, played: RandomPlay, facts: Facts, opened: Remote[Player] | None = None) -> Facts:
+        return copy_comparison.compare_copies(self.run, self.objects, self.env, played, facts, self.note, opened)
+
+
 def examine(run: Run, objects: UserObjects, file: Path, algorithm: str | None = None) -> None:
     """Write the facts from a worker process, at first those of the spaces alone. `algorithm` is the user's."""
-
-    def write(known: Facts) -> None:
-        write_file(file, json.dumps(dataclasses.asdict(known)).encode())
-
     use_heartbeat_file(file.parent / "workers")
     seed_worker(run, objects, derive_seeds(run, Role.EVALUATION, 3))
     run, env = open_environment(run, objects)
     with closing(env):
-        goals = computes_goal_rewards(env)
-        write(collect_facts(run, RandomPlay.from_environment(env), goals))
-        played = play(run, objects, env)
-        facts = collect_facts(run, played, goals)
-        asked = {"algorithm": algorithm, "total_steps": run.total_steps}
-        if facts.waits and not has_kernels(find_algorithm(rank_algorithms(facts, asked)[0][0])):
-            announce_torch()  # the CPU is idle while the copies are compared
-        if count_usable_cores() >= MIN_CORES and played.steps and not played.failures:
-            facts = replace(facts, batched_step_seconds=time_batched_step(run, objects, env, facts))
-        write(compare_copies(run, objects, env, played, facts, write))
+        examination = Examination(run, objects, env, file, algorithm)
+        examination.note(examination.find_facts())
 
 
 def run_in_worker(
