@@ -18,12 +18,13 @@ from slipstream.commands import cli
 from slipstream.commands.train_options import BOOLEANS, list_option_types, parse_train_arguments, train_options
 from slipstream.config import hints, portfolio
 from slipstream.config.completion import complete_run
-from slipstream.config.facts import Facts
+from slipstream.config.facts import Access, Facts
 from slipstream.config.files import load_config, run_to_dict
 from slipstream.config.plan import Source, list_values
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
-from slipstream.config.resolver import LAYOUT_OPTIONS, resolve_again
+from slipstream.config.request import Request
+from slipstream.config.resolver import LAYOUT_OPTIONS, resolve, resolve_again
 from slipstream.config.values import ALIASES, nest_options
 from slipstream.errors import ConfigError
 from slipstream.nets.kernels import library
@@ -189,3 +190,25 @@ def test_a_misspelt_option_of_the_portfolio_is_an_error(monkeypatch: pytest.Monk
     monkeypatch.setattr(portfolio, "load_portfolio", lambda: {"long horizon": {"any": {"algo.gama": 0.999}}})
     with pytest.raises(ConfigError, match=r"algo\.gama.*Did you mean 'algo\.gamma'"):
         portfolio.list_candidates(plan, "categorical")
+
+
+def test_each_algorithm_takes_its_own_part_of_an_intent() -> None:
+    skipped = {}
+    plan = plan_for("mine", {"algorithm": "sac"}, Facts("gaussian", dimensions=1))
+    candidates = portfolio.list_candidates(plan, "gaussian", skipped.__setitem__)
+    assert candidates["long horizon"] == {"algo.gamma": 0.999}
+    assert skipped["shared seeds"] == "sac has no algo.group_size"
+    assert skipped["evolution strategy"] == "algorithm is fixed"
+    of_impala = portfolio.list_candidates(
+        plan_for("mine", {"algorithm": "impala"}, Facts("categorical")), "categorical"
+    )
+    assert of_impala["long horizon"] == {"algo.gamma": 0.999, "algo.trace_lambda": 0.99}
+
+
+def test_a_slow_controller_gets_fewer_steps_of_cloning() -> None:
+    def count_steps(action_seconds: float) -> int:
+        request = Request("mine", {"init": "rule.py:act", "time_budget": 20}, inherited={"teacher": "controller"})
+        facts = Facts("categorical", step_seconds=1e-5, action_seconds=action_seconds)
+        return resolve(request, Access(), facts, plan_for("mine", {}, facts).machine).run.cloning_steps
+
+    assert count_steps(0.005) * 0.005 <= 20 / 4 < count_steps(0.0) * 0.005

@@ -19,9 +19,10 @@ from slipstream.commands import cli
 from slipstream.config.files import load_config
 from slipstream.config.run import UserObjects
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
-from slipstream.training.time_budget import budget
+from slipstream.training.time_budget import budget, champion, schedule
 from slipstream.training.time_budget.delivery import deliver
 from slipstream.training.time_budget.pilot import fly_pilot
+from slipstream.training.time_budget.turns import Trainer
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
 
@@ -48,9 +49,11 @@ def test_a_budget_that_is_killed_in_its_third_attempt_is_resumed(tmp_path: Path)
     assert ss.evaluate(run, 32).mean > 8
     summary = ss.resume(run, show="none").summary
     attempts, best = summary["attempts"], run / "attempts" / str(summary["best_attempt"])
-    assert [attempt["name"] for attempt in attempts] == ["default", "long horizon", "short horizon", "less noise"]
+    names = [attempt["name"] for attempt in attempts]
+    assert names == ["default", "long horizon", "shared seeds", "short horizon", "less noise"]
     assert all(attempt["steps"] >= 5_000 for attempt in attempts)
-    assert max(attempts, key=lambda attempt: attempt["score"])["number"] == summary["best_attempt"]
+    winner = attempts[summary["best_attempt"] - 1]
+    assert all(winner["score"] >= attempt["score"] - attempt["margin"] for attempt in attempts)
     assert ss.evaluate(run, 16).returns == ss.evaluate(best, 16).returns
     assert cli.run([*shlex.split(summary["command"])[1:], "--run", str(tmp_path / "again")]) == 0
     assert load_config(tmp_path / "again/config.yaml") == load_config(best / "config.yaml")
@@ -78,12 +81,18 @@ def started_launcher(tmp_path: Path) -> None:
 
 @pytest.mark.quiet
 @pytest.mark.usefixtures("started_launcher")
-def test_the_best_attempt_gets_the_rest_of_the_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(budget, "MIN_ATTEMPT_STEPS", 500)
+def test_the_best_attempt_is_continued_for_the_rest_of_the_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(schedule, "MIN_TURN_STEPS", 500)
+    monkeypatch.setattr(schedule, "MIN_TURN_SECONDS", 1.0)
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"frozen": {"algo.learning_rate": 1e-12}, "default": {}})
-    begun, result = time.monotonic(), ss.train(Match, time_budget=16, run=tmp_path / "run", show="none")
-    assert 10 < time.monotonic() - begun < 16 + MIN_TOLERANCE_SECONDS
-    assert [attempt["name"] for attempt in result.summary["attempts"]] == ["frozen", "default", "default, for longer"]
+    begun, result = time.monotonic(), ss.train(Match, time_budget=20, run=tmp_path / "run", show="none")
+    assert 13 < time.monotonic() - begun < 20 + MIN_TOLERANCE_SECONDS
+    frozen, default = result.summary["attempts"][:2]
+    assert (frozen["name"], frozen["last"], default["name"], default["last"]) == ("frozen", False, "default", True)
+    assert len(default["history"]) > len(frozen["history"])
+    assert len(json.loads((tmp_path / "run/attempts/2/parts.json").read_text())) == len(default["history"])
     assert result.verdict.mean > 8
 
 
@@ -137,7 +146,7 @@ def test_an_open_file_leaves_one_whole_attempt(
 def test_a_budget_whose_policy_cannot_be_delivered_returns_its_attempt(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(budget, "deliver", lambda *_: ["checkpoints"])
+    monkeypatch.setattr(champion, "deliver", lambda *_: ["checkpoints"])
     result = ss.train(Match, time_budget=60, total_steps=500, verdict=False, run=tmp_path, show="none")
     assert result.directory == tmp_path / "attempts" / "1"
     assert ss.load(result).steps == result.steps
@@ -162,7 +171,7 @@ def test_a_slow_start_is_not_taken_for_a_slow_environment() -> None:
 
 @pytest.mark.slow
 def test_an_attempt_that_is_continued_reports_its_whole_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(budget.TimeBudget, "_count_steps", lambda *_: 20_000)
+    monkeypatch.setattr(Trainer, "estimate_steps", lambda *_: 20_000)
     run = ss.train(Match, time_budget=15, verdict=False, run=tmp_path, show="none")
     assert run.steps > 25_000
     assert run.seconds * run.steps_per_second == pytest.approx(run.steps, rel=0.01)

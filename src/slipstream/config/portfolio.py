@@ -1,25 +1,138 @@
-"""The candidates that a time budget tries, from portfolio.yaml."""
+"""The candidates that a time budget tries, from portfolio.yaml, and their variants for more time or cores."""
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 
 from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.plan import Plan
+from slipstream.config.request import find_foreign_options, list_algorithms_with
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run
 from slipstream.config.values import Json, nest_options
 from slipstream.config.yaml_files import read_yaml
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, format_one_line
 
 SECTIONS = {"categorical": "discrete", "multi": "discrete", "mixed": "any"}  # by the kind of the policy's head
+MAX_WIDTH = 512
+
+
+@dataclass(frozen=True)
+class Learner:
+    """A kind of learner.
+
+    Attributes:
+        step_seconds: about what it adds to a step, beyond a policy gradient with a small MLP.
+        least_steps: fewer teach it too little for a place in a race.
+    """
+
+    name: str
+    step_seconds: float
+    least_steps: int
+
+
+POLICY_GRADIENT = Learner("policy gradient", 0.0, 0)
+SEARCH = Learner("search", 0.0, 150_000)
+OFF_POLICY = Learner("off-policy", 3e-4, 20_000)
+RECURRENT = Learner("recurrent", 1e-4, 50_000)
+TABLES = Learner("tables", 1.5e-4, 50_000)
+
+
+def classify_learner(run: Run) -> Learner:
+    """Return the kind of a run's learner."""
+    if run.is_search:
+        return SEARCH
+    if run.has_replay:
+        return OFF_POLICY
+    if run.net.core != "none":
+        return RECURRENT
+    return TABLES if run.net.has_tables else POLICY_GRADIENT
 
 
 def load_portfolio() -> Json:
     """Load the sections of options of each candidate."""
     return dict(read_yaml(Path(__file__).with_suffix(".yaml")))
+
+
+def list_candidates(
+    plan: Plan, actions: str, on_skip: Callable[[str, str], None] = lambda name, why: None
+) -> dict[str, Json]:
+    """Return the options of each candidate that suits the plan and differs from those before it, in their order.
+
+    The user's options stay as they are. `on_skip` gets the name of each other candidate, and the reason.
+
+    Raises:
+        ConfigError: a candidate has an unknown option, or a value of the wrong type.
+    """
+    candidates: dict[str, Json] = {}
+    runs: list[Run] = []
+    for name, sections in _add_other_network(load_portfolio(), plan).items():
+        intent = sections.get("any", {}) | sections.get(SECTIONS.get(actions, "continuous"), {})
+        if not intent and "any" not in sections:
+            on_skip(name, "it is for other actions")
+            continue
+        options = translate_intent(intent, plan)
+        try:
+            _check_intent(intent, plan, actions)
+            run = complete_run(resolve_again(plan, options).run)
+        except ConfigError as error:
+            on_skip(name, format_one_line(error))
+            continue
+        if plan.run.net.has_tables and not run.net.has_tables and "net.torso" not in options:
+            on_skip(name, "it has no network for tables")
+        elif run not in runs:
+            runs.append(run)
+            candidates[name] = options
+    return candidates
+
+
+def translate_intent(intent: Json, plan: Plan) -> Json:
+    """Return those of a candidate's options that its algorithm has, and that the user has not given.
+
+    Raises:
+        ConfigError: no algorithm has one of them.
+    """
+    algorithm = intent.get("algorithm", plan.run.algorithm)
+    for option, value in intent.items():  # a misspelt option must not pass for another algorithm's
+        owners = list_algorithms_with(option) if option.startswith("algo.") else [intent.get("algorithm", "ppo")]
+        run_from_dict({"algorithm": next(iter(owners), "ppo")} | nest_options({option: value}))
+    left_out = {*find_foreign_options(algorithm, intent), *_get_fixed_options(plan)}
+    return {option: value for option, value in intent.items() if option not in left_out}
+
+
+def widen_network(plan: Plan, run: Run) -> Json:
+    """Return the option that doubles the width of a run's MLP; it is empty where that cannot be done."""
+    hidden = [2 * width for width in run.net.hidden]
+    has_images = plan.facts is None or plan.facts.images
+    if run.is_search or has_images or plan.access.own_torso or "net.hidden" in _get_fixed_options(plan):
+        return {}
+    return {"net.hidden": hidden} if 0 < max(hidden, default=0) <= MAX_WIDTH else {}
+
+
+def _get_fixed_options(plan: Plan) -> Json:
+    return plan.request.inherited | plan.request.stated
+
+
+def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
+    """Raise ConfigError with the reason why a candidate cannot apply. Its first option defines it."""
+    if not intent:
+        return
+    defining = next(iter(intent))
+    facts = plan.facts
+    if defining in _get_fixed_options(plan):
+        raise ConfigError(f"{defining} is fixed")
+    if find_foreign_options(plan.run.algorithm, {defining: None}):
+        raise ConfigError(f"{plan.run.algorithm} has no {defining}")
+    if intent.get("algorithm") == "dqn" and actions != "categorical":
+        raise ConfigError("dqn needs a single discrete action")
+    if defining == "algo.group_size" or intent.get("algorithm") == "cmaes":
+        if facts is None:
+            raise ConfigError("it is for environments without a preset")
+        if facts.agents > 1 or facts.vector_size or facts.images:
+            raise ConfigError("it needs one agent without images, in environments that are reset one by one")
 
 
 def _add_other_network(portfolio: Json, plan: Plan) -> Json:
@@ -30,28 +143,3 @@ def _add_other_network(portfolio: Json, plan: Plan) -> Json:
         return portfolio | {"flat observation": {"any": {"net.torso": "mlp"}}}
     first, *others = portfolio.items()
     return dict([first, ("tables", {"any": {"net.torso": "table"}}), *others])
-
-
-def list_candidates(plan: Plan, actions: str) -> dict[str, Json]:
-    """Return the options of each candidate that suits the plan and differs from those before it, in their order.
-
-    The user's options stay as they are. A candidate's first option defines it, so stating that one rules it out.
-
-    Raises:
-        ConfigError: a candidate has an unknown option, or a value of the wrong type.
-    """
-    fixed, candidates, runs = plan.request.inherited | plan.request.stated, {}, list[Run]()
-    portfolio = _add_other_network(load_portfolio(), plan)
-    for name, sections in portfolio.items():
-        options = sections.get("any", {}) | sections.get(SECTIONS.get(actions, "continuous"), {})
-        if next(iter(options), None) in fixed or (options.get("algorithm") == "dqn" and actions != "categorical"):
-            continue
-        run_from_dict({"algorithm": "ppo"} | nest_options(options))  # a misspelt option must not pass for a conflict
-        options = {option: value for option, value in options.items() if option not in fixed}
-        with suppress(ConfigError):
-            run = complete_run(resolve_again(plan, options).run)
-            loses_tables = plan.run.net.has_tables and not run.net.has_tables and "net.torso" not in options
-            if run not in runs and not loses_tables:
-                runs.append(run)
-                candidates[name] = options
-    return candidates

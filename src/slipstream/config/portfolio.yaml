@@ -1,10 +1,18 @@
-# The attempts of a time budget, in order. Written by `python -m benchmarks.learning.suite.portfolio`.
+# The candidates of a time budget, in order; `python -m benchmarks.learning.suite.portfolio` ranks them.
+# The first option states the intent. An algorithm takes those further hyperparameters that it has.
 default:
   any: {}
+evolution strategy:
+  any:
+    algorithm: cmaes
 long horizon:
   any:
     algo.gamma: 0.999
     algo.gae_lambda: 0.99
+    algo.trace_lambda: 0.99
+shared seeds:
+  any:
+    algo.group_size: 4
 off-policy:
   discrete:
     algorithm: dqn
@@ -29,17 +37,19 @@ exploration bonus:
     explore_until: 1.0e+30
   discrete:
     algo.entropy: 0.02
+short horizon:
+  any:
+    algo.gamma: 0.9
+    algo.gae_lambda: 0.8
+    algo.trace_lambda: 0.8
+  discrete:
+    algo.entropy: 0.01
 LSTM with a short horizon:
   any:
     net.core: lstm
     algo.gamma: 0.9
     algo.gae_lambda: 0.5
-  discrete:
-    algo.entropy: 0.01
-short horizon:
-  any:
-    algo.gamma: 0.9
-    algo.gae_lambda: 0.8
+    algo.trace_lambda: 0.5
   discrete:
     algo.entropy: 0.01
 less noise:

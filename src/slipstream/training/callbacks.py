@@ -43,11 +43,16 @@ class Episode:
     info: Json = field(default_factory=dict, compare=False)
 
 
+class ChangeRefused(ConfigError):
+    """A callback has asked for a change that the owner of its run rules out."""
+
+
 class Progress:
     """A running training as callbacks see it: its current figures, and requests to it."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, refused_changes: dict[str, str] | None = None) -> None:
         self.context = context
+        self.refused_changes = refused_changes or {}
         self.ending: str | None = None  # the reason given to `stop`; it outlasts a segment
 
     @property
@@ -118,6 +123,8 @@ class Progress:
         """
         context = self.context
         changes = {**(context.next_options or {}), **nest_options(settings)}
+        for name in changes.keys() & self.refused_changes.keys():
+            raise ChangeRefused(f"{name}: {self.refused_changes[name]}")
         check_resumed(context.run, complete_run(run_from_dict(changes, context.run)))
         context.next_options, context.stop_reason = changes, "to continue with other options"
 
@@ -136,6 +143,7 @@ class Callbacks(Service):
         """
         self.of: dict[str, list[Callback]] = {name: [] for name in EVENTS}
         self.should_stop: StopRule | None = None  # asked at every poll, as updates may be minutes apart
+        self.refused_changes: dict[str, str] = {}  # the options that `Progress.change` refuses, and why
         self.version = 0  # that `on_update` has seen
         lists = (each if isinstance(each, Iterable) else [each] for each in objects if each is not None)
         for thing in (thing for each in lists for thing in each):
@@ -159,7 +167,7 @@ class Callbacks(Service):
         if "progress" in vars(self):
             self.progress.context = context
         else:
-            self.progress: Progress = Progress(context)
+            self.progress: Progress = Progress(context, self.refused_changes)
 
     def start(self, context: Context) -> None:
         """See `Service.start`."""

@@ -1,10 +1,11 @@
-"""Opens a stored run again: a single run, a population, or an interrupted time budget."""
+"""Opens a stored run again: a single run, a population, or a time budget."""
 
 from __future__ import annotations
 
 import json
 import os
 import statistics
+import warnings
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -23,6 +24,7 @@ from slipstream.envs import registry
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, explain_read_errors, quote_shell_word
 from slipstream.store import checkpoint
+from slipstream.store.run_lock import hold_directory
 from slipstream.training import requeue
 from slipstream.training.assembly.user_objects import load_user_objects, override_env_kwargs, write_user_objects
 from slipstream.training.pending import Pending
@@ -32,14 +34,17 @@ from slipstream.training.session.conclusion import TIME_FRACTION
 from slipstream.training.session.planning import describe_machine, find_access, name_opponent
 from slipstream.training.session.result import Result
 from slipstream.training.time_budget.budget import TimeBudget
-from slipstream.training.time_budget.ledger import Ledger, read_unfinished
+from slipstream.training.time_budget.ledger import Ledger, read_ledger
 
 
 def repeat_request(
     directory: Path, request: Request, objects: UserObjects, env: object, segments: Segments
 ) -> Result | Pending:
     """Answer the call of `train` that once began this run: with its result if it has finished, or else continue it."""
-    if read_unfinished(directory):
+    ledger = read_ledger(directory)
+    if ledger is not None and (seconds := parse_duration(request.stated.get("time_budget", 0))) > ledger.seconds:
+        _raise_budget(directory, ledger, seconds)
+    if ledger is not None and not ledger.finished:
         decided = ("time_budget", "init", *KWARGS)
         changes = {name: value for name, value in request.stated.items() if name not in decided}
     else:
@@ -66,8 +71,9 @@ def reopen_run(
     given = UserObjects()
     if "against" in settings:
         settings["against"] = name_opponent(settings["against"], given)
-    ledger = read_unfinished(directory)
-    if ledger is not None:
+    ledger = read_ledger(directory)
+    asks_for_time = set(settings) == {"time_budget"} and parse_duration(settings["time_budget"])
+    if ledger is not None and (not ledger.finished or (asks_for_time and _can_go_on(directory, ledger))):
         objects = replace(load_user_objects(run, env, torso), against=given.against)
         return Pending(_reopen_budget(directory, ledger, objects, settings, segments))
 
@@ -82,6 +88,27 @@ def reopen_run(
     if old.population > 1:
         return Pending(_reopen_population(directory, old, objects, settings, segments))
     return Pending(segments.resume(directory, objects, settings))
+
+
+def _can_go_on(directory: Path, ledger: Ledger) -> bool:
+    """Tell whether more time serves a finished budget. A new champion would replace what `resume` has trained since."""
+    stored = checkpoint.list_checkpoints(directory)
+    is_champion = bool(stored) and checkpoint.get_sort_key(stored[-1])[0] == ledger.champion.summary.get("steps")
+    has_steps = "total_steps" in ledger.restore_inputs()[0].stated
+    is_open = any(not attempt.done for attempt in ledger.attempts)
+    return is_champion and is_open and not (has_steps or ledger.is_satisfied)
+
+
+def _raise_budget(directory: Path, ledger: Ledger, seconds: float) -> None:
+    """Give a budget the larger time of a call that is repeated."""
+    if ledger.finished and not _can_go_on(directory, ledger):
+        command = f"slipstream resume {quote_shell_word(directory)} --time-budget {seconds - ledger.seconds:g}"
+        warnings.warn(f"{directory} has finished, so this is its result; `{command}` trains it further", stacklevel=4)
+        return
+    with hold_directory(directory):
+        ledger.seconds = seconds
+        ledger.reopen()
+        ledger.write(directory)
 
 
 def _require_run_directory(path: Path) -> None:
@@ -143,10 +170,11 @@ def _reopen_population(
 def _reopen_budget(
     directory: Path, ledger: Ledger, objects: UserObjects, settings: Json, segments: Segments
 ) -> TimeBudget:
-    """Continue an interrupted time budget for the time that it has left, or for a new `time_budget`."""
+    """Continue a time budget for the time that it has left, or for a new `time_budget`."""
     request, facts = ledger.restore_inputs()
     if seconds := parse_duration(settings.pop("time_budget", 0)):
         ledger.seconds = ledger.used + seconds
+        ledger.reopen()
     if objects.env is not None and objects.env == request.env:
         objects.env = None
     env = objects.env or request.env

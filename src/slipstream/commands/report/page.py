@@ -18,6 +18,7 @@ from slipstream.commands.compare.one_run import read_json
 from slipstream.commands.report import charts
 from slipstream.commands.report.charts import Chart, Groups
 from slipstream.commands.report.family import draw_family_tree
+from slipstream.commands.report.race import make_race_chart
 from slipstream.commands.report.run_files import RunFiles, group_runs, list_commands
 from slipstream.config.source_files import hide_folders
 from slipstream.config.values import Json
@@ -186,7 +187,8 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
     if len(runs) == 1 and (tree := draw_family_tree(first.directory)):
         add("population", "Population", render_part("family", tree))
     if len(runs) == 1:
-        add_chart_section("attempts", "Attempts", [], _list_attempts(first))
+        budget = read_json(first.directory / "budget.json")
+        add_chart_section("attempts", "Attempts", [make_race_chart(budget)], _list_attempts(budget))
         add_chart_section("weights", "Linear weights", [], _render_linear_weights(first))
         add_chart_section("episode", "One episode", charts.plot_episode(first))
     add_chart_section("environment", "Means of the environment's info", make_line_charts(said_in_info))
@@ -248,9 +250,8 @@ def _show_verdict(left: RunFiles) -> str:
     return f'<div class="verdict">{"".join(f"<p>{text}</p>" for text in paragraphs)}</div>' if lines else ""
 
 
-def _list_attempts(left: RunFiles) -> str:
-    """Tabulate the attempts of a time budget."""
-    state = read_json(left.directory / "budget.json")
+def _list_attempts(state: Json) -> str:
+    """Tabulate the attempts of a time budget, and the user's rules."""
     rows = [
         [
             f"{attempt['number']}: {attempt['name']}" + " (delivered)" * (attempt["number"] == state["best"]),
@@ -260,11 +261,10 @@ def _list_attempts(left: RunFiles) -> str:
         ]
         for attempt in state.get("attempts", [])
     ]
-    return (
-        render_part("tried", render_table(["attempt", "steps", "time", "validation return"], rows, "Attempts"))
-        if rows
-        else ""
-    )
+    rows += [[name, DASH, DASH, format_number(score)] for name, score in state.get("rules", {}).items()]
+    if not rows:
+        return ""
+    return render_part("tried", render_table(["attempt", "steps", "time", "last validation return"], rows, "Attempts"))
 
 
 def _render_linear_weights(left: RunFiles) -> str:

@@ -24,7 +24,7 @@ from slipstream.training.assembly.environment import find_spare_index
 from slipstream.training.assembly.user_objects import find_unsendable
 from slipstream.training.evaluation import players
 from slipstream.training.evaluation.finished_run import FinishedRun
-from slipstream.training.evaluation.rounds import TEST_SEEDS, VALIDATION_SEEDS, Played, Quota, Rounds
+from slipstream.training.evaluation.rounds import Played, Quota, Rounds
 
 DETERMINISTIC = "deterministic"
 SAMPLED = "sampled"
@@ -48,43 +48,39 @@ class VerdictLimits:
     Attributes:
         seconds: the limit of wall time.
         refusal: why no fresh episode is to be played at all.
-        validation: only the policy is measured, on other seeds than those of a verdict.
-        max_steps: truncates an episode; 0: by what the time allows.
-        cores: 0: all.
         parallel_runs: like this one, whose environments were open at the same time.
         reserved: the time is set aside anyway, so the policy plays `MANY_EPISODES`.
     """
 
     seconds: float
     refusal: str = ""
-    validation: bool = False
-    max_steps: int = 0
-    cores: int = 0
     parallel_runs: int = 1
     reserved: bool = False
     should_stop: Callable[[], bool] = lambda: False
 
 
-def list_quotas(finished: FinishedRun, validation: bool) -> dict[str, Quota]:
+def list_own_players(finished: FinishedRun) -> dict[str, players.StoredPolicy]:
+    """List the players among which a run's policy is chosen."""
+    saved = {DETERMINISTIC: finished.final_policy, CLONE: finished.clone, PEAK: finished.peak}
+    own = {name: _make_player(finished, policy) for name, policy in saved.items() if policy is not None}
+    if finished.clone is None or not is_value_based(finished.run):  # whose samples are epsilon-greedy
+        own[SAMPLED] = replace(own[DETERMINISTIC], deterministic=False)
+    return own
+
+
+def _make_player(finished: FinishedRun, saved: SavedPolicy) -> players.StoredPolicy:
+    return players.StoredPolicy(finished.run, finished.objects, saved, deterministic=True)
+
+
+def list_quotas(finished: FinishedRun) -> dict[str, Quota]:
     """List the players of the first rounds, the most important first."""
     run = finished.run
-    episodes = MANY_EPISODES if validation else POLICY_EPISODES
-
-    def make_quota(saved: SavedPolicy, deterministic: bool = True) -> Quota:
-        return Quota(players.StoredPolicy(run, finished.objects, saved, deterministic), episodes, traced=True)
-
-    quotas = {DETERMINISTIC: make_quota(finished.final_policy)}
-    if finished.clone is not None:
-        quotas[CLONE] = make_quota(finished.clone)
-    if finished.peak is not None:
-        quotas[PEAK] = make_quota(finished.peak)
-    if not validation:
-        quotas |= {name: Quota(rule.make, episodes, traced=True) for name, rule in finished.rules.items()}
-    if finished.clone is None or not is_value_based(run):  # whose samples are epsilon-greedy
-        quotas[SAMPLED] = make_quota(finished.final_policy, deterministic=False)
-    if validation:
-        return quotas
-    quotas |= {name: make_quota(saved) for name, saved in finished.kept_policies.items()}
+    own = list_own_players(finished)
+    makers: dict[str, players.MakePlayer] = {name: make for name, make in own.items() if name != SAMPLED}
+    makers |= {name: rule.make for name, rule in finished.rules.items()}
+    makers |= own
+    makers |= {name: _make_player(finished, saved) for name, saved in finished.kept_policies.items()}
+    quotas = {name: Quota(make, POLICY_EPISODES, traced=True) for name, make in makers.items()}
     if not run.init:  # random actions may harm what is being fine-tuned
         assert finished.env is not None
         quotas[players.RANDOM_PLAY] = Quota(players.Player, BASELINE_EPISODES)
@@ -110,12 +106,11 @@ def plan_rounds(finished: FinishedRun, limits: VerdictLimits, quotas: dict[str, 
         environments = 1
     if find_unsendable(objects, rules=rules):
         run = replace(run, backend="thread")
-    processes = _count_processes(run.backend, bool(run.waits), limits.cores, environments)
+    processes = _count_processes(run.backend, bool(run.waits), environments)
     steps_of_player = affordable_steps / len(quotas) / 2
     wanted_copies = steps_of_player / usual_length if usual_length else 4 / processes
     copies = int(np.clip(wanted_copies, 1, min(run.copies, environments // processes, MAX_COPIES)))
     max_steps = min(MAX_EPISODE_STEPS, max(2 * max(lengths, default=1), int(steps_of_player / copies)))
-    max_steps = limits.max_steps or max_steps
     tested_steps = 0
     is_users_code = registry.find_family(objects.env or run.env).wraps
     if is_users_code and affordable_steps >= MIN_ROUNDS_FOR_TEST * copies * usual_length:
@@ -129,16 +124,15 @@ def plan_rounds(finished: FinishedRun, limits: VerdictLimits, quotas: dict[str, 
         deadline=time.monotonic() + limits.seconds + START_SECONDS * (run.backend == "process"),
         should_stop=limits.should_stop,
         tested_steps=tested_steps,
-        seed_key=VALIDATION_SEEDS if limits.validation else TEST_SEEDS,
     )
 
 
-def _count_processes(backend: str, waits: bool, cores: int, environments: int) -> int:
+def _count_processes(backend: str, waits: bool, environments: int) -> int:
     if waits:  # a simulator that waits needs no core
         return min(environments, MAX_PROCESSES)
     if backend == "thread":
         return 1
-    return min(environments, cores or count_usable_cores(), MAX_PROCESSES)
+    return min(environments, count_usable_cores(), MAX_PROCESSES)
 
 
 def play_first_rounds(rounds: Rounds, quotas: dict[str, Quota]) -> Played:

@@ -38,7 +38,6 @@ from slipstream.training.evaluation.fresh_episodes import (
 from slipstream.training.evaluation.repeats import count_distinct, drop_repeats, is_one_episode
 from slipstream.training.evaluation.rounds import Played
 from slipstream.training.evaluation.verdict import Verdict
-from slipstream.watch.intervals import estimate_margin
 from slipstream.watch.wrong_behaviour import is_far_below
 
 FEW_EPISODES = 8
@@ -67,10 +66,15 @@ def pass_verdict(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
             lacks_rule=can_have_rule and not finished.rules,
         )
         verdict = replace(verdict, advice=advise(finished, verdict))
+    write_verdict(finished, verdict)
+    return verdict
+
+
+def write_verdict(finished: FinishedRun, verdict: Verdict) -> None:
+    """Leave a verdict in the run's directory, where it decides which policy is loaded."""
     with suppress(OSError):
         kept = verdict.to_dict() | {"version": finished.state["version"]}
         write_file(finished.directory / checkpoint.VERDICT_FILE, json.dumps(kept, indent=1).encode())
-    return verdict
 
 
 def _measure_policy(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
@@ -92,24 +96,22 @@ def _describe_failure(error: SlipstreamError) -> str:
 
 def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdict | None:
     """Return None if the time has not allowed a round of the policy."""
-    quotas = list_quotas(finished, limits.validation)
+    quotas = list_quotas(finished)
     if (rounds := plan_rounds(finished, limits, quotas)) is None:
         return None
     played = play_first_rounds(rounds, quotas)
     if DETERMINISTIC not in played.episodes:
         return None
-    estimates = _estimate_players(finished, played)
+    estimates = estimate_players(finished, played)
     if DETERMINISTIC not in estimates and CLONE not in estimates:
         require_completed(played.episodes[DETERMINISTIC], "the policy")
-    delivered = _choose_policy(finished, played, estimates)
+    delivered = choose_policy(finished, played, estimates)
     rules = [name for name in finished.rules if name in estimates]
     is_worth_more = limits.reserved or rules or estimates[delivered].catastrophe is not None
-    if is_worth_more and not (limits.validation or _is_one_episode(played)):
+    if is_worth_more and not _is_one_episode(played):
         play_further_rounds(rounds, {name: quotas[name] for name in (delivered, *rules)}, played)
-        estimates = _estimate_players(finished, played)
-    verdict = _summarize_fresh_episodes(finished, played, estimates, delivered)
-    if limits.validation:  # attempts are ranked by their means, with Student's margin
-        return replace(verdict, margin=keep_finite(estimate_margin(estimates[delivered].returns)))
+        estimates = estimate_players(finished, played)
+    verdict = summarize_fresh_episodes(finished, played, estimates, delivered)
     others = [name for name in quotas if name not in (DETERMINISTIC, SAMPLED, CLONE, PEAK, *finished.kept_policies)]
     verdict = _add_comparisons(verdict, finished, played, estimates, estimates[delivered], others)
     reported = [delivered, *(other.name for other in verdict.comparisons)]
@@ -122,7 +124,7 @@ def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdi
     return verdict
 
 
-def _estimate_players(finished: FinishedRun, played: Played) -> dict[str, Estimate]:
+def estimate_players(finished: FinishedRun, played: Played) -> dict[str, Estimate]:
     """Estimate each player that has a return. The catastrophes of training speak only against the run's policies."""
     own = (DETERMINISTIC, SAMPLED, CLONE, PEAK, *finished.kept_policies)
     earlier = dict.fromkeys(own, finished.earlier_returns)
@@ -148,7 +150,7 @@ def _is_one_episode(played: Played) -> bool:
     return is_one_episode(played.episodes[DETERMINISTIC], *others)
 
 
-def _choose_policy(finished: FinishedRun, played: Played, estimates: dict[str, Estimate]) -> str:
+def choose_policy(finished: FinishedRun, played: Played, estimates: dict[str, Estimate]) -> str:
     """Choose among deterministic actions, sampled actions, the peak of training and the clone."""
     if DETERMINISTIC not in estimates:
         return CLONE
@@ -199,9 +201,10 @@ def _summarize_estimate(own: Estimate) -> Verdict:
     )
 
 
-def _summarize_fresh_episodes(
+def summarize_fresh_episodes(
     finished: FinishedRun, played: Played, estimates: dict[str, Estimate], delivered: str
 ) -> Verdict:
+    """Make the verdict of the delivered player alone."""
     own = estimates[delivered]
     means = {name: estimate.interval.mean for name, estimate in estimates.items()}
     verdict = replace(

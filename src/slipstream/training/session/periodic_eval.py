@@ -102,7 +102,10 @@ class PeriodicEvaluation(Service):
 
     def summary(self) -> Json:
         """See `Service.summary`."""
-        return {"best_evaluation": best} if (best := self.context.best_evaluation) else {}
+        summary: Json = {"best_evaluation": best} if (best := self.context.best_evaluation) else {}
+        if 0 < self.context.run.evaluate_patience <= self.worse:
+            summary["out_of_patience"] = True
+        return summary
 
     def _begin(self) -> None:
         context = self.context

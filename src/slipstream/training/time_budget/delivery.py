@@ -77,7 +77,7 @@ def _copy_file(source: str, target: str) -> None:
 def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects) -> str:
     """Write the plain command, or the call, that trains the attempt again."""
     trained, request = load_config(attempt / "config.yaml"), plan.request
-    options = request.stated | options | {"workers": trained.workers}
+    options = request.stated | options | {"workers": trained.workers, "total_steps": trained.total_steps}
     plain = False
     with suppress(ConfigError):
         again = replace(resolve_again(plan, options | {"time_budget": 0.0}).run, precision=trained.precision)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import statistics
 import tempfile
 import time
 from collections.abc import Callable
@@ -12,12 +13,15 @@ from pathlib import Path
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import description
+from slipstream.store.checkpoint import SavedPolicy, list_checkpoints
 from slipstream.store.counters import Counter
 from slipstream.training.callbacks import Callbacks, Progress
+from slipstream.training.evaluation.finished_run import FinishedRun
 from slipstream.training.session.result import Result
 from slipstream.training.trials.trial import Trial
 
 ASSUMED_LEARNING_SECONDS = 1e-3  # for each environment step of an on-policy algorithm
+MIN_STEP_SECONDS = 1e-6
 
 
 @dataclass(frozen=True)
@@ -27,11 +31,20 @@ class Pilot:
     Attributes:
         speed: steps/s once it was learning.
         overhead: the seconds of its start and its end.
+        seconds: of its training.
+        step_seconds: of choosing an action and making a step.
+        episode_steps: the mean length of its episodes; 0 if none has ended.
+        policy: its last one.
     """
 
     speed: float
     overhead: float
     env: description.Description | None
+    run: Run
+    seconds: float
+    step_seconds: float
+    episode_steps: float
+    policy: SavedPolicy | None
 
 
 def fly_pilot(
@@ -75,6 +88,9 @@ def fly_pilot(
     with tempfile.TemporaryDirectory(prefix="slipstream-") as place:
         result = train(Trial("pilot", run, Path(place), objects, should_stop, callbacks, deadline))
         env = description.read_description(json.loads((result.directory / "parts.json").read_bytes())[0]["parts"])
+        finished = (
+            FinishedRun(result.directory, objects, result.summary) if list_checkpoints(result.directory) else None
+        )
     wall = time.monotonic() - marks[0][0]
     steps = max(1, result.steps - run.first_step)
     speed = steps / result.seconds
@@ -82,7 +98,16 @@ def fly_pilot(
         speed = (marks[-1][1] - marks[1][1]) / (marks[-1][0] - marks[1][0])
     elif not run.has_replay and (step_seconds or not result.steps):
         speed = max(speed, 1 / (2 * step_seconds + ASSUMED_LEARNING_SECONDS))
-    return Pilot(speed, max(wall - result.seconds, wall - steps / speed), env)
+    return Pilot(
+        speed,
+        max(wall - result.seconds, wall - steps / speed),
+        env,
+        run,
+        result.seconds,
+        max(MIN_STEP_SECONDS, result.summary["step_seconds"] * (env.agents if env else 1)),
+        statistics.fmean(finished.state["lengths"] or [0]) if finished else 0.0,
+        finished.final_policy if finished else None,
+    )
 
 
 def round_steps(steps: float) -> int:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import shutil
 import tempfile
 import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from slipstream.config.files import write_file
 from slipstream.config.run import UserObjects
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
+from slipstream.store.checkpoint import list_checkpoints
 from slipstream.training.cluster import connection
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard
@@ -36,8 +39,10 @@ class Desk:
         return self.said
 
 
-def _train_for_desk(trial: Trial, seconds: float, desk: Any) -> tuple[Result, dict[str, bytes]]:
-    """Train on a node, and return the result with the files of the run."""
+def _train_for_desk(
+    trial: Trial, seconds: float, files: dict[str, bytes], desk: Any
+) -> tuple[Result, dict[str, bytes]]:
+    """Train on a node, from the `files` of an earlier part if there are any. Return the result and the new files."""
     import ray
 
     last = 0.0
@@ -51,9 +56,22 @@ def _train_for_desk(trial: Trial, seconds: float, desk: Any) -> tuple[Result, di
 
     with tempfile.TemporaryDirectory() as place:
         deadline = time.monotonic() + seconds
+        _write_files(Path(place), files)
         result = replace(trial, directory=Path(place), should_stop=should_stop, deadline=deadline).train_here()
-        files = {str(file.relative_to(place)): file.read_bytes() for file in Path(place).rglob("*") if file.is_file()}
+        files = _read_files(Path(place))
     return replace(result, given=UserObjects()), files
+
+
+def _read_files(directory: Path) -> dict[str, bytes]:
+    return {
+        file.relative_to(directory).as_posix(): file.read_bytes() for file in directory.rglob("*") if file.is_file()
+    }
+
+
+def _write_files(directory: Path, files: dict[str, bytes]) -> None:
+    for name, content in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        write_file(directory / name, content, durable=False)
 
 
 def measure_capacity(address: str, device: str) -> tuple[int, int, int]:
@@ -72,7 +90,7 @@ def measure_capacity(address: str, device: str) -> tuple[int, int, int]:
 
 
 def train_on_node(trial: Trial, gpus: float = 0.0) -> Result:
-    """Train from the start on any node with room, and copy the run into the trial's directory. No callback is called.
+    """Train on any node with room, and copy the run back into the trial's directory. No callback is called.
 
     With a fraction of a GPU in `gpus`, Ray chooses the GPU and shows the trial only that.
 
@@ -83,7 +101,9 @@ def train_on_node(trial: Trial, gpus: float = 0.0) -> Result:
 
     desk = ray.remote(Desk).options(num_cpus=0).remote()
     options, should_stop = replace(trial.run, device="cuda") if gpus else trial.run, trial.should_stop
-    sent = Trial(trial.name, options, trial.directory, trial.objects), trial.deadline - time.monotonic()
+    earlier = _read_files(trial.directory) if list_checkpoints(trial.directory) else {}
+    bare = Trial(trial.name, options, trial.directory, trial.objects, changes=trial.changes)
+    sent = bare, trial.deadline - time.monotonic(), earlier
     resources = {"num_cpus": max(1, options.worker_count), "num_gpus": gpus}
     work = ray.remote(_train_for_desk).options(**resources, max_retries=0).remote(*sent, desk)
     why = ""
@@ -99,8 +119,10 @@ def train_on_node(trial: Trial, gpus: float = 0.0) -> Result:
         raise RunFailed(f"its node is gone ({type(e).__name__})") from None
     finally:
         ray.kill(desk)
-    discard(trial.directory, made=False)
-    for name, content in files.items():
-        (trial.directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (trial.directory / name).write_bytes(content)
+    if not earlier:
+        discard(trial.directory, made=False)
+    _write_files(trial.directory, {name: content for name, content in files.items() if earlier.get(name) != content})
+    for path in list_checkpoints(trial.directory):
+        if f"checkpoints/{path.name}/state.json" not in files:
+            shutil.rmtree(path, ignore_errors=True)
     return replace(result, directory=trial.directory, given=trial.objects)

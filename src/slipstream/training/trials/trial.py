@@ -10,6 +10,7 @@ from slipstream.config.completion import complete_run
 from slipstream.config.files import save_config
 from slipstream.config.plan import Plan
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
 from slipstream.training.assembly.user_objects import write_user_objects
@@ -27,6 +28,7 @@ class Trial:
         name: the trial's name in messages.
         deadline: the `time.monotonic` at which it ends in any case.
         plan: the sources and reasons of its options, which the run prints.
+        changes: further options with which it continues.
     """
 
     name: str
@@ -38,6 +40,7 @@ class Trial:
     deadline: float = math.inf
     show: str = "none"
     plan: Plan | None = None
+    changes: Json = field(default_factory=dict)
 
     def train_here(self) -> Result:
         """Train from the calling thread. A trial ends without a verdict.
@@ -49,8 +52,10 @@ class Trial:
             raise ConfigError("time_budget and population train several runs, so they are not for a single trial")
         callbacks = Callbacks()
         callbacks.should_stop = self.should_stop
-        for event, functions in (pair for others in self.callbacks for pair in others.of.items()):
-            callbacks.of[event] += functions
+        for others in self.callbacks:
+            callbacks.refused_changes |= others.refused_changes
+            for event, functions in others.of.items():
+                callbacks.of[event] += functions
         segments = Segments(self.show, None, callbacks, deadline=self.deadline)
         if not checkpoint.list_checkpoints(self.directory):
             run = complete_run(self.run)
@@ -60,7 +65,7 @@ class Trial:
             write_user_objects(self.directory, self.objects, run)
             return segments.start(run, replace(self.objects), self.directory, self.plan).run()
         copied = not (self.directory / "metrics.jsonl").exists()
-        segments.resume(self.directory, replace(self.objects), {"total_steps": self.run.total_steps})
+        segments.resume(self.directory, replace(self.objects), self.changes | {"total_steps": self.run.total_steps})
         if copied and (loaded := segments.session.context.loaded):  # with its source's episodes it would act alike
             loaded.workers = {i: file for i, file in loaded.workers.items() if i >= self.run.worker_count}
         return segments.run()

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import time
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.time_limits import get_time_limit
 from slipstream.envs.description import Description
 from slipstream.rollout import Array
 from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.features.cloning.clone import Clone
 from slipstream.training.features.cloning.losses import Examples
+from slipstream.training.features.cloning.options import MAX_TIME_FRACTION
 from slipstream.training.trained.policy import Policy
 
 ROUNDS = 4  # the controller itself acts in the first
 ROUND_UPDATES = 250
+OVERRUN = 1.4  # times the planned share of a limit of time, after which cloning ends
 
 
 @dataclass
@@ -36,15 +40,26 @@ class Dagger:
         self.returns: dict[str, list[float]] = {"controller": [], "clone": []}
         self.policy: Policy | None = None
         self.steps = 0
+        self.fits = 0
+        self.begun = time.monotonic()
+        self.seconds = OVERRUN * MAX_TIME_FRACTION * get_time_limit(run)
+
+    @property
+    def progress(self) -> float:
+        """The fraction of cloning that is over: of its steps, or of its time if the controller has become slow."""
+        if not self.steps:
+            return 0.0
+        return max(self.steps / self.run.cloning_steps, (time.monotonic() - self.begun) / self.seconds)
 
     @property
     def done(self) -> bool:
-        """Whether the steps of cloning are used up."""
-        return self.steps >= self.run.cloning_steps
+        """Whether the steps or the time of cloning are used up."""
+        return self.progress >= 1
 
     def choose_action(self, episode: LabelledEpisode, obs: Array, mask: Array | None, label: Array) -> Array | None:
         """Keep a batch of one labelled state. Return the clone's raw action, or None for the controller's."""
-        if self.steps and self.steps % -(-self.run.cloning_steps // ROUNDS) == 0 and not self.done:
+        if self._is_fit_due():
+            self.fits += 1
             self.clone.fit(self._gather_examples(), min(ROUND_UPDATES, self.steps))
             self.policy = self.clone.make_policy()
         if not episode.steps:
@@ -67,7 +82,15 @@ class Dagger:
 
     def finish(self) -> dict[str, bytes]:
         """See `Clone.finish`."""
+        self.clone.run = replace(self.run, cloning_steps=self.steps)
         return self.clone.finish(self._gather_examples(), self.returns)
+
+    def _is_fit_due(self) -> bool:
+        if not self.steps or self.done:
+            return False
+        by_steps = self.steps // -(-self.run.cloning_steps // ROUNDS)
+        by_time = int(ROUNDS * (time.monotonic() - self.begun) / self.seconds)
+        return max(by_steps, by_time) > self.fits
 
     def _gather_examples(self) -> Examples:
         obs, mask, label = map(np.stack, zip(*(step for e in self.episodes for step in e.steps), strict=True))

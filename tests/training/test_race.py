@@ -1,0 +1,262 @@
+"""The race of a time budget: its schedule, its choices, and the episodes on which it makes them."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import signal
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+import pytest
+from harness import finish, start, until
+from plants import Match, name_sign
+
+import slipstream as ss
+from slipstream.commands import cli
+from slipstream.commands.report.race import make_race_chart
+from slipstream.config.facts import Facts
+from slipstream.training.callbacks import Callbacks
+from slipstream.training.session.planning import make_plan, make_request
+from slipstream.training.time_budget import budget, race, schedule, standings, state
+from slipstream.training.time_budget.ledger import Attempt, Ledger, read_ledger
+from slipstream.training.time_budget.validation_set import SLOWNESS, START_SECONDS
+
+TWO = {"default": {}, "other": {"algo.gamma": 0.9}}
+QUICK = {"time_budget": 600, "total_steps": 600, "algorithm": "ppo", "show": "none"}
+
+
+def make_attempt(number: int, returns: list[float | None], learner: str = "a", gain: float = 0.0) -> Attempt:
+    attempt = Attempt(number, str(number), {}, 1, learner=learner, returns=returns)
+    standings.score_attempt(attempt, len(returns))
+    attempt.history = [[1.0, attempt.score - gain], [2.0, attempt.score]]
+    return attempt
+
+
+LUCK = np.random.default_rng(0).normal(0, 100, 40)
+
+
+def add_luck(mean: float, seed: int = 1) -> list[float | None]:
+    noise = np.random.default_rng(seed).normal(0, 1, len(LUCK))
+    return (LUCK + noise - noise.mean() + mean).tolist()
+
+
+def test_the_champion_is_replaced_by_a_paired_test() -> None:
+    champion = add_luck(0.0, seed=2)
+    assert standings.beats_champion(add_luck(1.0), champion, is_preferred=False)
+    assert not standings.beats_champion(add_luck(0.05), champion, is_preferred=False)
+    assert standings.beats_champion(add_luck(-0.05), champion, is_preferred=True)
+    assert not standings.beats_champion(add_luck(-1.0), champion, is_preferred=True)
+    assert not standings.beats_champion([None] * 20 + add_luck(50.0)[20:], champion, is_preferred=True)
+    assert not standings.beats_champion([], champion, is_preferred=True)
+
+
+def test_another_kind_of_learner_stays_until_it_is_clearly_worse() -> None:
+    members = [
+        make_attempt(1, add_luck(3.0)),
+        make_attempt(2, add_luck(2.0, 2)),
+        make_attempt(3, add_luck(0.0, 3), "b"),
+    ]
+    assert [each.number for each in standings.choose_entrants(members, 2, is_early=True)] == [1, 3]
+    assert [each.number for each in standings.choose_entrants(members, 2)] == [1, 2]
+    members[2] = make_attempt(3, add_luck(1.9, 3), "b")
+    assert [each.number for each in standings.choose_entrants(members, 2)] == [1, 3]
+
+
+@pytest.mark.parametrize(("gain", "finalists"), [(0.0, [1]), (5.0, [1, 2])])
+def test_a_finalist_that_is_catching_up_is_not_dropped(gain: float, finalists: list[int]) -> None:
+    entrants = [make_attempt(1, add_luck(3.0)), make_attempt(2, add_luck(0.0, 2), gain=gain)]
+    assert [each.number for each in standings.choose_finalists(entrants, 1)] == finalists
+
+
+class Simulation:
+    """A race of the real schedule and choices, whose clock, runs and validations are arithmetic.
+
+    Each lane has a clock of its own. A turn takes `OVERHEAD` seconds in which its cores do nothing.
+    """
+
+    OVERHEAD = 0.3
+
+    def __init__(self, cores: int, seconds: float, improves: bool, directory: Path, patch: pytest.MonkeyPatch) -> None:
+        self.time = self.busy = 0.0
+        self.improves = improves
+        facts = Facts("gaussian", features=4, dimensions=1, step_seconds=2e-5, length=200)
+        request, objects = make_request(Match, None, {"time_budget": seconds})
+        plan = make_plan(request, objects, examine=lambda *_: facts)
+        plan = replace(plan, machine=replace(plan.machine, cores=cores))
+        self.ledger = Ledger.for_plan(plan, seconds)
+        vars(self.ledger).update(
+            slots=cores, speed=4e4, speed_cores=2, step_seconds=2e-5, episode_steps=200, is_race=True
+        )
+        patch.setattr(state.BudgetState, "now", property(lambda _: self.time))
+        patch.setattr(state.BudgetState, "save", lambda _: None)
+        self.state = state.BudgetState(plan, objects, directory, self.ledger, "plain")
+        self.state.runner.map = self.run_lanes
+        trainer = budget.Trainer(self.state, Callbacks(), lambda _: None)
+        trainer.train = self.train
+        race.Race(self.state, trainer, self, budget.list_candidates(plan, "gaussian")).run()
+
+    def run_lanes(self, work: Any, items: Any, on_poll: Any) -> None:
+        begun, ends = self.time, []
+        for item in items:
+            self.time = begun
+            work(item)
+            ends.append(self.time)
+        self.time = max(ends)
+
+    def train(self, attempt: Attempt, cores: int, end: float, turns: object) -> None:
+        self.busy += cores * (end - self.time - self.OVERHEAD)
+        attempt.core_seconds += cores * (end - self.time)
+        self.time = end
+
+    def validate(self, attempt: Attempt, result: None) -> None:
+        attempt.validation_seconds = (self.ledger.validation.seconds - START_SECONDS) / SLOWNESS
+        self.time += attempt.validation_seconds
+        self.busy += attempt.validation_seconds
+        level = math.log(attempt.core_seconds) - attempt.number % 5 if self.improves else 0.0
+        attempt.returns = (LUCK + level).tolist()
+        standings.score_attempt(attempt, len(LUCK))
+        attempt.history.append([self.time, attempt.score])
+        if standings.beats_champion(attempt.returns, self.ledger.champion.returns, is_preferred=False):
+            self.ledger.best = attempt.number
+            self.ledger.champion.returns = attempt.returns
+
+    def validate_champion_again(self) -> None:
+        pass
+
+
+@pytest.mark.parametrize(("cores", "seconds"), [(1, 120), (2, 120), (3, 600), (8, 120), (64, 120), (64, 8 * 3600)])
+def test_a_simulated_race_keeps_its_cores_busy(
+    cores: int, seconds: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    simulation = Simulation(cores, seconds, True, tmp_path, monkeypatch)
+    attempts = simulation.ledger.attempts
+    assert seconds - schedule.MIN_TURN_SECONDS < simulation.time <= seconds + 1
+    assert simulation.busy >= 0.9 * cores * seconds
+    assert len({attempt.name for attempt in attempts}) == len(attempts) >= max(cores, 6)
+    assert len({attempt.learner for attempt in attempts}) >= 3
+    is_large = cores == 64 or seconds > 120
+    assert any("net.hidden" in attempt.options and "units" in attempt.name for attempt in attempts) == is_large
+    assert any("seed" in attempt.options for attempt in attempts) == is_large
+    validations = sorted(time for attempt in attempts for time, _ in attempt.history)
+    assert np.diff(validations).max() <= max(30, 0.08 * seconds)
+
+
+def test_a_race_that_improves_nothing_ends_early(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert Simulation(2, 8 * 3600, False, tmp_path, monkeypatch).time < 2 * 3600
+    assert "the budget ends early" in capsys.readouterr().out
+
+
+class Weather(gym.Env):
+    """The return is the episode's weather plus `price`, whatever the actions. Half of it comes at the last step."""
+
+    observation_space = gym.spaces.Box(0, 1, (1,), np.float32)
+    action_space = gym.spaces.Discrete(2)
+
+    def __init__(self, price: float = 0.0, length: int = 20, broken: str = "") -> None:
+        self.price = price
+        self.length = length
+        self.broken = broken
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        if self.broken and Path(self.broken, "attempts/1").exists() and not Path(self.broken, "attempts/2").exists():
+            raise RuntimeError("no licence")
+        self.time = 0
+        self.total = self.price + self.np_random.uniform(1_000, 1_100)
+        return np.float32([0]), {}
+
+    def step(self, action: Any) -> Any:
+        self.time += 1
+        ends = self.time == self.length
+        return np.float32([self.time / self.length]), self.total / 2 * (ends + 1 / self.length), ends, False, {}
+
+
+@pytest.fixture
+def two_candidates(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(budget, "list_candidates", lambda *_: TWO)
+    monkeypatch.setattr(budget, "PILOT_FRACTION", 0.0)
+    monkeypatch.setattr("slipstream.training.time_budget.validation_set.HEAT_FRACTION", 0.0)
+    monkeypatch.setattr(budget.TimeBudget, "_allot_verdict_seconds", lambda _: 0.5)
+
+
+@pytest.mark.usefixtures("two_candidates")
+def test_attempts_play_the_same_whole_episodes_of_the_training_data(tmp_path: Path, capsys: Any) -> None:
+    held_out = {"env_kwargs": {"length": 600}, "evaluate_env_kwargs": {"price": 5_000}, "against": lambda obs: 0}
+    result = ss.train(Weather, run=tmp_path, **QUICK | held_out | {"show": "plain"})
+    first, second = (attempt["score"] for attempt in result.summary["attempts"])
+    assert 1_000 < first == second < 1_100
+    assert "validation return at" in capsys.readouterr().out
+    chart = make_race_chart(json.loads((tmp_path / "budget.json").read_text()))
+    assert {series["name"] for series in chart["series"][:2]} == {"1: default", "2: other"}
+    assert 1_000 < chart["series"][-1]["y"][0] < 1_100
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("two_candidates")
+def test_a_failure_of_the_first_attempt_costs_only_that(tmp_path: Path) -> None:
+    result = ss.train(Weather, env_kwargs={"broken": str(tmp_path)}, workers=os.cpu_count(), run=tmp_path, **QUICK)
+    assert [bool(attempt["failure"]) for attempt in result.summary["attempts"]] == [True, False]
+    assert result.summary["best_attempt"] == 2
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("two_candidates")
+def test_a_curriculum_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(ss.ConfigError, match="env_kwargs: cannot change within a time budget"):
+        ss.train(Weather, on_update=lambda run: run.change(env_kwargs={"price": 1}), run=tmp_path, **QUICK)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("two_candidates")
+def test_patience_ends_one_attempt_and_a_target_the_budget(tmp_path: Path) -> None:
+    options = QUICK | {"total_steps": 400_000, "time_budget": 3_000, "workers": os.cpu_count()}
+    patient = ss.train(Weather, evaluate_every=1_000, evaluate_patience=1, run=tmp_path / "patience", **options)
+    assert [attempt["steps"] < 400_000 for attempt in patient.summary["attempts"]] == [True, True]
+    reached = ss.train(Weather, target_return=500, run=tmp_path / "target", **options)
+    assert len(reached.summary["attempts"]) == 1
+    assert reached.solved_at
+
+
+@pytest.mark.slow
+def test_a_repeated_call_with_a_larger_budget_goes_on(tmp_path: Path) -> None:
+    options = {"run": tmp_path, "resume": True, "verdict": False, "show": "none"}
+    first = ss.train(Match, time_budget=5, **options)
+    second = ss.train(Match, time_budget=12, **options)
+    assert ss.train(Match, time_budget=12, **options).steps == second.steps > first.steps
+    further = ss.resume(tmp_path, total_steps=second.steps + 1_000, show="none")
+    with pytest.warns(UserWarning, match="has finished.*--time-budget 8"):
+        assert ss.train(Match, time_budget=20, **options).steps == further.steps
+
+
+@pytest.mark.slow
+@pytest.mark.quiet
+@pytest.mark.guarantee
+def test_a_race_that_is_killed_in_its_last_round_is_resumed(tmp_path: Path) -> None:
+    def is_in_last_round() -> bool:
+        ledger = read_ledger(run)
+        return bool(ledger and ledger.heat and ledger.heat.round == 3)
+
+    run = tmp_path / "run"
+    process = start("train", "plants:Match", "--time-budget", 70, "--against", "plants:name_sign", "--run", run)
+    until(is_in_last_round, 90)
+    os.killpg(process.pid, signal.SIGKILL)
+    finish(process)
+    before = read_ledger(run)
+    assert ss.evaluate(run, 32).mean > 9
+    result = ss.resume(run, show="none")
+    after = read_ledger(run)
+    assert after.finished
+    assert len(after.attempts) == len(before.attempts)
+    grown = [new.number for old, new in zip(before.attempts, after.attempts, strict=True) if new.steps > old.steps]
+    assert grown == sorted(before.heat.entrants)
+    assert result.verdict.mean > 9
+    assert after.rules == {f"the controller {name_sign.__name__}": 10}
+    assert cli.run(["replay", str(run), "--until-update", "200"]) == 0
+    assert cli.run(["report", str(run)]) == 0
