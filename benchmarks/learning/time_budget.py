@@ -76,7 +76,8 @@ def spend_budget(env: Any, seed: int, seconds: float, rate: Callable[[ss.Policy]
             "winner": next(a["name"] for a in run.summary["attempts"] if a["number"] == run.summary["best_attempt"]),
             "praised": {other.outcome for other in run.verdict.comparisons} == {"better"},
             "verdict": str(run.verdict),
-            "attempts": [f"{a['name']}: {a['score']} after {a['steps']}" for a in run.summary["attempts"]],
+            "attempts": {a["name"]: [a["steps"], a["failure"] or a["history"]] for a in run.summary["attempts"]},
+            "busy": run.summary["busy_fraction"],
         }
 
 

@@ -125,7 +125,7 @@ class Run(Compatibility):
     """Environment steps to train for, over all workers."""
     time_budget: float | str = option(0.0, kw_only=True)
     """Wall time of the whole call, as seconds or as 90s, 10m or 1h30m. The measured speed decides the steps, and
-    several configurations are tried where the time allows. 0: none."""
+    several learners are raced where the time allows. 0: none."""
     time_limit: int = option(
         0, Range(0, math.inf, "is negative; 0 leaves episodes as they are"), group="environment", kw_only=True
     )

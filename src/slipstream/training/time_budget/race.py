@@ -26,13 +26,21 @@ MIN_TRAINING_SECONDS = 2.0  # for which it pays to continue an attempt
 
 
 def estimate_turn_seconds(state: BudgetState) -> float:
-    """Estimate the shortest turn that ranks the default configuration; with fixed steps, its whole run."""
+    """Estimate the shortest turn that ranks the default configuration; with fixed steps, its whole run.
+
+    Half of the usual steps must do where the first round would otherwise have room for only one wave of attempts.
+    """
     ledger = state.ledger
     cores = max(1, state.plan.machine.cores // ledger.slots)
     speed = resources.scale_speed(ledger.speed, ledger.speed_cores, cores, ledger.speed_cores)
     if state.has_fixed_steps:
         return state.plan.run.total_steps / speed + ledger.overhead
-    return max(schedule.MIN_TURN_SECONDS, schedule.MIN_TURN_STEPS / speed + ledger.overhead)
+    usual = schedule.MIN_TURN_STEPS / speed + ledger.overhead
+    least = schedule.MIN_TURN_STEPS / 2 / speed + ledger.overhead
+    first_round = schedule.ROUND_FRACTIONS[0] * (state.end_of_training - state.now)
+    if 2 * least <= first_round < 2 * usual:
+        usual = first_round / 2.5
+    return max(schedule.MIN_TURN_SECONDS, usual)
 
 
 def count_places(state: BudgetState, seconds: float, candidates: int) -> list[int]:

@@ -123,9 +123,13 @@ class Trainer:
         )
 
     def _choose_derived_steps(self, attempt: Attempt, total: int) -> int:
-        """Choose the steps for which the options are derived. Those of a long run would make the run a long one."""
-        is_near = LONG_RUN_SPEED_UP * total >= long_runs.MIN_STEPS and attempt.learner == POLICY_GRADIENT.name
-        return max(total, long_runs.MIN_STEPS) if is_near and not self.state.has_fixed_steps else total
+        """Choose the steps for which the options are derived. Those of a long run may make the run a long one."""
+        if self.state.has_fixed_steps or attempt.learner != POLICY_GRADIENT.name:
+            return total
+        factor = LONG_RUN_SPEED_UP
+        if "algo.group_size" in attempt.options:  # a shorter run's few environments would make only two groups
+            factor *= 2
+        return max(total, long_runs.MIN_STEPS) if factor * total >= long_runs.MIN_STEPS else total
 
     def _note_ending(self, attempt: Attempt, result: Result, trial: Trial) -> None:
         """Patience and fixed steps end one attempt; a target or a callback's request ends the budget."""
