@@ -1,11 +1,12 @@
 """PPO on the demanding tasks: from scratch, from the naive rule, and without each remedy of a long run.
 
-    python -m benchmarks.learning.remedies [--parts scratch ablations rule clones others] [--seeds 5] [--only NAME ...]
+    python -m benchmarks.learning.remedies [--parts scratch longer ablations ...] [--seeds 5] [--only NAME ...]
 
 scratch    the tasks on which short runs fail; 0 is the naive rule, and 1 the classical method
-ablations  the same runs without one remedy, on the tasks that it was made for
+longer     the same with three times the steps, which two cores make in under two minutes
+ablations  the runs from scratch without one remedy, on the tasks that it was made for
 rule       all ten tasks from the naive rule with no option, on at most three seeds
-clones     the clone alone, with and without whitened inputs or a second layer for the rows of a table
+clones     from the naive rule without whitened inputs; and the clone of a table with one and with two row layers
 others     easier tasks with the options of a long run and of a shorter one, on one seed: scores, or else returns
 
 Each run has one core, and one runs on each core. Pinning needs Linux.
@@ -21,7 +22,7 @@ import tempfile
 import time
 from collections.abc import Iterable
 from concurrent.futures import Future, ProcessPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from typing import Any
 
@@ -165,20 +166,17 @@ def describe_options(options: Options) -> str:
 
 
 def list_clone_rows(seeds: range) -> list[tuple[str, list[Job]]]:
-    """List the runs that end soon after cloning."""
-    quick: Options = (("backend", "thread"), ("verdict", False), ("cloning_steps", 5_000))
-    sides: list[tuple[str, str, Options, bool]] = [
-        *(
-            (task, "whitened" if on else "not whitened", (), on)
-            for task in ("BallBeam", "Distillation")
-            for on in (1, 0)
-        ),
-        ("Crowd", "two row layers", TABLE, True),
-        ("Crowd", "one row layer", (*TABLE, ("net.row_hidden", (32,))), True),
+    """List the runs from the naive rule without a remedy of cloning."""
+    threads: Options = (("backend", "thread"),)
+    of_crowd = (*TABLE, ("verdict", False), ("cloning_steps", 15_000))
+    sides: list[tuple[str, str, int, Options, bool]] = [
+        ("BallBeam", "not whitened", long_runs.MIN_STEPS, threads, False),
+        ("Crowd", "the clone, two row layers", 15_100, of_crowd, True),
+        ("Crowd", "the clone, one row layer", 15_100, (*of_crowd, ("net.row_hidden", (32,))), True),
     ]
     return [
-        (label, [Job(task, seed, 5_100, (*quick, *options), True, whitens) for seed in seeds])
-        for task, label, options, whitens in sides
+        (label, [Job(task, seed, steps, options, True, whitens) for seed in seeds[:3]])
+        for task, label, steps, options, whitens in sides
     ]
 
 
@@ -195,7 +193,7 @@ def print_others() -> None:
 def main() -> None:
     """Measure and print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parts = ["scratch", "ablations", "rule", "clones", "others"]
+    parts = ["scratch", "longer", "ablations", "rule", "clones", "others"]
     parser.add_argument("--parts", nargs="+", choices=parts, default=parts)
     parser.add_argument("--seeds", type=int, default=5)
     parser.add_argument("--first-seed", type=int, default=0, help="skip the seeds below it, to complete a table")
@@ -210,6 +208,12 @@ def main() -> None:
             for task, (steps, options) in SCRATCH.items()
         ]
         print_table("steps and options", rows, arguments.only)
+    if "longer" in arguments.parts:
+        rows = [
+            (f"{3 * steps:,}", [replace(job, steps=3 * steps) for job in list_scratch_jobs(task, seeds)])
+            for task, (steps, _) in SCRATCH.items()
+        ]
+        print_table("steps", rows, arguments.only)
     if "ablations" in arguments.parts:
         rows = [
             (describe_options((change,)), list_scratch_jobs(task, seeds, change))

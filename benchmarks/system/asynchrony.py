@@ -191,7 +191,11 @@ def theirs(row: Simulators, seed: int, seconds: float) -> tuple[float, Curve]:
 def simulators(seeds: int, only: list[str]) -> None:
     """The fraction of the simulators' own speed."""
     print("\n| simulators | whole call | training | score of each seed | `SubprocVecEnv` |\n" + "| --- " * 5 + "|")
-    for row in (row for row in SIMULATORS if not only or {str(row.count), *row.kind} & set(only)):
+    counts = {int(name) for name in only if name.isdigit()}
+    kinds = {name for name in only if not name.isdigit()}
+    for row in SIMULATORS:
+        if (counts and row.count not in counts) or (kinds and not kinds & set(row.kind)):
+            continue
         cells = _format_runs([ours(row, seed) for seed in range(seeds)], 1, ".0%")
         print(f"| {row} | {cells} | {theirs(row, 0, 30)[0]:.0%} |", flush=True)
 

@@ -159,7 +159,7 @@ class TimeBudget:
         shortest = MIN_CLUSTER_PILOT_SECONDS if self.plan.run.cluster else MIN_PILOT_SECONDS
         duration = max(shortest, min(MAX_PILOT_SECONDS, PILOT_FRACTION * seconds))
         deadline = state.begun + state.now + seconds / 8 + duration
-        on_node = resources.uses_node(self.plan, cores)
+        on_node = resources.uses_node(state, cores)
         return fly_pilot(
             lambda trial: state.runner.train(trial, on_node), run, self.objects, duration, deadline, step_seconds
         )

@@ -19,10 +19,12 @@ from slipstream.training.time_budget import standings
 from slipstream.training.time_budget.delivery import deliver
 from slipstream.training.time_budget.ledger import Attempt, Champion, Returns
 from slipstream.training.time_budget.state import BudgetState
+from slipstream.training.trials.runner import ALL_STOP
 from slipstream.watch.digits import format_figure
 
 LONGER_TRAINING = 1.25  # times the champion's, from which a challenger is preferred
 MAX_INTERRUPTED_SECONDS = 4.0  # of a validation after a stop signal
+MIN_LATE_SECONDS = 1.5  # of one that the end of the budget overtakes
 
 
 class Referee:
@@ -110,15 +112,16 @@ class Referee:
         return Validation(finished.run, objects, self._get_episodes(), self._make_stop_rule())
 
     def _make_stop_rule(self) -> Callable[[], bool]:
-        """A stop signal leaves a validation some seconds, and a second one none."""
+        """A stop signal leaves a validation some seconds, and a second one none. It also ends with the budget."""
         state = self.state
         running_at = state.now
+        end = max(self.ledger.seconds, state.now + MIN_LATE_SECONDS)
 
         def should_stop() -> bool:
             nonlocal running_at
             if not state.runner.stopping.is_set():
                 running_at = state.now
-            return len(state.runner.signals) > 1 or state.now > running_at + MAX_INTERRUPTED_SECONDS
+            return len(state.runner.signals) > 1 or state.now > min(end, running_at + MAX_INTERRUPTED_SECONDS)
 
         return should_stop
 
@@ -169,8 +172,8 @@ class Referee:
         seconds = attempt.seconds or summary["seconds"]
         steps = summary["steps"] - self.state.plan.run.first_step
         whole = summary | {"seconds": seconds, "steps_per_second": steps / seconds}
-        if self.state.runner.stopping.is_set():
-            whole.pop("ended", None)
+        if whole.get("ended") == ALL_STOP:
+            del whole["ended"]
         return whole
 
     def _copy_files(self, number: int) -> None:

@@ -77,6 +77,8 @@ class Race:
         """
         state = self.state
         ledger = self.ledger
+        for attempt in ledger.get_attempts(ledger.heat.waiting) if ledger.heat else ():
+            attempt.done = bool(attempt.failure)  # a kill may have come between its end and its validation
         while not ledger.is_satisfied and (ledger.heat is not None or self._begin_heat()):
             heat = ledger.heat
             assert heat is not None

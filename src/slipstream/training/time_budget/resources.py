@@ -37,15 +37,16 @@ def count_node_cores(plan: Plan) -> int:
     return on_cluster.measure_capacity(plan.run.cluster, "cpu")[1] if plan.run.cluster else plan.machine.cores
 
 
-def uses_node(plan: Plan, cores: int) -> bool:
+def uses_node(state: BudgetState, cores: int) -> bool:
     """Tell whether an attempt with so many cores is a whole run on one node of a cluster."""
-    return bool(plan.run.cluster) and cores < plan.machine.cores
+    plan = state.plan
+    return bool(plan.run.cluster) and (state.ledger.is_race or cores < plan.machine.cores)
 
 
 def resolve_attempt(state: BudgetState, options: Json, cores: int) -> Plan:
     """Make the plan of an attempt."""
     plan = state.plan
-    if uses_node(plan, cores):
+    if uses_node(state, cores):
         options = options | {"cluster": ""}
     if cores < plan.machine.cores:
         plan = replace(plan, machine=replace(plan.machine, free_mib=plan.machine.free_mib / state.ledger.slots))

@@ -18,6 +18,7 @@ from slipstream.training.time_budget.ledger import Attempt
 from slipstream.training.time_budget.pilot import round_steps
 from slipstream.training.time_budget.schedule import Turn
 from slipstream.training.time_budget.state import BudgetState
+from slipstream.training.trials.runner import ALL_STOP
 from slipstream.training.trials.trial import Trial
 from slipstream.watch.digits import format_figure
 
@@ -48,7 +49,7 @@ class Trainer:
         trial = self._make_trial(attempt, cores, end, turns, show)
         state.save()
         try:
-            result = state.runner.train(trial, resources.uses_node(state.plan, cores))
+            result = state.runner.train(trial, resources.uses_node(state, cores))
         finally:
             state.progress.pop(attempt.number, None)
         with state.lock:
@@ -104,7 +105,7 @@ class Trainer:
             if state.ledger.is_race:
                 known = f", return {format_figure(mean_return)}" if math.isfinite(mean_return) else ""
                 state.progress[attempt.number] = f"{steps:,} steps{known}"
-            return "all trials stop" * state.ledger.is_satisfied
+            return ALL_STOP * state.ledger.is_satisfied
 
         own = Callbacks(on_checkpoint=lambda *_: self.on_checkpoint(attempt))
         if state.ledger.is_race:

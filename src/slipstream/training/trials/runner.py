@@ -20,6 +20,7 @@ from slipstream.watch.warnings import Warnings
 Item = TypeVar("Item")
 Outcome = TypeVar("Outcome")
 POLL_SECONDS = 0.1
+ALL_STOP = "all trials stop"
 
 
 class TrialRunner:
@@ -82,7 +83,7 @@ class TrialRunner:
         """
 
         def should_stop(steps: int, mean_return: float) -> str:
-            return trial.should_stop(steps, mean_return) or "all trials stop" * self.stopping.is_set()
+            return trial.should_stop(steps, mean_return) or ALL_STOP * self.stopping.is_set()
 
         stoppable, logged = (
             replace(trial, should_stop=should_stop),

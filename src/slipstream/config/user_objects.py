@@ -1,0 +1,64 @@
+"""The Python objects of a run, which its configuration cannot hold."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+
+@dataclass(frozen=True)
+class ModuleState:
+    """Pickled values by module, class (empty for the module's own) and name; `origin` identifies their process."""
+
+    origin: str
+    values: dict[tuple[str, str, str], bytes]
+    edited: tuple[str, ...] = ()  # modules whose files have changed since that process imported them
+
+
+@dataclass(frozen=True)
+class LocalValue:
+    """A value that stays in this process, so that it need not be picklable."""
+
+    value: Any = None
+
+    def __reduce__(self) -> tuple[type, tuple[()]]:
+        return LocalValue, ()
+
+
+@dataclass
+class UserObjects:
+    """Python objects that YAML cannot hold; they override the names in the configuration.
+
+    Attributes:
+        env: a factory of environments, or the name of another environment.
+        registered: environments that the calling process has registered.
+        arguments: values of the environment's arguments that are not in the configuration, by `External.key`.
+        description: the environment's description, once it is known.
+        reward_model: a closed copy of an environment that exists once, whose `compute_reward` learners call.
+        first_index: `env_index` of the run's first environment.
+        spare_index: the first `env_index` that training has not used, for evaluations; 0: they use training's.
+        stand_in: makes the `StandIn` of an external environment, while its program is training.
+        opened: environments of the calling thread, which is itself the worker that steps them.
+        module_state: the settings in the modules of the environment, as the calling process has them.
+        controller: the function, class or object that `init` was given.
+        clone: the files of a clone that was made before the run, by their paths in its directory.
+        keeper: the process that holds an environment with `keep_open`, from random play until training.
+        against: the controller or the policy that `against` was given.
+    """
+
+    env: str | Callable[..., Any] | None = None
+    torso: Callable[..., Any] | None = None
+    registered: dict[str, Any] = field(default_factory=dict)
+    arguments: dict[str, Any] = field(default_factory=dict)
+    description: Any = None
+    reward_model: bytes = b""
+    first_index: int = 0
+    stand_in: Callable[[], Any] | None = None
+    opened: Any = None
+    module_state: ModuleState | None = None
+    controller: Any = None
+    clone: dict[str, bytes] = field(default_factory=dict)
+    keeper: Any = None
+    spare_index: int = 0
+    against: LocalValue = field(default_factory=LocalValue)
