@@ -199,6 +199,10 @@ def test_each_algorithm_takes_its_own_part_of_an_intent() -> None:
     assert candidates["long horizon"] == {"algo.gamma": 0.999}
     assert skipped["shared seeds"] == "sac has no algo.group_size"
     assert skipped["evolution strategy"] == "algorithm is fixed"
+    portfolio.list_candidates(
+        plan_for("mine", {"net.hidden": (8,)}, Facts("gaussian")), "gaussian", skipped.__setitem__
+    )
+    assert skipped["evolution strategy"] == "its small policy would ignore net.hidden"
     of_impala = portfolio.list_candidates(
         plan_for("mine", {"algorithm": "impala"}, Facts("categorical")), "categorical"
     )

@@ -146,6 +146,16 @@ def test_it_learns_and_its_files_act_alike(case: str, tmp_path: Path) -> None:
         assert ss.export(run, "torch.export" if policy.run.net.has_tables else "c", env=env).observations >= 1_000
 
 
+@pytest.mark.exhaustive(keep=1)
+@pytest.mark.parametrize(("env", "ordered"), [("Pendulum-v1", False), ("CartPole-v1", False), ("CartPole-v1", True)])
+def test_numpy_acts_alike(env: str, ordered: bool, tmp_path: Path) -> None:
+    net = {"ordered": ordered, "averages": ()}
+    run = ss.train(env, run=tmp_path / "run", **QUICK | {"total_steps": 30_000, "net": net})
+    made = ss.export(run, "numpy", out=tmp_path / "policy.npz")
+    assert made.difference < 1e-3
+    assert np.load(tmp_path / "policy.npz")["policy.0.weight"].any()
+
+
 def test_onnx_acts_alike(trained: Path) -> None:
     assert ss.export(trained, "onnx").difference < 1e-3
 

@@ -128,6 +128,9 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
         raise ConfigError(f"{plan.run.algorithm} has no {defining}")
     if intent.get("algorithm") == "dqn" and actions != "categorical":
         raise ConfigError("dqn needs a single discrete action")
+    of_network = [name for name in ("net.hidden", "net.activation") if name in _get_fixed_options(plan)]
+    if intent.get("algorithm") == "cmaes" and (of_network or plan.access.own_torso):
+        raise ConfigError(f"its small policy would ignore {next(iter(of_network), 'your torso')}")
     if defining == "algo.group_size" or intent.get("algorithm") == "cmaes":
         if facts is None:
             raise ConfigError("it is for environments without a preset")

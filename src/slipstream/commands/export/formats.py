@@ -226,6 +226,8 @@ def _load_script(path: Path) -> Callable[..., Any]:
 
 # -- NumPy -----------------------------------------------------------------------------------------
 
+LINEAR_SCALE = 2.0**-24
+
 
 def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
     """Write `policy.N.weight [in, out]`, `policy.N.bias`, the `value` layers, and the input and output mappings.
@@ -236,8 +238,10 @@ def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
     net = standalone.network
     other = "; the formats onnx and torch.export do"
     for torso in (net.torso, net.value_torso or net.torso):
-        if not isinstance(torso, MLP) or isinstance(net, SmallPolicy):
+        if not isinstance(torso, MLP) or net.net.has_tables:
             raise ConfigError(f"format: numpy takes fully connected networks only (net.torso: mlp){other}")
+    if isinstance(net, SmallPolicy) and (net.net.base or net.net.averages):
+        raise ConfigError(f"format: numpy takes no small policy with a base network or with moving averages{other}")
     if net.core is not None:
         raise ConfigError(f"format: numpy takes no recurrent networks (net.core: {net.net.core}){other}")
     if not isinstance(standalone.space, spaces.Box):
@@ -258,8 +262,11 @@ def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
     if standalone.encoder.offset:  # a float64 mean says that observations are to stay float64 until it is subtracted
         factor = np.array(standalone.encoder.scale or 1.0)
         made["mean"], made["scale"] = standalone.encoder.offset + made["mean"] / factor, made["scale"] * factor
-    last = fold_dueling_layer(net) if standalone.dueling else net.pi
-    made |= _build_layers("policy", [*torso.layers, last])
+    if isinstance(net, SmallPolicy):
+        made |= _build_small_layers(net)
+    else:
+        last = fold_dueling_layer(net) if standalone.dueling else net.pi
+        made |= _build_layers("policy", [*torso.layers, last])
     if isinstance(net, ActorCritic):
         made["layer_norm"] = net.critics.layer_norm
         for i, (w, b) in enumerate(net.get_critic_layers()):
@@ -286,6 +293,24 @@ def _build_layers(name: str, layers: Sequence[nn.Module]) -> dict[str, Array]:
     for i, layer in enumerate(cast(Sequence[nn.Linear], layers)):
         made[f"{name}.{i}.weight"], made[f"{name}.{i}.bias"] = layer.weight.numpy().T, layer.bias.numpy()
     return made
+
+
+def _build_small_layers(net: SmallPolicy) -> Json:
+    """Write a small policy as one tanh layer. Its linear part passes as u = tanh(e u) / e, for a tiny e."""
+    (layer,) = net.small
+    scale = np.where(np.arange(layer.first.out_features) < layer.outputs, LINEAR_SCALE, 1.0)
+    outer = np.hstack([np.eye(layer.outputs) / LINEAR_SCALE, layer.second.numpy()]).T
+    offsets = np.zeros(layer.outputs)
+    if net.blocks.expansion is not None:
+        outer = outer @ net.expansion.numpy()
+        offsets = net.offsets.numpy()
+    arrays = {
+        "policy.0.weight": layer.first.weight.numpy().T * scale,
+        "policy.0.bias": layer.first.bias.numpy() * scale,
+        "policy.1.weight": outer,
+        "policy.1.bias": offsets,
+    }
+    return {"activation": "tanh"} | {name: array.astype(np.float32) for name, array in arrays.items()}
 
 
 def _read_numpy(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays]:

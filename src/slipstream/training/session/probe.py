@@ -323,6 +323,7 @@ class Examination:
         may_wait = run.waits is not False and run.backend == "process" and not run.init
         if not (may_wait and copy_comparison.needs_comparison(run, self.objects, self.env, waits=True)):
             return self._compare_in_turns(*self._play())
+        encoder = vars(self.env).get("encoder")  # random play gives it an offset
         make = partial(copy_comparison.open_second_player, run, self.objects)
         with closing(ConcurrentCopy(make, self._note_opening)) as second:
             played, facts = self._play(second.follow)
@@ -340,10 +341,11 @@ class Examination:
                 facts = self._compare_in_turns(undisturbed, facts, second.remote)
                 if not (conflict := facts.conflict):
                     return facts
+        vars(self.env)["encoder"] = encoder
         played, facts = self._play()  # the second copy may have disturbed the first time
-        return (
-            replace(facts, conflict=conflict) if conflict and is_comparable else self._compare_in_turns(played, facts)
-        )
+        if conflict and is_comparable:
+            return replace(facts, conflict=conflict)
+        return self._compare_in_turns(played, facts)
 
     def _note_opening(self, is_opening: bool) -> None:
         with self.lock:
