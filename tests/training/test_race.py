@@ -6,6 +6,7 @@ import json
 import math
 import os
 import signal
+import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -27,6 +28,10 @@ from slipstream.training.time_budget.ledger import Attempt, Ledger, read_ledger
 from slipstream.training.time_budget.validation_set import SLOWNESS, START_SECONDS
 
 TWO = {"default": {}, "other": {"algo.gamma": 0.9}}
+RACES_ON_ANY_CPU = (
+    "import sys; from slipstream.commands import cli; from slipstream.training.time_budget import schedule; "
+    "schedule.MIN_TURN_STEPS = 500; sys.exit(cli.run(sys.argv[1:]))"
+)
 QUICK = {"time_budget": 600, "total_steps": 600, "algorithm": "ppo", "show": "none"}
 
 
@@ -244,7 +249,8 @@ def test_a_race_that_is_killed_in_its_last_round_is_resumed(tmp_path: Path) -> N
         return bool(ledger and ledger.heat and ledger.heat.round == 3)
 
     run = tmp_path / "run"
-    process = start("train", "plants:Match", "--time-budget", 70, "--against", "plants:name_sign", "--run", run)
+    options = ["--time-budget", 70, "--against", "plants:name_sign", "--run", run]
+    process = start("train", "plants:Match", *options, program=[sys.executable, "-c", RACES_ON_ANY_CPU])
     until(is_in_last_round, 90)
     os.killpg(process.pid, signal.SIGKILL)
     finish(process)

@@ -18,7 +18,7 @@ from slipstream.training.callbacks import Callbacks
 from slipstream.training.evaluation.fresh_episodes import VerdictLimits
 from slipstream.training.session.conclusion import TIME_FRACTION, add_verdict
 from slipstream.training.session.result import Result, from_summary
-from slipstream.training.time_budget import race, resources, schedule
+from slipstream.training.time_budget import placement, race, schedule
 from slipstream.training.time_budget.champion import Referee
 from slipstream.training.time_budget.delivery import LOGS, write_command
 from slipstream.training.time_budget.ledger import Attempt, Ledger
@@ -120,7 +120,7 @@ class TimeBudget:
 
     def _prepare_features(self) -> None:
         state = self.state
-        run = resources.resolve_attempt(state, {}, self.plan.machine.cores).run
+        run = placement.resolve_attempt(state, {}, self.plan.machine.cores).run
         for feature in list_features(replace(run, time_budget=self.ledger.seconds)):
             feature.prepare_attempts(self.objects, self.directory, state.runner.stopping.is_set)
 
@@ -131,10 +131,10 @@ class TimeBudget:
         is_slow = plan.run.has_slow_steps and plan.facts is not None and plan.run.total_steps <= MAX_SLOW_STEPS
         if is_slow or exists_once(plan.run, self.objects):
             return
-        ledger.slots = resources.count_slots(self.state)
+        ledger.slots = placement.count_slots(self.state)
         cores = plan.machine.cores
         if plan.run.cluster:  # a run across nodes says little about an attempt on one node
-            cores = min(cores // ledger.slots, resources.count_node_cores(plan))
+            cores = min(cores // ledger.slots, placement.count_node_cores(plan))
         pilot = self._fly_pilot(cores)
         ledger.speed = pilot.speed
         ledger.overhead = pilot.overhead
@@ -155,11 +155,11 @@ class TimeBudget:
         steps = Run.total_steps
         if step_seconds and not self.plan.run.has_slow_steps:  # a larger batch would prolong the pilot
             steps = min(steps, max(schedule.MIN_TURN_STEPS // 2, int(seconds / step_seconds / 2)))
-        run = replace(resources.resolve_attempt(state, {"total_steps": steps}, cores).run, total_steps=Run.total_steps)
+        run = replace(placement.resolve_attempt(state, {"total_steps": steps}, cores).run, total_steps=Run.total_steps)
         shortest = MIN_CLUSTER_PILOT_SECONDS if self.plan.run.cluster else MIN_PILOT_SECONDS
         duration = max(shortest, min(MAX_PILOT_SECONDS, PILOT_FRACTION * seconds))
         deadline = state.begun + state.now + seconds / 8 + duration
-        on_node = resources.uses_node(state, cores)
+        on_node = placement.uses_node(state, cores)
         return fly_pilot(
             lambda trial: state.runner.train(trial, on_node), run, self.objects, duration, deadline, step_seconds
         )

@@ -9,7 +9,7 @@ from slipstream.config.portfolio import OFF_POLICY
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.training.callbacks import ChangeRefused
-from slipstream.training.time_budget import resources, schedule, standings
+from slipstream.training.time_budget import placement, schedule, standings
 from slipstream.training.time_budget.champion import Referee
 from slipstream.training.time_budget.display import format_standings
 from slipstream.training.time_budget.entrants import Entrants
@@ -32,7 +32,7 @@ def estimate_turn_seconds(state: BudgetState) -> float:
     """
     ledger = state.ledger
     cores = max(1, state.plan.machine.cores // ledger.slots)
-    speed = resources.scale_speed(ledger.speed, ledger.speed_cores, cores, ledger.speed_cores)
+    speed = placement.scale_speed(ledger.speed, ledger.speed_cores, cores, ledger.speed_cores)
     if state.has_fixed_steps:
         return state.plan.run.total_steps / speed + ledger.overhead
     usual = schedule.MIN_TURN_STEPS / speed + ledger.overhead
@@ -66,7 +66,7 @@ class Race:
         self.referee = referee
         self.entrants = Entrants(state, candidates)
         self.cores = state.plan.machine.cores
-        self.node_cores = resources.count_node_cores(state.plan)
+        self.node_cores = placement.count_node_cores(state.plan)
         self.first_error: SlipstreamError | None = None
 
     def run(self) -> None:

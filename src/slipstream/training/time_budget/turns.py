@@ -13,7 +13,7 @@ from slipstream.config.time_limits import estimate_speed
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.session.result import Result
-from slipstream.training.time_budget import resources
+from slipstream.training.time_budget import placement
 from slipstream.training.time_budget.ledger import Attempt
 from slipstream.training.time_budget.pilot import round_steps
 from slipstream.training.time_budget.schedule import Turn
@@ -49,7 +49,7 @@ class Trainer:
         trial = self._make_trial(attempt, cores, end, turns, show)
         state.save()
         try:
-            result = state.runner.train(trial, resources.uses_node(state, cores))
+            result = state.runner.train(trial, placement.uses_node(state, cores))
         finally:
             state.progress.pop(attempt.number, None)
         with state.lock:
@@ -77,7 +77,7 @@ class Trainer:
             )
         steps = 0.0
         for cores, seconds in turns:
-            speed = resources.scale_speed(attempt.speed, attempt.cores, cores, ledger.speed_cores)
+            speed = placement.scale_speed(attempt.speed, attempt.cores, cores, ledger.speed_cores)
             steps += speed * max(seconds / 2, seconds - ledger.overhead)
         return round_steps(SAFETY * steps)
 
@@ -96,9 +96,9 @@ class Trainer:
         changes = {}
         # A replay buffer would be lost with its number of environments.
         if run is None or (cores != attempt.cores and not run.has_replay):
-            plan = resources.resolve_attempt(state, attempt.options, cores)
-            if run is not None and resources.list_layout(run) != resources.list_layout(plan.run):
-                changes = resources.list_layout(plan.run)
+            plan = placement.resolve_attempt(state, attempt.options, cores)
+            if run is not None and placement.list_layout(run) != placement.list_layout(plan.run):
+                changes = placement.list_layout(plan.run)
             run = plan.run
 
         def record_progress(steps: int, mean_return: float) -> str:
