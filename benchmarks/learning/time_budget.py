@@ -172,6 +172,7 @@ def main() -> None:
     parser.add_argument("--parts", nargs="+", choices=list(SECONDS), default=list(SECONDS))
     parser.add_argument("--seconds", type=int, help="of each task, instead of the part's own")
     parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument("--no-peer", action="store_true", help="in the part test, measure only the time budget")
     parser.add_argument("--only", nargs="+", metavar="NAME")
     parser.add_argument(
         "--keep", type=Path, metavar="FILE", help="JSON of the measurements; those in it are not repeated"
@@ -182,7 +183,11 @@ def main() -> None:
     for part in a.parts:
         every = {"test": TEST, "weak": WEAK_TASKS[:9]}.get(part, [kind.__name__ for kind in workaday.ALL])
         names, seconds = [name for name in every if name in (a.only or every)], a.seconds or SECONDS[part]
-        if names and part in ("test", "weak"):
+        if names and part == "test" and a.no_peer:
+            runs = measurements.map(measure_budget, names, a.seed, seconds)
+            scores = convert_to_scores([run["value"] for run in runs], names, measurements)
+            print_table(names, {f"Slipstream, {seconds} s": scores}, runs)
+        elif names and part in ("test", "weak"):
             (compare_with_peer if part == "test" else compare_with_single_run)(names, a.seed, seconds, measurements)
         elif names:
             runs = measurements.map(measure_workaday, names, a.seed, seconds, part == "waiting")
