@@ -147,11 +147,14 @@ def test_it_learns_and_its_files_act_alike(case: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.exhaustive(keep=1)
-@pytest.mark.parametrize(("env", "ordered"), [("Pendulum-v1", False), ("CartPole-v1", False), ("CartPole-v1", True)])
-def test_numpy_acts_alike(env: str, ordered: bool, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("env", "ordered"),
+    [("CartPole-v1", False), (lambda: gym.wrappers.FlattenObservation(Oven()), False), ("CartPole-v1", True)],
+)
+def test_numpy_acts_alike(env: object, ordered: bool, tmp_path: Path) -> None:
     net = {"ordered": ordered, "averages": ()}
     run = ss.train(env, run=tmp_path / "run", **QUICK | {"total_steps": 30_000, "net": net})
-    made = ss.export(run, "numpy", out=tmp_path / "policy.npz")
+    made = ss.export(run, "numpy", out=tmp_path / "policy.npz", env=env)
     assert made.difference < 1e-3
     assert np.load(tmp_path / "policy.npz")["policy.0.weight"].any()
 
