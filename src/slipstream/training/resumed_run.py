@@ -107,7 +107,7 @@ def _raise_budget(directory: Path, ledger: Ledger, seconds: float) -> None:
         return
     with hold_directory(directory):
         ledger.seconds = seconds
-        ledger.reopen()
+        ledger.clear_ending()
         ledger.write(directory)
 
 
@@ -174,7 +174,7 @@ def _reopen_budget(
     request, facts = ledger.restore_inputs()
     if seconds := parse_duration(settings.pop("time_budget", 0)):
         ledger.seconds = ledger.used + seconds
-        ledger.reopen()
+        ledger.clear_ending()
     if objects.env is not None and objects.env == request.env:
         objects.env = None
     env = objects.env or request.env

@@ -65,28 +65,28 @@ class Entrants:
             yield from self.candidates.items()
             return
         for leader in self._list_parents()[:1]:
-            yield from self._widen(leader)
-            yield self._reseed(leader)
+            yield from self._propose_wider_network(leader)
+            yield self._propose_other_seed(leader)
         yield from self.candidates.items()
         parents = self._list_parents()
         for parent in parents:
-            yield from self._widen(parent)
+            yield from self._propose_wider_network(parent)
         while parents:
             known = len(self.ledger.attempts)
-            yield from map(self._reseed, parents)
+            yield from map(self._propose_other_seed, parents)
             if len(self.ledger.attempts) == known:
                 return
 
     def _list_parents(self) -> list[Attempt]:
         return rank_attempts([attempt for attempt in self.ledger.attempts if not attempt.failure])
 
-    def _widen(self, parent: Attempt) -> Iterator[tuple[str, Json]]:
+    def _propose_wider_network(self, parent: Attempt) -> Iterator[tuple[str, Json]]:
         options = _drop_run_options(parent.options)
         plan = self.state.plan
         if wider := widen_network(plan, self._resolve(options)):
             yield f"{_get_candidate_name(parent)}, {max(wider['net.hidden'])} units", options | wider
 
-    def _reseed(self, parent: Attempt) -> tuple[str, Json]:
+    def _propose_other_seed(self, parent: Attempt) -> tuple[str, Json]:
         seed = self.state.plan.run.seed + SEED_STRIDE * (len(self.ledger.attempts) + 1)
         name = parent.name.partition(", seed ")[0]
         return f"{name}, seed {seed}", _drop_run_options(parent.options) | {"seed": seed}

@@ -121,7 +121,7 @@ class Ledger:
         overhead: the seconds that a run needs to start and to stop.
         step_seconds: of choosing an action and making a step among many environments.
         episode_steps: the usual length of a whole episode; 0 if none has ended.
-        max_steps: truncates the validation episodes.
+        max_steps: unused; a ledger of version 0.5 has it.
         is_race: else one attempt has all the time.
         is_satisfied: a target is reached, or a callback has asked to stop.
         last_heat_seconds, futile_heats: of the last finished heat; and how many in a row have improved nothing.
@@ -171,7 +171,7 @@ class Ledger:
         """Return attempts by their numbers."""
         return [self.attempts[number - 1] for number in numbers]
 
-    def reopen(self) -> None:
+    def clear_ending(self) -> None:
         """Let a finished budget go on, also one that has ended early."""
         self.finished = False
         self.futile_heats = 0

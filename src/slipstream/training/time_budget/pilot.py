@@ -98,13 +98,14 @@ def fly_pilot(
         speed = (marks[-1][1] - marks[1][1]) / (marks[-1][0] - marks[1][0])
     elif not run.has_replay and (step_seconds or not result.steps):
         speed = max(speed, 1 / (2 * step_seconds + ASSUMED_LEARNING_SECONDS))
+    agents = env.agents if env else 1
     return Pilot(
         speed,
         max(wall - result.seconds, wall - steps / speed),
         env,
         run,
         result.seconds,
-        max(MIN_STEP_SECONDS, result.summary["step_seconds"] * (env.agents if env else 1)),
+        max(MIN_STEP_SECONDS, result.summary["step_seconds"] * agents),
         statistics.fmean(finished.state["lengths"] or [0]) if finished else 0.0,
         finished.final_policy if finished else None,
     )

@@ -37,7 +37,8 @@ def estimate_turn_seconds(state: BudgetState) -> float:
         return state.plan.run.total_steps / speed + ledger.overhead
     usual = schedule.MIN_TURN_STEPS / speed + ledger.overhead
     least = schedule.MIN_TURN_STEPS / 2 / speed + ledger.overhead
-    first_round = schedule.ROUND_FRACTIONS[0] * (state.end_of_training - state.now)
+    left = state.end_of_training - state.now
+    first_round = schedule.ROUND_FRACTIONS[0] * left
     if 2 * least <= first_round < 2 * usual:
         usual = first_round / 2.5
     return max(schedule.MIN_TURN_SECONDS, usual)
@@ -77,7 +78,8 @@ class Race:
         """
         state = self.state
         ledger = self.ledger
-        for attempt in ledger.get_attempts(ledger.heat.waiting) if ledger.heat else ():
+        waiting = ledger.heat.waiting if ledger.heat else []
+        for attempt in ledger.get_attempts(waiting):
             attempt.done = bool(attempt.failure)  # a kill may have come between its end and its validation
         while not ledger.is_satisfied and (ledger.heat is not None or self._begin_heat()):
             heat = ledger.heat
