@@ -130,6 +130,7 @@ def test_a_stored_verdict_is_read(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.quiet
 def test_an_interrupted_time_budget_resumes(tmp_path: Path) -> None:
     stored = copied(RELEASED["92be953e"] / "unfinished" / "pendulum", tmp_path)
     before = json.loads((stored / "budget.json").read_text())["attempts"]

@@ -17,6 +17,7 @@ from gymnasium import spaces
 from table_envs import Heaters, Neighbours, Offers
 
 import slipstream as ss
+from benchmarks.common.clients import Client, serving
 from slipstream.commands.replay.execute import Differs
 from slipstream.commands.report.write import report
 from slipstream.errors import ConfigError
@@ -163,12 +164,28 @@ def test_onnx_acts_alike(trained: Path) -> None:
     assert ss.export(trained, "onnx").difference < 1e-3
 
 
+def test_a_server_acts_alike(trained: Path) -> None:
+    policy = ss.load(trained)
+    env = Oven()
+    obs, _ = env.reset(seed=0)
+    with serving(trained) as (_, port):
+        assert Client(port, env).episode().act(obs, None) == pytest.approx(policy.act(obs), abs=1e-4)
+
+
+def test_ppo_clones_it_instead_of_taking_its_weights(trained: Path, tmp_path: Path) -> None:
+    options = QUICK | {"algorithm": "ppo", "workers": 1, "total_steps": 1_500}
+    with pytest.raises(ConfigError, match=r"clone it with init=ss\.load\(\.\.\.\)\.act"):
+        ss.train(Oven, init=trained, run=tmp_path / "weights", **options)
+    cloned = ss.train(Oven, init=ss.load(trained).act, run=tmp_path / "clone", **options)
+    assert ss.evaluate(ss.load(cloned, "clone"), 50).mean > ss.evaluate(trained, 50).mean - 5
+
+
 def test_it_refines_a_policy_of_ppo(tmp_path: Path) -> None:
     start = ss.train(Oven, run=tmp_path / "ppo", **QUICK | {"algorithm": "ppo", "workers": 1, "total_steps": 3_000})
     refined = ss.train(Oven, init=start, run=tmp_path / "refined", **QUICK)
     before, after = (ss.evaluate(run, episodes=50).mean for run in (start, refined))
     assert after > before / 2
-    with pytest.raises(ConfigError, match=r"small\.0\.\S+ is \[.*, and missing in this run|net\.base"):
+    with pytest.raises(ConfigError, match=r"whose weights ppo cannot take"):
         ss.train(Oven, init=refined, run=tmp_path / "back", **QUICK | {"algorithm": "ppo"})
 
 
@@ -256,7 +273,7 @@ def test_a_slow_worker_gets_only_tests_and_a_dead_ones_episodes_are_played_again
 @pytest.mark.slow
 def test_a_time_budget_searches_with_all_its_time(tmp_path: Path) -> None:
     run = ss.train(Oven, algorithm="cmaes", time_budget=12, run=tmp_path / "run", show="none")
-    assert {attempt["name"].removesuffix(", for longer") for attempt in run.summary["attempts"]} <= {"default", "pilot"}
+    assert [attempt["name"] for attempt in run.summary["attempts"]] == ["default"]
     assert ss.load(run).run.algorithm == "cmaes"
 
 

@@ -151,6 +151,14 @@ def test_a_simulated_race_keeps_its_cores_busy(
     assert np.diff(validations).max() <= max(30, 0.08 * seconds)
 
 
+def test_a_later_heat_combines_the_best_candidates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    attempts = {attempt.name: attempt for attempt in Simulation(2, 600, True, tmp_path, monkeypatch).ledger.attempts}
+    (combined,) = [name for name in attempts if " and " in name and ", " not in name]
+    first, second = (attempts[name].options for name in combined.split(" and "))
+    assert attempts[combined].options == first | second
+    assert len(first | second) == len(first) + len(second)
+
+
 def test_a_race_that_improves_nothing_ends_early(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -238,6 +246,25 @@ def test_a_repeated_call_with_a_larger_budget_goes_on(tmp_path: Path) -> None:
     further = ss.resume(tmp_path, total_steps=second.steps + 1_000, show="none")
     with pytest.warns(UserWarning, match="has finished.*--time-budget 8"):
         assert ss.train(Match, time_budget=20, **options).steps == further.steps
+
+
+@pytest.mark.slow
+@pytest.mark.quiet
+def test_a_second_heat_continues_the_leader_beside_its_variants(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(budget, "list_candidates", lambda *_: TWO)
+    monkeypatch.setattr(schedule, "MIN_TURN_STEPS", 500)
+    monkeypatch.setattr(schedule, "MIN_TURN_SECONDS", 2.0)
+    monkeypatch.setattr(schedule, "MIN_HEAT_SECONDS", 10.0)
+    result = ss.train(Match, time_budget=85, run=tmp_path, show="none")
+    attempts = result.summary["attempts"]
+    wider = next(attempt for attempt in attempts if attempt["name"].endswith("128 units"))
+    second_heat = wider["history"][0][0]
+    assert second_heat > 14
+    assert any(attempt["history"][0][0] < 14 < second_heat < attempt["history"][-1][0] for attempt in attempts)
+    assert not any(attempt["failure"] for attempt in attempts)
+    assert result.verdict.mean > 9
 
 
 @pytest.mark.slow

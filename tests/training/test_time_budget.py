@@ -155,6 +155,16 @@ def test_a_budget_whose_policy_cannot_be_delivered_returns_its_attempt(
     assert (tmp_path / "checkpoints").exists()
 
 
+def test_a_budget_that_is_late_still_has_a_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def train_for_too_long(self: budget.TimeBudget, make_attempts=budget.TimeBudget._make_attempts) -> None:
+        make_attempts(self)
+        self.state.begun -= 100
+
+    monkeypatch.setattr(budget.TimeBudget, "_make_attempts", train_for_too_long)
+    monkeypatch.setattr(budget, "list_candidates", lambda *_: {})
+    assert ss.train(Match, time_budget=60, total_steps=500, run=tmp_path, show="none").verdict.fresh
+
+
 def test_an_error_in_one_trial_stops_the_others() -> None:
     with TrialRunner(2) as runner, pytest.raises(ZeroDivisionError):
         runner.map(lambda divisor: 1 / divisor and runner.stopping.wait(), [1, 0])

@@ -46,3 +46,13 @@ def test_a_learning_curve_has_no_catastrophe() -> None:
     assert find_catastrophe(fresh, [training.tolist()]) is None
     training[1_500] = -1e4
     assert find_catastrophe(fresh, [training.tolist()]) == -1e4
+
+
+def test_the_first_episodes_of_a_quick_learner_are_no_catastrophe() -> None:
+    rng = np.random.default_rng(0)
+    training = rng.normal(-10, 2, 300)
+    training[:16] = -np.geomspace(1_600, 20, 16)
+    fresh = rng.normal(-10, 2, 100).tolist()
+    assert find_catastrophe(fresh, [training.tolist()]) is None
+    training[50] = -500
+    assert find_catastrophe(fresh, [training.tolist()]) == -500

@@ -16,6 +16,7 @@ MIN_BULK = 5  # episodes above a gap; the range of fewer is too often small by c
 GAP_RATIO = 2.0  # times that range; returns with an exponential tail have such a gap once in 10,000 windows
 FENCE_RATIO = 3.0  # Tukey's "far out": interquartile ranges below the lower quartile, or 4.7 normal deviations
 MIN_FENCE_EPISODES = 30  # for quartiles that are accurate enough
+SETTLED_EPISODES = 3  # that have reached a level, after which the ascent to it has ended
 ROUNDING = 1e-5  # of a return, which is a sum of float32 rewards
 
 
@@ -23,11 +24,12 @@ def find_catastrophe(returns: Sequence[float], earlier: Sequence[Sequence[float]
     """Return the worst catastrophe in `returns` and in the `earlier` series, such as training, if there is one."""
     own = np.asarray(returns, np.float64)
     found = [own.min()] if has_catastrophes(own) else []
-    for window in _split_windows(earlier):
+    for window, settled in _split_windows(earlier):
         # A long tail says little about a policy that has left those returns behind, whereas a gap does.
         is_comparable = np.median(window) >= np.median(own) - max(np.ptp(own), _spread(window) / 2)
-        if _count_below_gap(window) or (is_comparable and _count_below_fence(window)):
-            found.append(window.min())
+        outliers = np.sort(window)[: max(_count_below_gap(window), is_comparable * _count_below_fence(window))]
+        if settled.min() in outliers:
+            found.append(settled.min())
     if not found or min(found) >= np.median(own):
         return None
     return float(min(found))
@@ -38,11 +40,18 @@ def has_catastrophes(returns: Array) -> bool:
     return bool(_count_below_gap(returns) or _count_below_fence(returns))
 
 
-def _split_windows(series: Sequence[Sequence[float]]) -> Iterator[Array]:
+def _split_windows(series: Sequence[Sequence[float]]) -> Iterator[tuple[Array, Array]]:
+    """Yield each window, and its part after the series has risen to the window's median."""
     for returns in series:
         finite = np.array([value for value in returns if np.isfinite(value)], np.float64)
-        if len(finite):
-            yield from np.array_split(finite, max(1, len(finite) // WINDOW))
+        if not len(finite):
+            continue
+        for indices in np.array_split(np.arange(len(finite)), max(1, len(finite) // WINDOW)):
+            window = finite[indices]
+            ascent_end = 0
+            if len(window) >= MIN_FENCE_EPISODES:
+                ascent_end = np.flatnonzero(finite >= np.median(window))[SETTLED_EPISODES - 1]
+            yield window, window[indices >= ascent_end]
 
 
 def _spread(returns: Array) -> float:

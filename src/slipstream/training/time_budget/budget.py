@@ -33,6 +33,7 @@ MIN_VERDICT_FRACTION, MAX_VERDICT_FRACTION, VERDICT_EPISODES = 0.03, 0.08, 1_000
 AMPLE_VERDICT_SECONDS, AMPLE_VERDICT_FACTOR = 30.0, 5  # times the cost of its episodes
 MAX_VERDICT_FRACTION_OF_REST = 0.3  # where a budget is resumed near its end
 VERDICT_START_SECONDS = 2.0  # for its workers to start and to stop
+MIN_VERDICT_SECONDS = 1.0  # however late the training has ended
 MAX_SLOW_STEPS = 200_000  # of a budget in which no step is spent on a pilot run
 PILOT_FRACTION, MIN_PILOT_SECONDS, MAX_PILOT_SECONDS = 0.005, 0.7, 10.0
 MIN_CLUSTER_PILOT_SECONDS = 4 * on_cluster.REPORT_SECONDS
@@ -236,7 +237,7 @@ class TimeBudget:
         left = budget - self.state.now
         tolerance = max(MIN_TOLERANCE_SECONDS, TIME_TOLERANCE * budget) - VERDICT_START_SECONDS
         reserved = min(budget - self.state.end_of_training, left + tolerance)
-        return min(TIME_FRACTION * budget, max(left + 1.0, reserved))
+        return min(TIME_FRACTION * budget, max(max(0.0, left) + MIN_VERDICT_SECONDS, reserved))
 
 
 def _summarize_attempt(attempt: Attempt) -> Json:

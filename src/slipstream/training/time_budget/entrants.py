@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from itertools import islice
+from itertools import combinations, islice
 
 from slipstream.config.portfolio import classify_learner, widen_network
 from slipstream.config.resolver import resolve_again
@@ -67,6 +67,7 @@ class Entrants:
         for leader in self._list_parents()[:1]:
             yield from self._propose_wider_network(leader)
             yield self._propose_other_seed(leader)
+        yield from self._propose_combination()
         yield from self.candidates.items()
         parents = self._list_parents()
         for parent in parents:
@@ -85,6 +86,15 @@ class Entrants:
         plan = self.state.plan
         if wider := widen_network(plan, self._resolve(options)):
             yield f"{_get_candidate_name(parent)}, {max(wider['net.hidden'])} units", options | wider
+
+    def _propose_combination(self) -> Iterator[tuple[str, Json]]:
+        """Join the options of the two best candidates that change different options of the default's algorithm."""
+        ranked = [parent.name for parent in self._list_parents() if parent.score is not None]
+        names = [name for name in ranked if self.candidates.get(name) and "algorithm" not in self.candidates[name]]
+        for first, second in combinations(names, 2):
+            if self.candidates[first].keys().isdisjoint(self.candidates[second]):
+                yield " and ".join(sorted((first, second))), self.candidates[first] | self.candidates[second]
+                return
 
     def _propose_other_seed(self, parent: Attempt) -> tuple[str, Json]:
         seed = self.state.plan.run.seed + SEED_STRIDE * (len(self.ledger.attempts) + 1)

@@ -81,9 +81,20 @@ def _read_run_policy(path: Path) -> PolicyFile:
 
 
 def inherit_options(source: PolicyFile, asked: Json) -> Json:
-    """The options, by dotted names, that keep the meaning of the source's weights; the user's `asked` override them."""
+    """The options, by dotted names, that keep the meaning of the source's weights; the user's `asked` override them.
+
+    Raises:
+        ConfigError: an algorithm with gradients is to start from a small policy.
+    """
     theirs = flatten_options(source.options)
     algorithm = asked.get("algorithm", theirs["algorithm"])
+    is_search = find_algorithm(algorithm).Search is not None
+    was_search = find_algorithm(theirs["algorithm"]).Search is not None
+    if was_search and not is_search:
+        raise ConfigError(
+            f"init: it is a small policy of {theirs['algorithm']}, whose weights {algorithm} cannot take; leave out "
+            "the algorithm to continue the search, or clone it with init=ss.load(...).act"
+        )
     kept = {name: value for name, value in theirs.items() if not name.startswith("algo.") and name not in NOT_INHERITED}
     switches = "net.parts", "net.background", "revised_traffic"
     kept |= {name: False for name in switches if name in kept and kept[name] is None}
@@ -92,7 +103,7 @@ def inherit_options(source: PolicyFile, asked: Json) -> Json:
     else:
         for name in ("normalize_rewards", "reward_scale", "net.critic"):
             kept.pop(name, None)
-    if find_algorithm(algorithm).Search is not None and find_algorithm(theirs["algorithm"]).Search is None:
+    if is_search and not was_search:
         kept["net.base"] = True
         if theirs.get("net.critic", "auto") != "auto":
             kept["net.critic"] = theirs["net.critic"]
