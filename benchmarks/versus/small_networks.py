@@ -2,8 +2,9 @@
 
     python -m benchmarks.versus.small_networks --rltools rl/bin/python  # peers/rltools_side.py says how to make it
 
-Both sides make the same number of updates on minibatches of the same size. The bound of PPO is the speed of one core
-that does nothing but step the environment and call the kernels. Pinning a process to one core needs Linux.
+Both sides make the same number of updates on minibatches of the same size; PPO has 8 or 64 environments.
+The bound of PPO is the speed of one core that does nothing but step the environment and call the kernels. Pinning a
+process to one core needs Linux.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from typing import NamedTuple
 
 import gymnasium as gym
 import numpy as np
@@ -26,27 +28,39 @@ from slipstream.nets.distributions import Head
 from slipstream.nets.kernels.library import get_library
 from slipstream.nets.kernels.policy import CompiledPolicy
 
-STEPS = {"ppo": 102_400, "sac": 10_000}
+BATCH = 2_048  # of PPO
 COMMON = "Pendulum-v1 --net.hidden 64 64 --net.activation relu --no-normalize-observations --no-normalize-rewards"
-PPO = "--algo ppo --algo.rollout-steps 256 --algo.epochs 10 --algo.minibatches 32"  # of 8 environments
+PPO = "--algo ppo --algo.epochs 10 --algo.minibatches 32"
 SAC = "--algo sac --replay.batch 100 --replay.start 100 --replay.updates-per-step 1 --algo.random-steps 100"
-OURS = {"ppo": PPO, "sac": SAC}
 
 
-def ours(algorithm: str, cores: int, seed: int) -> tuple[float, float]:
+class Work(NamedTuple):
+    """What both sides train."""
+
+    algorithm: str
+    steps: int
+    environments: int
+
+
+WORK = {"ppo": Work("ppo", 102_400, 8), "ppo-64": Work("ppo", 102_400, 64), "sac": Work("sac", 10_000, 1)}
+
+
+def ours(work: Work, cores: int, seed: int) -> tuple[float, float]:
     """Steps/s of `slipstream train`, and the return of its deterministic policy."""
+    layout = (
+        f"--workers {cores} --copies {work.environments // cores} --algo.rollout-steps {BATCH // work.environments}"
+    )
+    own = f"{PPO} {layout}" if work.algorithm == "ppo" else SAC
     with tempfile.TemporaryDirectory() as place:
-        options = f"{COMMON} {OURS[algorithm]} --total-steps {STEPS[algorithm]} --seed {seed} --json".split()
+        options = f"{COMMON} {own} --total-steps {work.steps} --seed {seed} --json".split()
         result = on_cores(cores, [sys.executable, "-m", "slipstream", "train", *options, "--run", f"{place}/run"])
         return result["steps_per_second"], ss.evaluate(f"{place}/run", 20).mean
 
 
-def rltools(python: str, algorithm: str, seed: int) -> tuple[float, float]:
+def rltools(python: str, work: Work, seed: int) -> tuple[float, float]:
     """The same of RLtools, which uses one core."""
     side, libraries = Path(__file__).parent / "peers" / "rltools_side.py", Path(python).absolute().parents[1] / "lib"
-    result = on_cores(
-        1, [python, str(side), algorithm, str(STEPS[algorithm]), str(seed)], LD_LIBRARY_PATH=str(libraries)
-    )
+    result = on_cores(1, [python, str(side), *map(str, work), str(seed)], LD_LIBRARY_PATH=str(libraries))
     return result["steps_per_second"], result["return"]
 
 
@@ -80,20 +94,21 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rltools", required=True, metavar="PYTHON", help="an interpreter that has RLtools")
     parser.add_argument("--turns", type=int, default=5)
-    parser.add_argument("--algos", nargs="+", default=list(STEPS), choices=list(STEPS))
+    parser.add_argument("--algos", nargs="+", default=list(WORK), choices=list(WORK))
     a = parser.parse_args()
     if get_library() is None:
         parser.error("the compiled kernels are missing; see slipstream doctor")
     print(about()["machine"])
-    for algorithm in a.algos:
+    for title in a.algos:
+        work = WORK[title]
         found: dict[str, list[tuple[float, float]]] = {"RLtools, one core": [], "one core": [], "two cores": []}
         fractions = []
         for seed in range(a.turns):
-            found["RLtools, one core"].append(rltools(a.rltools, algorithm, seed))
-            found["one core"].append(ours(algorithm, 1, seed))
-            fractions += [found["one core"][-1][0] / bound()] if algorithm == "ppo" else []
-            found["two cores"].append(ours(algorithm, 2, seed))
-        print(f"\n| {algorithm.upper()} | steps/s | times RLtools | return |\n| --- | --- | --- | --- |")
+            found["RLtools, one core"].append(rltools(a.rltools, work, seed))
+            found["one core"].append(ours(work, 1, seed))
+            fractions += [found["one core"][-1][0] / bound()] if work.algorithm == "ppo" else []
+            found["two cores"].append(ours(work, 2, seed))
+        print(f"\n| {title} | steps/s | times RLtools | return |\n| --- | --- | --- | --- |")
         for name, results in found.items():
             rates, returns = zip(*results, strict=True)
             ratios = [rate / theirs for rate, (theirs, _) in zip(rates, found["RLtools, one core"], strict=True)]

@@ -30,7 +30,8 @@ class Torque(gym.Wrapper):
 
 def main() -> None:
     """Train one seed, then evaluate the deterministic policy."""
-    algorithm, steps, seed = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
+    algorithm = sys.argv[1]
+    steps, environments, seed = map(int, sys.argv[2:])
     if algorithm == "sac":  # its defaults: 64 x 64, batches of 100, one update per step
         made = SAC(Torque, enable_evaluation=False, STEP_LIMIT=steps, interface_name="sac")
     else:  # its defaults: 64 x 64, minibatches of 64, 10 epochs
@@ -38,10 +39,10 @@ def main() -> None:
             Torque,
             enable_evaluation=False,
             TOTAL_STEP_LIMIT=steps,
-            N_ENVIRONMENTS=8,
-            ON_POLICY_RUNNER_STEPS_PER_ENV=256,
+            N_ENVIRONMENTS=environments,
+            ON_POLICY_RUNNER_STEPS_PER_ENV=2_048 // environments,
             EPISODE_STEP_LIMIT=200,
-            interface_name="ppo",
+            interface_name=f"ppo{environments}",
         )
     state, begun = made.State(seed), time.perf_counter()
     while not state.step():
