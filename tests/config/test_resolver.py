@@ -133,6 +133,15 @@ def test_the_plan_says_what_has_ruled_out_the_best_algorithm(options: dict, algo
     assert why in plan.describe()[0]
 
 
+@pytest.mark.parametrize(
+    ("seconds", "waits", "goals", "algorithm"),
+    [(0.006, False, True, "sac"), (0.03, False, True, "xqc"), (0.03, True, True, "sac"), (0.006, False, False, "xqc")],
+)
+def test_goals_get_xqc_only_if_its_updates_keep_up(seconds: float, waits: bool, goals: bool, algorithm: str) -> None:
+    facts = replace(SLOW, step_seconds=seconds, waits=waits, goals=goals)
+    assert plan_for("mine", {"total_steps": 7_000}, facts).run.algorithm == algorithm
+
+
 def test_one_derived_choice_leaves_the_others_on() -> None:
     few = {"total_steps": 5_000}
     assert plan_for("mine", few, replace(SLOW, hidden="a cue")).run.net.core == "lstm"

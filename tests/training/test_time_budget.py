@@ -17,6 +17,7 @@ from plants import Logged, Match, name_sign
 import slipstream as ss
 from slipstream.commands import cli
 from slipstream.config.files import load_config
+from slipstream.config.portfolio import load_portfolio
 from slipstream.config.run import UserObjects
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
 from slipstream.training.time_budget import budget, champion, schedule
@@ -50,7 +51,8 @@ def test_a_budget_that_is_killed_in_its_third_attempt_is_resumed(tmp_path: Path)
     summary = ss.resume(run, show="none").summary
     attempts, best = summary["attempts"], run / "attempts" / str(summary["best_attempt"])
     names = [attempt["name"] for attempt in attempts]
-    assert names == ["default", "long horizon", "shared seeds", "short horizon", "less noise"]
+    applicable = ["default", "long horizon", "short horizon", "less noise"]
+    assert names == [name for name in load_portfolio() if name in applicable or name.startswith("shared seeds")]
     assert all(attempt["steps"] >= 5_000 for attempt in attempts)
     winner = attempts[summary["best_attempt"] - 1]
     assert all(winner["score"] >= attempt["score"] - attempt["margin"] for attempt in attempts)

@@ -1,6 +1,6 @@
 """Order the portfolio of a time budget greedily on development tasks, and write it into the package.
 
-    python -m benchmarks.learning.suite.portfolio [--seconds 30] [--only NAME ...]
+    python -m benchmarks.learning.suite.portfolio [--seconds 20] [--only NAME ...]
 
 Each candidate trains once on each task, on one core and for the same time: the demanding tasks, those of the suite on
 which the default is weak, and easy ones. The scores are kept in portfolio_scores.json, and only missing ones are
@@ -15,6 +15,7 @@ import json
 import math
 import tempfile
 from concurrent.futures import as_completed
+from functools import cache
 from pathlib import Path
 from statistics import fmean
 from unittest.mock import patch
@@ -32,6 +33,7 @@ from slipstream.training.session.planning import make_plan, make_request
 SCORES = Path(__file__).with_name("portfolio_scores.json")
 PORTFOLIO = Path(portfolio.__file__).with_suffix(".yaml")
 SEED = 11
+EPISODES = 100  # of a demanding task
 WEAK_TASKS = [
     "bsuite-discounting",
     "four-room",
@@ -49,6 +51,12 @@ EASY_TASKS = ["pendulum", "acrobot", "lander-continuous"]
 TASKS = [*demanding.DEVELOPMENT, *WEAK_TASKS, *EASY_TASKS]
 LOWEST_SCORE = -1.0  # how far a failure is below the rule matters to nobody
 Scores = dict[str, dict[str, float | None]]  # by task and candidate; None where the candidate does not apply
+
+
+@cache
+def measure_rules(task: str) -> list[float]:
+    """Measure the returns of a demanding task that score 0 and 1."""
+    return [demanding.play_rule(task, rule, EPISODES).mean() for rule in ("naive", "reference")]
 
 
 def measure_score(task: str, candidate: str, seconds: float) -> float | None:
@@ -71,8 +79,8 @@ def measure_score(task: str, candidate: str, seconds: float) -> float | None:
             return None
         policy = ss.load(run)
     if task in demanding.TASKS:
-        low, high = demanding.measure_rules(task)
-        mean = demanding.play_policy(task, policy).mean()
+        low, high = measure_rules(task)
+        mean = demanding.play_policy(task, policy, episodes=EPISODES).mean()
     else:
         low, high = suite.measure_random_play(task), suite.TASKS[task].reference
         mean = suite.measure_policy(task, policy)
@@ -117,7 +125,7 @@ def write_portfolio(candidates: Json) -> None:
 def main() -> None:
     """Measure and print; write the portfolio once all tasks are measured."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seconds", type=float, default=30, help="of each run")
+    parser.add_argument("--seconds", type=float, default=20, help="of each run")
     parser.add_argument("--only", nargs="+", choices=TASKS, default=TASKS, metavar="NAME", help="tasks to measure")
     arguments = parser.parse_args()
     candidates = portfolio.load_portfolio()

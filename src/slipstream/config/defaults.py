@@ -9,8 +9,17 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from slipstream.config.batch import MIN_SIMULATORS
 from slipstream.config.contracts import Algorithm
-from slipstream.config.derivation import FEW_STEPS, VERY_FEW_STEPS, Derived, Options, get_step_budget, has_few_steps
+from slipstream.config.derivation import (
+    FEW_STEPS,
+    REFERENCE_WORKERS,
+    VERY_FEW_STEPS,
+    Derived,
+    Options,
+    get_step_budget,
+    has_few_steps,
+)
 from slipstream.config.facts import Facts
 from slipstream.config.registry import find_algorithm, get_defaults_name
 from slipstream.config.request import find_foreign_options
@@ -20,6 +29,7 @@ from slipstream.config.table_defaults import derive_tables, uses_tables
 
 LONG_EPISODE = 120  # steps: two of the shortest rollouts
 MAX_SMALL_FEATURES = 12  # up to which two layers of 64 units learn as well as wider ones
+MAX_RELABELLED_STEP_RATE = 100  # steps/s of all environments, up to which XQC makes enough updates for HER
 
 
 @dataclass(frozen=True)
@@ -42,7 +52,7 @@ def rank_algorithms(facts: Facts, asked: Options) -> list[tuple[str, str, str]]:
     memory = recurrent or ("the environment needs an LSTM" if _derive_recurrence(facts, asked, False)[0] else "")
     squashed = facts.actions == "gaussian" and facts.bounded and not facts.images
     ranked = []
-    if squashed and has_few_steps(facts, asked, FEW_STEPS):
+    if squashed and has_few_steps(facts, asked, FEW_STEPS) and not _needs_fast_updates(facts, asked):
         ranked.append(("xqc", f"as steps are expensive and the budget is at most {FEW_STEPS:,}", memory))
     if facts.actions == "categorical" and has_few_steps(facts, asked, VERY_FEW_STEPS):
         ranked.append(("dqn", f"as steps are expensive and the budget is at most {VERY_FEW_STEPS:,}", memory))
@@ -64,6 +74,16 @@ def rank_algorithms(facts: Facts, asked: Options) -> list[tuple[str, str, str]]:
         (name, reason, objection or "".join(f"it lacks {option}" for option in find_foreign_options(name, asked)[:1]))
         for name, reason, objection in ranked
     ]
+
+
+def _needs_fast_updates(facts: Facts, asked: Options) -> bool:
+    """Tell whether goals are to be learned from steps that come much faster than XQC's updates."""
+    if not (facts.goals and facts.step_seconds):
+        return False
+    environments = MIN_SIMULATORS if asked.get("waits", facts.waits) else REFERENCE_WORKERS
+    if asked.get("exclusive"):
+        environments = 1
+    return environments / facts.step_seconds > MAX_RELABELLED_STEP_RATE
 
 
 def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False) -> Derivation:

@@ -60,3 +60,7 @@ less noise:
   continuous:
     net.log_std: -1.2
     correlated_noise: 0.0
+shared seeds with a long horizon:
+  any:
+    algo.group_size: 4
+    algo.gamma: 0.997

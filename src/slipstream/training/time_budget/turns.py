@@ -128,7 +128,8 @@ class Trainer:
         if self.state.has_fixed_steps or attempt.learner != POLICY_GRADIENT.name:
             return total
         factor = LONG_RUN_SPEED_UP
-        if "algo.group_size" in attempt.options:  # a shorter run's few environments would make only two groups
+        group_size = attempt.options.get("algo.group_size", self.state.plan.run.group_size)
+        if group_size > 1:  # a shorter run's few environments would make only two groups
             factor *= 2
         return max(total, long_runs.MIN_STEPS) if factor * total >= long_runs.MIN_STEPS else total
 
