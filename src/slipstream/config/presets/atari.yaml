@@ -67,7 +67,7 @@ ALE/*-v5 *NoFrameskip-v4:
       torso: nips
       core_size: 256
     algo:
-      rollout_steps: 16  # with 5, a policy that has begun to learn falls back
+      rollout_steps: 16
       gamma: 0.99
       gae_lambda: 0.95
       learning_rate: 4.0e-4
