@@ -176,6 +176,18 @@ def test_the_learning_rate_follows_the_kl_divergence_and_is_replayed(options: di
         assert checkpoint.load_newest(run.directory).arrays["optimizer.rate_factor"][0] == 1
 
 
+@pytest.mark.exhaustive(keep=1)
+@pytest.mark.parametrize("options", [{"workers": 1}, {"workers": 2}, {"workers": 2, "update": "server"}], ids=str)
+def test_a_longer_schedule_raises_the_learning_rate_gradually_and_is_replayed(options: dict[str, Any]) -> None:
+    run = ss.train(Recall, total_steps=2_000, algo={"desired_kl": 10.0}, verdict=False, show="none", **options)
+    first = checkpoint.load_newest(run.directory)
+    assert first.arrays["optimizer.rate_factor"][0] == 1
+    ss.resume(run.directory, env=Recall, total_steps=3_500, show="none")
+    assert 0.01 < checkpoint.load_newest(run.directory).arrays["optimizer.rate_factor"][0] < 0.5
+    assert ss.replay(run.directory, env=Recall).identical
+    assert ss.replay(run.directory, env=Recall, begin=first.path).identical
+
+
 @pytest.mark.slow
 def test_a_box_of_integers_is_learned_exported_and_fine_tuned_without_random_actions() -> None:
     source = ss.train(Valve, total_steps=15_000, workers=1, show="none")

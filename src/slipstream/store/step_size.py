@@ -25,6 +25,15 @@ class StepSize:
         """Return the learning-rate factor for a slot's next update."""
         return float((slot.source or slot).optimizer[STATE][0]) or 1.0
 
+    def continue_rate(self, slot: Slot, last_rate: float, next_rate: float) -> float:
+        """Return the factor that keeps the learning rate from jumping when a longer schedule raises it.
+
+        The factor has risen to 1 as the old schedule ended. One batch at the new rate can destroy a precise policy.
+        """
+        if next_rate <= last_rate:
+            return self.factor(slot)
+        return max(MIN_FACTOR, self.factor(slot) * last_rate / next_rate)
+
     def after(self, factor: float, contributions: Sequence[Contribution]) -> float:
         """The factor after these contributions; the last of a batch has its samples and their summed KL as `sums`."""
         reports = [c.sums for c in contributions if c.finite and c.samples and len(c.sums)]
@@ -33,3 +42,8 @@ class StepSize:
             return factor
         change = math.sqrt(self.desired * samples / max(total, 1e-30))
         return min(1.0, max(MIN_FACTOR, factor * min(MAX_CHANGE, max(MIN_CHANGE, change))))
+
+
+def set_factor(slot: Slot, factor: float) -> None:
+    """Set the factor of a store that is not in use yet."""
+    slot.optimizer[STATE][0] = factor

@@ -38,7 +38,7 @@ from slipstream.errors import ConfigError, quote_shell_word
 from slipstream.experience.replay_buffer.buffer import make_separate_buffer, refill
 from slipstream.nets.kernels import library
 from slipstream.rollout import Source
-from slipstream.store import checkpoint, recording
+from slipstream.store import checkpoint, recording, step_size
 from slipstream.store.contribution import Contribution
 from slipstream.store.layout import Header, Slot, compute_checksum
 from slipstream.store.parameters import CHECKSUM_EVERY as EVERY
@@ -314,6 +314,8 @@ class _Replayer:
         states: dict[int, Path] = {}
         if loaded is not None:
             loaded.publish(self.store)
+            if loaded.state["entries"] == self.parts[part]["entry"]:
+                self._restore_rate_factor(part)
             states = loaded.workers
             resumed = self.parts[part].get("checkpoint") == loaded.path.name
             if resumed and "states" in self.parts[part]:  # with another number of workers the states do not match
@@ -364,9 +366,16 @@ class _Replayer:
         }
         self.workers.close()  # first: the environment may exist once
         self._use(self._enter(index), {})
+        self._restore_rate_factor(index)
         for number, (incarnation, state) in states.items():
             if number < self.workers.run.worker_count:  # it may have been resumed with fewer
                 self.workers.adopt(number, incarnation, state)
+
+    def _restore_rate_factor(self, index: int) -> None:
+        """Set the factor of the learning rate with which a segment has begun."""
+        slot = self.store.current
+        if step_size.STATE in self.parts[index] and step_size.STATE in slot.optimizer:
+            step_size.set_factor(slot, self.parts[index][step_size.STATE])
 
     # -- the events --------------------------------------------------------------------------------
 

@@ -7,15 +7,17 @@ from contextlib import suppress
 from pathlib import Path
 
 from slipstream.config.files import list_differences, run_from_dict, save_config
+from slipstream.config.registry import find_algorithm
 from slipstream.config.values import Json
 from slipstream.envs import description
 from slipstream.envs.core import fingerprint
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ConfigError
 from slipstream.experience.replay_buffer.buffer import refill
-from slipstream.store import checkpoint
+from slipstream.store import checkpoint, step_size
 from slipstream.store.checkpoint import Loaded
 from slipstream.system.files import replace_path
+from slipstream.training.assembly.updates import make_kl_control
 from slipstream.training.assembly.user_objects import locate_callables, write_user_objects
 from slipstream.training.session.context import Context
 from slipstream.training.session.start import Start, begin_recording
@@ -37,6 +39,7 @@ class Resumption(Start):
     def fill_store(self) -> None:
         context = self.context
         self.loaded.publish(context.store)
+        warm_up = self._warm_up_learning_rate()
         self.states = get_saved_states(context, self.loaded)
         refill_buffer(context, self.states)
         save_config(context.run, context.directory / "config.yaml")  # only now are these options known to work
@@ -45,7 +48,7 @@ class Resumption(Start):
         file = context.directory / "parts.json"
         if file.exists():
             earlier = json.loads(file.read_text(encoding="utf-8"))
-        begin_recording(context, earlier, self._describe_for_replay())
+        begin_recording(context, earlier, self._describe_for_replay() | warm_up)
 
     def announce(self) -> None:
         quiet = self.context.previous is not None and not self.changes  # it has only taken turns with a service
@@ -55,6 +58,21 @@ class Resumption(Start):
         for change in self.changes:
             self.context.say(f"changed: {change}")
         continue_from(self.context, self.loaded, quiet)
+
+    def _warm_up_learning_rate(self) -> Json:
+        """Let the KL control raise the rate gradually to a longer schedule. Return what a replay needs of that."""
+        run = self.context.run
+        by_kl = make_kl_control(run)
+        if by_kl is None:
+            return {}
+        slot = self.context.store.current
+        get_rate = find_algorithm(run.algorithm).learning_rate
+        old = run_from_dict(self.loaded.state["config"])
+        last_end = old.total_steps if make_kl_control(old) else run.total_steps
+        last_rate = get_rate(run.algo, slot.steps, last_end)
+        factor = by_kl.continue_rate(slot, last_rate, get_rate(run.algo, slot.steps, run.total_steps))
+        step_size.set_factor(slot, factor)
+        return {step_size.STATE: factor}
 
     def _describe_for_replay(self) -> Json:
         """Return what a deterministic replay needs to know of this resumption."""
