@@ -5,11 +5,14 @@ from __future__ import annotations
 import json
 import math
 import os
+import shlex
+import shutil
 import signal
 import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import gymnasium as gym
 import numpy as np
@@ -23,7 +26,7 @@ from slipstream.commands.report.race import make_race_chart
 from slipstream.config.facts import Facts
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.session.planning import make_plan, make_request
-from slipstream.training.time_budget import budget, race, schedule, standings, state
+from slipstream.training.time_budget import budget, race, refinement, schedule, standings, state
 from slipstream.training.time_budget.ledger import Attempt, Ledger, read_ledger
 from slipstream.training.time_budget.validation_set import SLOWNESS, START_SECONDS
 
@@ -85,6 +88,7 @@ class Simulation:
     """
 
     OVERHEAD = 0.3
+    EPISODE_STEPS = 200
 
     def __init__(self, cores: int, seconds: float, improves: bool, directory: Path, patch: pytest.MonkeyPatch) -> None:
         self.time = self.busy = 0.0
@@ -95,10 +99,11 @@ class Simulation:
         plan = replace(plan, machine=replace(plan.machine, cores=cores))
         self.ledger = Ledger.for_plan(plan, seconds)
         vars(self.ledger).update(
-            slots=cores, speed=4e4, speed_cores=2, step_seconds=2e-5, episode_steps=200, is_race=True
+            slots=cores, speed=4e4, speed_cores=2, step_seconds=2e-5, episode_steps=self.EPISODE_STEPS, is_race=True
         )
         patch.setattr(state.BudgetState, "now", property(lambda _: self.time))
         patch.setattr(state.BudgetState, "save", lambda _: None)
+        patch.setattr(refinement.source, "read", lambda _: Mock())
         self.state = state.BudgetState(plan, objects, directory, self.ledger, "plain")
         self.state.runner.map = self.run_lanes
         trainer = budget.Trainer(self.state, Callbacks(), lambda _: None)
@@ -146,7 +151,7 @@ def test_a_simulated_race_keeps_its_cores_busy(
     assert len({attempt.learner for attempt in attempts}) >= 3
     is_large = cores == 64 or seconds > 120
     assert any("net.hidden" in attempt.options and "units" in attempt.name for attempt in attempts) == is_large
-    assert any("seed" in attempt.options for attempt in attempts) == is_large
+    assert any("seed" in attempt.options for attempt in attempts if not attempt.parent) == is_large
     validations = sorted(time for attempt in attempts for time, _ in attempt.history)
     assert np.diff(validations).max() <= max(30, 0.08 * seconds)
 
@@ -157,6 +162,20 @@ def test_a_later_heat_combines_the_best_candidates(tmp_path: Path, monkeypatch: 
     first, second = (attempts[name].options for name in combined.split(" and "))
     assert attempts[combined].options == first | second
     assert len(first | second) == len(first) + len(second)
+
+
+@pytest.mark.parametrize(("episode_steps", "is_refined"), [(200, True), (20_000, False)])
+def test_a_heat_ends_with_refinements_if_they_get_enough_episodes(
+    episode_steps: int, is_refined: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Simulation, "EPISODE_STEPS", episode_steps)
+    ledger = Simulation(2, 120, True, tmp_path, monkeypatch).ledger
+    refinements = [attempt for attempt in ledger.attempts if attempt.parent]
+    assert bool(refinements) == is_refined
+    for attempt in refinements:
+        parent = ledger.attempts[attempt.parent - 1]
+        assert parent.learner == "policy gradient"
+        assert parent.history[-1][0] <= 0.81 * 120 < attempt.history[0][0]
 
 
 def test_a_race_that_improves_nothing_ends_early(
@@ -292,4 +311,43 @@ def test_a_race_that_is_killed_in_its_last_round_is_resumed(tmp_path: Path) -> N
     assert result.verdict.mean > 9
     assert after.rules == {f"the controller {name_sign.__name__}": 10}
     assert cli.run(["replay", str(run), "--until-update", "200"]) == 0
+    assert cli.run(["report", str(run)]) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.quiet
+@pytest.mark.guarantee
+def test_a_refinement_is_resumed_elsewhere_and_delivered_as_an_ordinary_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt_refinement(
+        self: budget.Trainer, attempt: Attempt, *others: Any, train: Any = budget.Trainer.train
+    ) -> Any:
+        if attempt.parent and self.state.directory.name == "first":
+            raise KeyboardInterrupt
+        return train(self, attempt, *others)
+
+    monkeypatch.setattr(budget, "list_candidates", lambda *_: {"default": {}, "search": {"algorithm": "cmaes"}})
+    monkeypatch.setattr(schedule, "MIN_TURN_STEPS", 500)
+    monkeypatch.setattr(schedule, "MIN_TURN_SECONDS", 2.0)
+    monkeypatch.setattr(refinement, "MIN_EPISODES", 1)
+    monkeypatch.setattr("slipstream.training.time_budget.entrants.Entrants._gets_enough_steps", lambda *_: True)
+    monkeypatch.setattr(
+        standings, "choose_finalists", lambda entrants, _: [each for each in entrants if each.number == 1]
+    )
+    monkeypatch.setattr(standings, "beats_champion", lambda *_: True)
+    monkeypatch.setattr(budget.Trainer, "train", interrupt_refinement)
+    with pytest.raises(KeyboardInterrupt):
+        ss.train("Pendulum-v1", time_budget=45, preset=False, run=tmp_path / "first", show="none")
+    run = (tmp_path / "first").rename(tmp_path / "moved")
+    result = ss.resume(run, show="none")
+    best = result.summary["attempts"][result.summary["best_attempt"] - 1]
+    assert (best["parent"], ss.load(run).run.algorithm) == (1, "cmaes")
+    assert result.verdict.mean > -400  # the search alone needs far more steps for this
+    assert "random play" in [other.name for other in result.verdict.comparisons]
+    assert "--algorithm cmaes" not in result.summary["start_command"]
+    assert cli.run([*shlex.split(result.summary["command"])[1:], "--run", str(tmp_path / "again")]) == 0
+    shutil.rmtree(run / "attempts")
+    assert cli.run(["replay", str(run)]) == 0
+    assert cli.run(["export", str(run), "--format", "onnx"]) == 0
     assert cli.run(["report", str(run)]) == 0

@@ -20,6 +20,7 @@ from slipstream.config.files import load_config
 from slipstream.config.portfolio import load_portfolio
 from slipstream.config.run import UserObjects
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
+from slipstream.training.evaluation import rounds
 from slipstream.training.time_budget import budget, champion, schedule
 from slipstream.training.time_budget.delivery import deliver
 from slipstream.training.time_budget.pilot import fly_pilot
@@ -157,12 +158,18 @@ def test_a_budget_whose_policy_cannot_be_delivered_returns_its_attempt(
     assert (tmp_path / "checkpoints").exists()
 
 
+@pytest.mark.quiet
 def test_a_budget_that_is_late_still_has_a_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def start_slowly(*arguments: object, run_jobs=rounds.run_jobs) -> object:
+        time.sleep(1.5 * budget.MIN_VERDICT_SECONDS)
+        return run_jobs(*arguments)
+
     def train_for_too_long(self: budget.TimeBudget, make_attempts=budget.TimeBudget._make_attempts) -> None:
         make_attempts(self)
         self.state.begun -= 100
 
     monkeypatch.setattr(budget.TimeBudget, "_make_attempts", train_for_too_long)
+    monkeypatch.setattr(rounds, "run_jobs", start_slowly)
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {})
     assert ss.train(Match, time_budget=60, total_steps=500, run=tmp_path, show="none").verdict.fresh
 

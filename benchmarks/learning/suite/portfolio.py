@@ -3,7 +3,7 @@
     python -m benchmarks.learning.suite.portfolio [--seconds 20] [--only NAME ...]
 
 Each candidate trains once on each task, on one core and for the same time: the demanding tasks, those of the suite on
-which the default is weak, and easy ones. The scores are kept in portfolio_scores.json, and only missing ones are
+which the default is weak, and easy ones. It has the options that it would have in a race of two minutes. The scores are kept in portfolio_scores.json, and only missing ones are
 measured. The next member of the portfolio is the candidate that most raises the mean of the best score so far (Salinas
 and Erickson 2024, arXiv 2311.02971). Pinning needs Linux.
 """
@@ -29,10 +29,12 @@ from benchmarks.learning.suite import scoring as suite
 from slipstream.config import portfolio
 from slipstream.config.values import Json, nest_options
 from slipstream.training.session.planning import make_plan, make_request
+from slipstream.training.time_budget import turns
 
 SCORES = Path(__file__).with_name("portfolio_scores.json")
 PORTFOLIO = Path(portfolio.__file__).with_suffix(".yaml")
 SEED = 11
+WINNER_SECONDS = 60  # for which the winner of a race of two minutes trains
 EPISODES = 100  # of a demanding task
 WEAK_TASKS = [
     "bsuite-discounting",
@@ -67,9 +69,11 @@ def measure_score(task: str, candidate: str, seconds: float) -> float | None:
     options = portfolio.list_candidates(plan, plan.facts.actions).get(candidate)
     if options is None:
         return None
+    preference = turns.LONG_RUN_PREFERENCE if options else 1
     with (
         tempfile.TemporaryDirectory() as place,
         patch("slipstream.training.time_budget.budget.list_candidates", lambda *_: {}),
+        patch.object(turns, "LONG_RUN_SPEED_UP", turns.LONG_RUN_SPEED_UP * preference * WINNER_SECONDS / seconds),
     ):
         try:
             run = ss.train(

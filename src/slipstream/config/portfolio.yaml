@@ -5,14 +5,25 @@ default:
 evolution strategy:
   any:
     algorithm: cmaes
-long horizon:
-  any:
-    algo.gamma: 0.999
-    algo.gae_lambda: 0.99
-    algo.trace_lambda: 0.99
 shared seeds:
   any:
     algo.group_size: 4
+  continuous:
+    net.log_std: -1.2
+    correlated_noise: 0.0
+shared seeds with a long horizon:
+  any:
+    algo.group_size: 4
+    algo.gamma: 0.997
+  continuous:
+    correlated_noise: 0.0
+less noise:
+  discrete:
+    algo.learning_rate: 0.001
+    algo.entropy: 0.005
+  continuous:
+    net.log_std: -1.2
+    correlated_noise: 0.0
 off-policy:
   discrete:
     algorithm: dqn
@@ -30,6 +41,11 @@ LSTM:
     algo.learning_rate: 0.001
   discrete:
     algo.entropy: 0.005
+long horizon:
+  any:
+    algo.gamma: 0.999
+    algo.gae_lambda: 0.99
+    algo.trace_lambda: 0.99
 exploration bonus:
   any:
     explore: counts
@@ -52,15 +68,3 @@ LSTM with a short horizon:
     algo.trace_lambda: 0.5
   discrete:
     algo.entropy: 0.01
-less noise:
-  any:
-    algo.learning_rate: 0.001
-  discrete:
-    algo.entropy: 0.005
-  continuous:
-    net.log_std: -1.2
-    correlated_noise: 0.0
-shared seeds with a long horizon:
-  any:
-    algo.group_size: 4
-    algo.gamma: 0.997

@@ -37,6 +37,7 @@ MAX_COPIES = 16  # a larger round would lose more to the deadline than batching 
 MAX_PROCESSES = 64
 MAX_EPISODE_STEPS = 100_000
 MIN_SECONDS = 0.3  # less would not even start the workers
+ASSURED_SECONDS = 1.0  # of the first rounds, which a slow start of the workers does not shorten
 MAX_TESTED_STEPS = 200  # of the test whether a seed determines an episode
 MIN_ROUNDS_FOR_TEST = 6  # the test resets each environment twice, which fewer rounds cannot afford
 
@@ -50,6 +51,7 @@ class VerdictLimits:
         refusal: why no fresh episode is to be played at all.
         parallel_runs: like this one, whose environments were open at the same time.
         reserved: the time is set aside anyway, so the policy plays `MANY_EPISODES`.
+        has_own_start: `init` is a policy that the same call has trained from random play.
     """
 
     seconds: float
@@ -57,6 +59,7 @@ class VerdictLimits:
     parallel_runs: int = 1
     reserved: bool = False
     should_stop: Callable[[], bool] = lambda: False
+    has_own_start: bool = False
 
 
 def list_own_players(finished: FinishedRun) -> dict[str, players.StoredPolicy]:
@@ -72,7 +75,7 @@ def _make_player(finished: FinishedRun, saved: SavedPolicy) -> players.StoredPol
     return players.StoredPolicy(finished.run, finished.objects, saved, deterministic=True)
 
 
-def list_quotas(finished: FinishedRun) -> dict[str, Quota]:
+def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota]:
     """List the players of the first rounds, the most important first."""
     run = finished.run
     own = list_own_players(finished)
@@ -81,7 +84,7 @@ def list_quotas(finished: FinishedRun) -> dict[str, Quota]:
     makers |= own
     makers |= {name: _make_player(finished, saved) for name, saved in finished.kept_policies.items()}
     quotas = {name: Quota(make, POLICY_EPISODES, traced=True) for name, make in makers.items()}
-    if not run.init:  # random actions may harm what is being fine-tuned
+    if limits.has_own_start or not run.init:  # random actions may harm what is being fine-tuned
         assert finished.env is not None
         quotas[players.RANDOM_PLAY] = Quota(players.Player, BASELINE_EPISODES)
         for name, action in players.list_constant_actions(finished.env).items():
@@ -124,6 +127,7 @@ def plan_rounds(finished: FinishedRun, limits: VerdictLimits, quotas: dict[str, 
         deadline=time.monotonic() + limits.seconds + START_SECONDS * (run.backend == "process"),
         should_stop=limits.should_stop,
         tested_steps=tested_steps,
+        least_seconds=min(limits.seconds, ASSURED_SECONDS),
     )
 
 
@@ -154,7 +158,7 @@ def play_further_rounds(rounds: Rounds, quotas: dict[str, Quota], played: Played
             played.episodes |= {name: again.episodes[name][:count] for name in quotas}
         return
     first_round = math.ceil(POLICY_EPISODES / (rounds.processes * rounds.copies))
-    more = replace(rounds, tested_steps=0).play(further, first_round)
+    more = replace(rounds, tested_steps=0, least_seconds=0.0).play(further, first_round)
     played.errors |= more.errors
     for name in quotas:
         played.episodes[name] += more.episodes.get(name, [])

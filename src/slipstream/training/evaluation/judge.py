@@ -96,7 +96,7 @@ def _describe_failure(error: SlipstreamError) -> str:
 
 def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdict | None:
     """Return None if the time has not allowed a round of the policy."""
-    quotas = list_quotas(finished)
+    quotas = list_quotas(finished, limits)
     if (rounds := plan_rounds(finished, limits, quotas)) is None:
         return None
     played = play_first_rounds(rounds, quotas)

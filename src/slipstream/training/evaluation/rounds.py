@@ -34,6 +34,7 @@ from slipstream.training.evaluation.traces import MAX_PLOTTED_STEPS
 TEST_SEEDS = 8  # spawn keys under `Role.EVALUATION`
 VALIDATION_SEEDS = 9
 WORKER_SEEDS = 2**20  # below those, beyond the index of any worker: global generators and sampled actions
+MAX_START_DELAY_SECONDS = 5.0  # by which workers that start late may postpone the deadline
 Order = Literal["seeded", "in order", "unseeded"]
 
 
@@ -82,7 +83,13 @@ class SeedTest(NamedTuple):
     second: list[int]
 
 
-Reports = Generator[Round | PlayerError | SeedTest, None, None]
+class Start(NamedTuple):
+    """A worker has started, and plays until this deadline."""
+
+    deadline: float
+
+
+Reports = Generator[Round | PlayerError | SeedTest | Start, None, None]
 
 
 @dataclass(frozen=True)
@@ -93,6 +100,7 @@ class Rounds:
         max_steps: truncates an episode.
         deadline: a time of `time.monotonic`.
         tested_steps: the steps with which the first player tests whether a seed determines an episode; 0: no test.
+        least_seconds: that a worker plays in turns, even if a busy machine has started it just before the deadline.
     """
 
     run: Run
@@ -104,6 +112,7 @@ class Rounds:
     should_stop: Callable[[], bool]
     tested_steps: int = 0
     seed_key: int = TEST_SEEDS
+    least_seconds: float = 0.0
 
     def play(self, quotas: dict[str, Quota], first_round: int = 0) -> Played:
         """Play in turns; the first player has priority. An environment that is found to be in order ends it at once.
@@ -122,7 +131,7 @@ class Rounds:
             partial(self._detach()._play_one_by_one, {name: quotas[name] for name in share}, index)
             for index, share in enumerate(shares)
         ]
-        return replace(self._collect(jobs, 1), order="in order")
+        return replace(replace(self, least_seconds=0.0)._collect(jobs, 1), order="in order")
 
     def _detach(self) -> Rounds:
         """Leave out what cannot be sent to a worker."""
@@ -132,15 +141,19 @@ class Rounds:
         played = Played()
         tests: list[SeedTest] = []
         parts: dict[tuple[int, str], list[list[PlayedEpisode]]] = {}
+        deadlines: list[float] = []
 
         def should_stop() -> bool:
-            return self.should_stop() or time.monotonic() > self.deadline or played.order == "in order"
+            deadline = max(deadlines) if len(deadlines) == len(jobs) else self._get_latest_deadline()
+            return self.should_stop() or time.monotonic() > deadline or played.order == "in order"
 
         for report in run_jobs(jobs, self.run.backend == "thread", should_stop):
             if isinstance(report, Round):
                 parts.setdefault((report.number, report.player), []).append(report.episodes)
             elif isinstance(report, PlayerError):
                 played.errors.setdefault(report.player, report.text)
+            elif isinstance(report, Start):
+                deadlines.append(report.deadline)
             else:
                 tests.append(report)
                 if len(tests) == len(jobs):
@@ -151,6 +164,9 @@ class Rounds:
                 played.episodes.setdefault(name, []).extend(sorted(episodes, key=lambda episode: episode.key))
         return played
 
+    def _get_latest_deadline(self) -> float:
+        return self.deadline + MAX_START_DELAY_SECONDS if self.least_seconds else self.deadline
+
     def _derive_seeds(self, *key: int) -> np.random.SeedSequence:
         return derive_seeds(self.run, Role.EVALUATION, self.seed_key, *key)
 
@@ -159,6 +175,8 @@ class Rounds:
         return closing(make_environment(self.run, self.objects, copies, seeds, first=first))
 
     def _play_in_turns(self, quotas: dict[str, Quota], first_round: int, index: int) -> Reports:
+        deadline = min(self._get_latest_deadline(), max(self.deadline, time.monotonic() + self.least_seconds))
+        yield Start(deadline)
         seeds = self._derive_seeds(WORKER_SEEDS, index, first_round)
         with self._open_environment(self.copies, seeds, index * self.copies) as env:
             rng = np.random.default_rng(seeds)
@@ -174,7 +192,7 @@ class Rounds:
                     try:
                         if name not in players:
                             players[name] = quota.make(env, rng)
-                        episodes = self._play_round(players[name], env, index, number, quota.traced, self.deadline)
+                        episodes = self._play_round(players[name], env, index, number, quota.traced, deadline)
                     except ConfigError as error:
                         if name == leader:
                             raise

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -10,7 +11,7 @@ from slipstream.config.portfolio import classify_learner, list_candidates
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.config.values import Json
-from slipstream.errors import Interrupted, RunFailed, quote_shell_word
+from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.training.assembly.features import list_features
@@ -18,7 +19,7 @@ from slipstream.training.callbacks import Callbacks
 from slipstream.training.evaluation.fresh_episodes import VerdictLimits
 from slipstream.training.session.conclusion import TIME_FRACTION, add_verdict
 from slipstream.training.session.result import Result, from_summary
-from slipstream.training.time_budget import placement, race, schedule
+from slipstream.training.time_budget import placement, race, refinement, schedule
 from slipstream.training.time_budget.champion import Referee
 from slipstream.training.time_budget.delivery import LOGS, write_command
 from slipstream.training.time_budget.ledger import Attempt, Ledger
@@ -219,17 +220,28 @@ class TimeBudget:
         self.referee.complete_delivery()
         best = ledger.attempts[ledger.best - 1]
         home = self.directory if set(self.referee.undelivered) <= set(LOGS) else state.locate(best.number)
-        command = write_command(self.plan, best.options, home, self.objects)
+        command = self._write_command(best, home, ledger.champion.summary["steps"])
         summary = ledger.champion.summary | {"run": str(home), "best_attempt": best.number, "command": command}
         summary["attempts"] = [_summarize_attempt(each) for each in ledger.attempts if each.steps or each.failure]
         summary["busy_fraction"] = ledger.busy_seconds / (state.now * self.plan.machine.cores)
         state.view.say(f"{best}, is delivered after {summary['steps']:,} steps. This trains it again:\n  {command}")
-        limits = VerdictLimits(self._allot_verdict_seconds(), parallel_runs=ledger.slots, reserved=True)
+        if best.parent:
+            parent = ledger.attempts[best.parent - 1]
+            summary["start_command"] = self._write_command(parent, state.locate(parent.number), parent.steps)
+            state.view.say(f"This trains its start again:\n  {summary['start_command']}")
+        seconds = self._allot_verdict_seconds()
+        limits = VerdictLimits(seconds, parallel_runs=ledger.slots, reserved=True, has_own_start=bool(best.parent))
         random_returns = self.plan.facts.returns if self.plan.facts else ()
         result = add_verdict(from_summary(summary, self.objects), limits, self.show, random_returns)
         ledger.finished = home == self.directory  # else `resume` delivers it
         state.save()
         return result
+
+    def _write_command(self, attempt: Attempt, place: Path, steps: int) -> str:
+        plan, options = self.plan, attempt.options
+        with suppress(ConfigError):  # a start that is gone is still named in the configuration
+            plan, options = refinement.add_start(self.state, attempt)
+        return write_command(plan, options, place, self.objects, steps)
 
     def _allot_verdict_seconds(self) -> float:
         """Training that has ended late takes its delay from the budget's tolerance, and not from the verdict."""

@@ -74,8 +74,8 @@ def _copy_file(source: str, target: str) -> None:
     shutil.copyfile(source, target)
 
 
-def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects) -> str:
-    """Write the plain command, or the call, that trains the attempt again."""
+def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects, steps: int) -> str:
+    """Write the plain command, or the call, that trains the attempt again, which has made so many `steps`."""
     trained, request = load_config(attempt / "config.yaml"), plan.request
     options = request.stated | options | {"workers": trained.workers, "total_steps": trained.total_steps}
     plain = False
@@ -90,6 +90,8 @@ def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects
     options.pop("time_budget", None)
     options.pop("against", None)
     options = options if plain else {"config": str(attempt / "config.yaml")}
+    if trained.is_search:  # its deadline has ended it
+        options["total_steps"] = min(steps, trained.total_steps)
     if objects.env is not None or objects.torso is not None or objects.controller is not None:
         keywords = [f"{name}={value!r}" for name, value in nest_options(options).items()] + ["torso=..."] * bool(
             objects.torso

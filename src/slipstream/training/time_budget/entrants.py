@@ -16,7 +16,6 @@ from slipstream.training.time_budget.standings import rank_attempts
 from slipstream.training.time_budget.state import BudgetState
 
 VETERAN_FRACTION = 0.25  # of a heat's places; their head start would keep new attempts out of its later rounds
-SEED_STRIDE = 1_000  # so that budgets with neighbouring seeds share none
 
 
 class Entrants:
@@ -46,7 +45,7 @@ class Entrants:
         return self.runs[key]
 
     def _list_veterans(self, places: int) -> list[Attempt]:
-        unfinished = [attempt for attempt in self.ledger.attempts if not attempt.done]
+        unfinished = [attempt for attempt in self.ledger.attempts if not (attempt.done or attempt.parent)]
         if self.state.has_fixed_steps:
             return unfinished
         finalists_first = sorted(rank_attempts(unfinished), key=lambda attempt: not attempt.last)
@@ -79,7 +78,7 @@ class Entrants:
                 return
 
     def _list_parents(self) -> list[Attempt]:
-        return rank_attempts([attempt for attempt in self.ledger.attempts if not attempt.failure])
+        return rank_attempts([attempt for attempt in self.ledger.attempts if not (attempt.failure or attempt.parent)])
 
     def _propose_wider_network(self, parent: Attempt) -> Iterator[tuple[str, Json]]:
         options = _drop_run_options(parent.options)
@@ -97,7 +96,7 @@ class Entrants:
                 return
 
     def _propose_other_seed(self, parent: Attempt) -> tuple[str, Json]:
-        seed = self.state.plan.run.seed + SEED_STRIDE * (len(self.ledger.attempts) + 1)
+        seed = self.state.derive_seed(len(self.ledger.attempts) + 1)
         name = parent.name.partition(", seed ")[0]
         return f"{name}, seed {seed}", _drop_run_options(parent.options) | {"seed": seed}
 

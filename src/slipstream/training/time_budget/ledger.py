@@ -39,6 +39,7 @@ class Attempt:
         learner: the kind of its learner.
         history: the seconds of the budget and the score of each validation.
         validation_seconds: of its last validation.
+        parent: the number of the attempt whose policy it refines, and whose core-seconds it begins with; or 0.
     """
 
     number: int
@@ -61,6 +62,7 @@ class Attempt:
     returns: Returns = field(default_factory=list)
     history: list[list[float]] = field(default_factory=list)
     validation_seconds: float = 0.0
+    parent: int = 0
 
     def __str__(self) -> str:
         return f"attempt {self.number}, {self.name}"

@@ -43,9 +43,9 @@ def uses_node(state: BudgetState, cores: int) -> bool:
     return bool(plan.run.cluster) and (state.ledger.is_race or cores < plan.machine.cores)
 
 
-def resolve_attempt(state: BudgetState, options: Json, cores: int) -> Plan:
-    """Make the plan of an attempt."""
-    plan = state.plan
+def resolve_attempt(state: BudgetState, options: Json, cores: int, plan: Plan | None = None) -> Plan:
+    """Make the plan of an attempt from `plan`, by default the budget's."""
+    plan = plan or state.plan
     if uses_node(state, cores):
         options = options | {"cluster": ""}
     if cores < plan.machine.cores:

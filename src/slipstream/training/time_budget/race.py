@@ -9,7 +9,7 @@ from slipstream.config.portfolio import OFF_POLICY
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.training.callbacks import ChangeRefused
-from slipstream.training.time_budget import placement, schedule, standings
+from slipstream.training.time_budget import placement, refinement, schedule, standings
 from slipstream.training.time_budget.champion import Referee
 from slipstream.training.time_budget.display import format_standings
 from slipstream.training.time_budget.entrants import Entrants
@@ -102,6 +102,8 @@ class Race:
             if ledger.attempts or candidates == 1:  # there are always variants
                 candidates = schedule.USUAL_ENTRANTS
         sizes = count_places(state, seconds, candidates)
+        if len(sizes) > 1 and refinement.is_worth_a_round(state, self.entrants.candidates, seconds):
+            sizes.append(max(sizes[-1], min(2, ledger.slots)))  # a small search gains little from a second core
         turns = schedule.list_later_turns(seconds, sizes, -1, ledger.slots, self.cores)
         members = [each.number for each in self.entrants.choose(sizes[0], partial(self._estimate_steps, turns))]
         if not members:
@@ -125,15 +127,7 @@ class Race:
         """Choose the entrants of the next round, if there is one."""
         if heat.round == len(heat.sizes) or self.ledger.is_satisfied:
             return False
-        members = self.ledger.get_attempts(heat.members)
-        places = heat.sizes[heat.round]
-        chosen = standings.choose_entrants(members, places, is_early=heat.round == 1)
-        if heat.round == len(heat.sizes) - 1 and chosen:
-            if chosen[0].learner == OFF_POLICY.name:  # it cannot take further cores
-                places = min(len(heat.entrants), self.ledger.slots)
-            chosen = standings.choose_finalists(self.ledger.get_attempts(heat.entrants), places) or chosen
-            for attempt in members:
-                attempt.last = attempt in chosen
+        chosen = self._choose_entrants(heat)
         heat.entrants = [attempt.number for attempt in chosen]
         heat.waiting = list(heat.entrants)
         if chosen:
@@ -141,6 +135,20 @@ class Race:
                 f"round {heat.round + 1} of {len(heat.sizes)}: attempts {', '.join(map(str, heat.entrants))}"
             )
         return bool(chosen)
+
+    def _choose_entrants(self, heat: Heat) -> list[Attempt]:
+        if heat.round == schedule.REFINEMENT_ROUND:
+            return refinement.choose_entrants(self.state, heat)
+        members = self.ledger.get_attempts(heat.members)
+        places = heat.sizes[heat.round]
+        chosen = standings.choose_entrants(members, places, is_early=heat.round == 1)
+        if heat.round == schedule.FINAL_ROUND and chosen:
+            if chosen[0].learner == OFF_POLICY.name:  # it cannot take further cores
+                places = min(len(heat.entrants), self.ledger.slots)
+            chosen = standings.choose_finalists(self.ledger.get_attempts(heat.entrants), places) or chosen
+            for attempt in members:
+                attempt.last = attempt in chosen
+        return chosen
 
     def _end_heat(self, heat: Heat) -> bool:
         """Show the standings, and tell whether another heat is to follow."""

@@ -10,6 +10,8 @@ import math
 from typing import NamedTuple
 
 ROUND_FRACTIONS = (0.30, 0.22, 0.24, 0.24)  # of a heat
+FRACTIONS_WITH_REFINEMENT = (0.30, 0.16, 0.17, 0.17, 0.20)
+FINAL_ROUND, REFINEMENT_ROUND = 3, 4  # by their indices; the schedules of an attempt end with the former
 HEAT_GROWTH = 4
 MIN_HEAT_SECONDS = 90.0  # of the first of several
 MIN_TURN_SECONDS, MIN_TURN_STEPS = 5.0, 50_000  # less does not rank the candidates
@@ -56,19 +58,20 @@ def divide_cores(cores: int, lanes: int, most: int) -> list[int]:
 
 def allot_round_seconds(left: float, rounds: int, index: int, waiting_fraction: float = 1.0) -> float:
     """Return the seconds of a round, of which only a fraction may be left after an interruption."""
-    own = waiting_fraction * ROUND_FRACTIONS[index]
-    return left * own / (own + sum(ROUND_FRACTIONS[index + 1 : rounds]))
+    fractions = FRACTIONS_WITH_REFINEMENT if rounds > REFINEMENT_ROUND else ROUND_FRACTIONS
+    own = waiting_fraction * fractions[index]
+    return left * own / (own + sum(fractions[index + 1 : rounds]))
 
 
 def list_later_turns(left: float, sizes: list[int], index: int, slots: int, cores: int) -> list[Turn]:
     """List the turns after round `index` of an attempt that stays in the race for the `left` seconds.
 
-    The last round is taken to be as full as the one before, as it takes evidence to drop a finalist.
+    The final round is taken to be as full as the one before, as it takes evidence to drop a finalist.
     """
     turns = []
-    for later in range(index + 1, len(sizes)):
+    for later in range(index + 1, min(len(sizes), REFINEMENT_ROUND)):
         seconds = allot_round_seconds(left, len(sizes), later)
         left -= seconds
-        size = sizes[min(later, len(ROUND_FRACTIONS) - 2)]
+        size = sizes[min(later, FINAL_ROUND - 1)]
         turns.append(Turn(max(1, cores // min(size, slots)), seconds / math.ceil(size / slots)))
     return turns

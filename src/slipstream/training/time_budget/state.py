@@ -17,6 +17,7 @@ from slipstream.watch import terminal
 LEDGER_SECONDS, LEDGER_FRACTION = 1.0, 0.001  # of the budget; so much of its time a kill may leave uncounted
 PROGRESS_SECONDS, PROGRESS_FRACTION = 15.0, 0.01
 MAX_SHOWN_ATTEMPTS = 4
+SEED_STRIDE = 1_000  # so that budgets with neighbouring seeds share none
 EXPECTED_WARNINGS = ("open episodes restart", "derived for a budget of")  # of a run that is continued in turns
 
 
@@ -60,6 +61,14 @@ class BudgetState:
     def locate(self, number: int) -> Path:
         """Return the directory of an attempt."""
         return self.directory / "attempts" / str(number)
+
+    def locate_start(self, number: int) -> Path:
+        """Return the policy file from which a refinement starts."""
+        return self.directory / "attempts" / f"start-of-{number}.safetensors"
+
+    def derive_seed(self, number: int) -> int:
+        """Derive the seed of an attempt that is not to repeat another."""
+        return self.plan.run.seed + SEED_STRIDE * number
 
     def save(self) -> None:
         """Write the ledger."""

@@ -8,12 +8,12 @@ from dataclasses import replace
 
 from slipstream.config import long_runs
 from slipstream.config.files import load_config
-from slipstream.config.portfolio import POLICY_GRADIENT
+from slipstream.config.portfolio import POLICY_GRADIENT, SEARCH
 from slipstream.config.time_limits import estimate_speed
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.session.result import Result
-from slipstream.training.time_budget import placement
+from slipstream.training.time_budget import placement, refinement
 from slipstream.training.time_budget.ledger import Attempt
 from slipstream.training.time_budget.pilot import round_steps
 from slipstream.training.time_budget.schedule import Turn
@@ -23,6 +23,8 @@ from slipstream.training.trials.trial import Trial
 from slipstream.watch.digits import format_figure
 
 LONG_RUN_SPEED_UP = 2  # of the options of a long run, which has fewer epochs
+LONG_RUN_PREFERENCE = 2  # of a variant, beside a default that has a shorter run's options; and again with groups
+SEARCH_ALLOWANCE = 3  # times the estimated steps; a search has no schedule, so the deadline may end it
 SAFETY = 0.97  # of the steps that the time allows, so that a schedule ends before the deadline
 INCOMPARABLE = (
     "cannot change within a time budget, whose attempts must be validated in the same environment; give "
@@ -86,7 +88,8 @@ class Trainer:
         place = state.locate(attempt.number)
         stored = checkpoint.list_checkpoints(place)
         steps = checkpoint.get_sort_key(stored[-1])[0] if stored else state.plan.run.first_step
-        total = steps + self.estimate_steps(attempt, turns)
+        allowance = SEARCH_ALLOWANCE if state.ledger.is_race and attempt.learner == SEARCH.name else 1
+        total = steps + allowance * self.estimate_steps(attempt, turns)
         if state.has_fixed_steps:  # one step more, if it was killed before its validation
             total = max(state.plan.run.total_steps, steps + bool(stored))
         if "total_steps" not in attempt.options:
@@ -96,7 +99,8 @@ class Trainer:
         changes = {}
         # A replay buffer would be lost with its number of environments.
         if run is None or (cores != attempt.cores and not run.has_replay):
-            plan = placement.resolve_attempt(state, attempt.options, cores)
+            common, options = refinement.add_start(state, attempt)
+            plan = placement.resolve_attempt(state, options, cores, common)
             if run is not None and placement.list_layout(run) != placement.list_layout(plan.run):
                 changes = placement.list_layout(plan.run)
             run = plan.run
@@ -128,9 +132,11 @@ class Trainer:
         if self.state.has_fixed_steps or attempt.learner != POLICY_GRADIENT.name:
             return total
         factor = LONG_RUN_SPEED_UP
+        if attempt.options:
+            factor *= LONG_RUN_PREFERENCE
         group_size = attempt.options.get("algo.group_size", self.state.plan.run.group_size)
         if group_size > 1:  # a shorter run's few environments would make only two groups
-            factor *= 2
+            factor *= LONG_RUN_PREFERENCE
         return max(total, long_runs.MIN_STEPS) if factor * total >= long_runs.MIN_STEPS else total
 
     def _note_ending(self, attempt: Attempt, result: Result, trial: Trial) -> None:
