@@ -49,8 +49,11 @@ def format_score(score: float) -> str:
     return f"{score:.2f}" if abs(score) < 100 else f"{score:,.0f}"
 
 
-def print_table(names: list[str], seeds: list[int], seconds: float, measurements: Measurements, peer: bool) -> None:
-    """Print each seed's score, the median over the tasks, and the number of tasks above the naive rule."""
+def print_table(names: list[str], seeds: list[int], seconds: float, measurements: Measurements, peer: bool) -> list[np.ndarray]:
+    """Print each seed's score, the median over the tasks, and the number of tasks above the naive rule.
+
+    Returns each side's median score of each task.
+    """
     naive, reference = np.array(measurements.map(scoring.measure_rules, names, jobs=2)).T
     runs = {"Slipstream": [measurements.map(measure_budget, names, seed, seconds) for seed in seeds]}
     if peer:
@@ -74,6 +77,7 @@ def print_table(names: list[str], seeds: list[int], seconds: float, measurements
     busy = median_and_range([run["busy"] for run in ours], ".0%")
     longest = max(run["seconds"] for run in ours)
     print(f"\nbefore the verdict, {busy} of the core-seconds train or validate; the longest call took {longest:.0f} s")
+    return medians
 
 
 def main() -> None:
