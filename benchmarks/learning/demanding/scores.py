@@ -49,7 +49,9 @@ def format_score(score: float) -> str:
     return f"{score:.2f}" if abs(score) < 100 else f"{score:,.0f}"
 
 
-def print_table(names: list[str], seeds: list[int], seconds: float, measurements: Measurements, peer: bool) -> list[np.ndarray]:
+def print_table(
+    names: list[str], seeds: list[int], seconds: float, measurements: Measurements, peer: bool
+) -> list[np.ndarray]:
     """Print each seed's score, the median over the tasks, and the number of tasks above the naive rule.
 
     Returns each side's median score of each task.
