@@ -3,9 +3,9 @@
     python -m benchmarks.learning.suite.portfolio [--seconds 20] [--only NAME ...]
 
 Each candidate trains once on each task, on one core and for the same time: the demanding tasks, those of the suite on
-which the default is weak, and easy ones. It has the options that it would have in a race of two minutes. The scores are kept in portfolio_scores.json, and only missing ones are
-measured. The next member of the portfolio is the candidate that most raises the mean of the best score so far (Salinas
-and Erickson 2024, arXiv 2311.02971). Pinning needs Linux.
+which the default is weak, and easy ones. It has the options that it would have in a race of two minutes. The scores
+are kept in portfolio_scores.json, and only missing ones are measured. The next member of the portfolio is the candidate
+that most raises the mean of the best score so far (Salinas and Erickson 2024, arXiv 2311.02971). Pinning needs Linux.
 """
 
 from __future__ import annotations
