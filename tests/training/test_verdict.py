@@ -7,6 +7,7 @@ import warnings
 from pathlib import Path
 from typing import Any
 
+import gymnasium as gym
 import numpy as np
 import pytest
 from plants import PI, Alternate, Brittle, Calendar, Idle, Logged, Match, Room, Unseeded, Weather, name_sign
@@ -102,6 +103,7 @@ def test_a_loop_without_reset_is_warned(tmp_path: Path) -> None:
         (range(8), 1, "improving"),
         (range(8), 50, "level"),
         ([0, 5, 9, 9, 9, 9, 9, 9], 0, "level"),
+        ([-90, -50, -31, -30.1, -30.02, -30.01, -30, -30], 0, "level"),
         ([0, 5, 9, 9, 9, 9, 6, 5], 1, "falling"),
         ([-700, -300, -90, -50, -30, -30, -20, -20], 5, "improving"),
         ([1], 1, "unknown"),
@@ -249,6 +251,27 @@ def test_fresh_episodes_far_above_those_of_training_are_named(tmp_path: Path) ->
 
     verdict = train(Curriculum, tmp_path, **UNTRAINED | {"total_steps": 12_000}, copies=8).verdict
     assert f"far above the {verdict.training_mean:.2f}" in str(verdict)
+
+
+def test_sampled_actions_are_not_compared_with_the_episodes_of_a_search(tmp_path: Path) -> None:
+    class Calm(gym.Env):
+        observation_space = gym.spaces.Box(0, 1, (1,))
+        action_space = gym.spaces.Box(-1, 1, (1,))
+
+        def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+            super().reset(seed=seed)
+            self.time = 0
+            return np.float32([0]), {}
+
+        def step(self, action: Any) -> Any:
+            self.time += 1
+            return np.float32([self.time / 10]), -abs(float(action[0])), self.time == 10, False, {}
+
+    options = {"workers": 1, "show": "none"}
+    start = ss.train(Calm, run=tmp_path / "start", total_steps=500, verdict=False, **options)
+    search = ss.train(Calm, run=tmp_path / "search", algorithm="cmaes", init=start, total_steps=20_000, **options)
+    assert search.verdict.sampled_mean < 3 * search.mean_return < 0
+    assert search.verdict.training_mean is None
 
 
 def test_a_target_that_luck_has_met_is_not_reached(tmp_path: Path) -> None:

@@ -94,9 +94,7 @@ def _can_go_on(directory: Path, ledger: Ledger) -> bool:
     """Tell whether more time serves a finished budget. A new champion would replace what `resume` has trained since."""
     stored = checkpoint.list_checkpoints(directory)
     is_champion = bool(stored) and checkpoint.get_sort_key(stored[-1])[0] == ledger.champion.summary.get("steps")
-    has_steps = "total_steps" in ledger.restore_inputs()[0].stated
-    is_open = any(not attempt.done for attempt in ledger.attempts)
-    return is_champion and is_open and not (has_steps or ledger.is_satisfied)
+    return is_champion and ledger.can_use_more_time()
 
 
 def _raise_budget(directory: Path, ledger: Ledger, seconds: float) -> None:

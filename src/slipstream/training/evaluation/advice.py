@@ -56,7 +56,7 @@ def _recommend(finished: FinishedRun, verdict: Verdict) -> str:
     if finished.rules and _beats_rules(finished, verdict) and verdict.fresh:
         return f"{_suggest_improvement(finished, verdict)}; {_suggest_export(finished)}."
     if verdict.trend == "improving":
-        return f"{_suggest_steps(finished)}."
+        return f"{_suggest_improvement(finished, verdict)}."
     if verdict.trend == "falling" and not finished.run.evaluate_every:
         return "A run with --evaluate-every keeps its best policy."
     is_undecided = any(other.outcome != "better" for other in verdict.comparisons) or not verdict.comparisons
@@ -72,7 +72,10 @@ def _beats_rules(finished: FinishedRun, verdict: Verdict) -> bool:
 
 
 def _suggest_improvement(finished: FinishedRun, verdict: Verdict) -> str:
-    return _suggest_steps(finished) if verdict.trend == "improving" else _suggest_budget(finished)
+    """Suggest more steps only outside a race, as they would continue its champion alone."""
+    if verdict.trend == "improving" and "race_seconds" not in finished.summary:
+        return _suggest_steps(finished)
+    return _suggest_budget(finished)
 
 
 def _suggest_steps(finished: FinishedRun) -> str:
@@ -81,6 +84,9 @@ def _suggest_steps(finished: FinishedRun) -> str:
 
 
 def _suggest_budget(finished: FinishedRun) -> str:
+    if seconds := finished.summary.get("race_seconds"):
+        place = quote_shell_word(finished.directory)
+        return f"`slipstream resume {place} --time-budget {seconds}s` continues the race, with further candidates"
     option = "A longer --time-budget" if "attempts" in finished.summary else "--time-budget 10m"
     return f"{option} tries other configurations"
 

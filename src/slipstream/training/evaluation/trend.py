@@ -10,6 +10,8 @@ from typing import Literal
 
 import numpy as np
 
+from slipstream.watch.digits import format_figure
+
 Trend = Literal["improving", "level", "falling", "unknown"]
 MIN_EPISODES = 5  # in each quarter
 MIN_STANDARD_ERRORS = 3.0  # more than the usual 2, as the episodes of one policy version are not independent
@@ -33,7 +35,8 @@ def find_trend(directory: Path, deviation: float) -> tuple[Trend, tuple[float, .
     before = float(np.average(returns, weights=earlier))
     after = float(np.average(returns, weights=last))
     error = deviation * math.sqrt(1 / earlier.sum() + 1 / last.sum())
-    if abs(after - before) <= max(MIN_STANDARD_ERRORS * error, ROUNDING * abs(after)):
+    is_visible = format_figure(before) != format_figure(after)
+    if not is_visible or abs(after - before) <= max(MIN_STANDARD_ERRORS * error, ROUNDING * abs(after)):
         return "level", (before, after)
     return "improving" if after > before else "falling", (before, after)
 

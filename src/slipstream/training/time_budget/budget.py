@@ -224,6 +224,8 @@ class TimeBudget:
         summary = ledger.champion.summary | {"run": str(home), "best_attempt": best.number, "command": command}
         summary["attempts"] = [_summarize_attempt(each) for each in ledger.attempts if each.steps or each.failure]
         summary["busy_fraction"] = ledger.busy_seconds / (state.now * self.plan.machine.cores)
+        if ledger.is_race and home == self.directory and ledger.can_use_more_time():
+            summary["race_seconds"] = round(ledger.seconds)
         state.view.say(f"{best}, is delivered after {summary['steps']:,} steps. This trains it again:\n  {command}")
         if best.parent:
             parent = ledger.attempts[best.parent - 1]

@@ -173,6 +173,12 @@ class Ledger:
         """Return attempts by their numbers."""
         return [self.attempts[number - 1] for number in numbers]
 
+    def can_use_more_time(self) -> bool:
+        """Tell whether an attempt could go on, which fixed steps, a met target and a callback's stop rule out."""
+        has_steps = "total_steps" in self.restore_inputs()[0].stated
+        is_open = any(not attempt.done for attempt in self.attempts)
+        return is_open and not (has_steps or self.is_satisfied)
+
     def clear_ending(self) -> None:
         """Let a finished budget go on, also one that has ended early."""
         self.finished = False
