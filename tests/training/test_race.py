@@ -230,6 +230,18 @@ def test_attempts_play_the_same_whole_episodes_of_the_training_data(tmp_path: Pa
     assert 1_000 < chart["series"][-1]["y"][0] < 1_100
 
 
+def test_the_chart_has_the_best_attempts_and_a_refinement_branches_off() -> None:
+    attempts = [
+        {"number": number, "name": "a", "history": [[10, -number], [20, -number], [40, -number]]}
+        for number in range(1, 9)
+    ]
+    attempts.append({"number": 9, "name": "refined", "parent": 2, "history": [[30, 5]]})
+    chart = make_race_chart({"attempts": attempts, "best": 8, "rules": {}})
+    assert [series["name"][0] for series in chart["series"]] == list("8912345")
+    assert (chart["series"][1]["x"], chart["series"][1]["y"]) == ([20, 30], [-2, 5])
+    assert "the best 7 of 9" in chart["about"]
+
+
 @pytest.mark.slow
 @pytest.mark.usefixtures("two_candidates")
 def test_a_failure_of_the_first_attempt_costs_only_that(tmp_path: Path) -> None:
