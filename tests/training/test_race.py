@@ -322,7 +322,7 @@ def test_a_race_that_is_killed_in_its_last_round_is_resumed(tmp_path: Path) -> N
     assert grown == sorted(before.heat.entrants)
     assert result.verdict.mean > 9
     assert after.rules == {f"the controller {name_sign.__name__}": 10}
-    assert f"resume {run} --time-budget 70s` continues the race" in result.verdict.advice
+    assert result.summary["race_seconds"] == 70
     assert cli.run(["replay", str(run), "--until-update", "200"]) == 0
     assert cli.run(["report", str(run)]) == 0
 

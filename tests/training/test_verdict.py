@@ -6,6 +6,7 @@ import json
 import warnings
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import gymnasium as gym
 import numpy as np
@@ -15,7 +16,9 @@ from plants import PI, Alternate, Brittle, Calendar, Idle, Logged, Match, Room, 
 import slipstream as ss
 from slipstream.commands import cli
 from slipstream.store import checkpoint
+from slipstream.training.evaluation.advice import advise
 from slipstream.training.evaluation.trend import find_trend
+from slipstream.training.evaluation.verdict import Verdict
 from slipstream.training.session import conclusion
 
 UNTRAINED = {"total_steps": 1_000, "algo": {"learning_rate": 1e-12}, "net": {"core": "none"}, "explore": "none"}
@@ -272,6 +275,13 @@ def test_sampled_actions_are_not_compared_with_the_episodes_of_a_search(tmp_path
     search = ss.train(Calm, run=tmp_path / "search", algorithm="cmaes", init=start, total_steps=20_000, **options)
     assert search.verdict.sampled_mean < 3 * search.mean_return < 0
     assert search.verdict.training_mean is None
+
+
+@pytest.mark.parametrize(("summary", "option"), [({}, "--total-steps 10"), ({"race_seconds": 70}, "--time-budget 70s")])
+def test_an_improving_race_is_continued_by_time_and_a_single_run_by_steps(summary: dict, option: str) -> None:
+    finished = Mock(directory=Path("run"), summary=summary, state={"steps": 5}, rules={})
+    advice = advise(finished, Verdict(mean=1.0, fresh=True, trend="improving"))
+    assert advice.startswith(f"`slipstream resume run {option}`")
 
 
 def test_a_target_that_luck_has_met_is_not_reached(tmp_path: Path) -> None:

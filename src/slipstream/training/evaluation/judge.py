@@ -237,8 +237,9 @@ def _find_distant_training_mean(finished: FinishedRun, sampled: Estimate | None)
     """Return the mean of the last training episodes if fresh ones with the same noise are far from it."""
     run = finished.run
     last = finished.last_returns[-COMPARED_TRAINING_EPISODES:]
-    has_same_noise = not run.is_search  # a search perturbs the weights, and samples no action
-    if sampled is None or not has_same_noise or run.time_limit or run.evaluate_env_kwargs:
+    if run.is_search:  # it perturbs the weights, and samples no action
+        return None
+    if sampled is None or run.time_limit or run.evaluate_env_kwargs:
         return None
     if is_far_below(last, sampled.returns) or is_far_below(sampled.returns, last):
         return float(np.mean(last))
