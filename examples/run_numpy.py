@@ -9,25 +9,37 @@ from __future__ import annotations
 
 import json
 import sys
+from functools import reduce
+from operator import getitem
 from typing import Any
 
 import numpy as np
 
 ACTIVATIONS = {"tanh": np.tanh, "relu": lambda x: np.maximum(x, 0), "silu": lambda x: x / 2 * (1 + np.tanh(x / 2))}
+OPERATIONS = {  # of a program, on arrays `[B, rows, columns]`; the others are NumPy's functions of their names
+    "take": lambda x, indices: x.reshape(len(x), -1)[:, indices[0]],
+    "join": lambda *parts: np.concatenate(parts, -1),
+    "linear": lambda x, weight, bias: x @ weight + bias,
+    "sum": lambda x: x.sum(-1, keepdims=True),
+    "max": lambda x: x.max(-1, keepdims=True),
+    "sigmoid": lambda x: (1 + np.tanh(x / 2)) / 2,
+}
 
 
-def act(policy: dict[str, Any], observation: Any, mask: Any = None) -> Any:
-    """The best actions `[B, ...]` for raw observations `[B, ...]`; `mask [B, actions]` is True where one is allowed."""
-    x = np.asarray(observation, policy["mean"].dtype).reshape(len(observation), -1)
-    x = np.clip((x - policy["mean"]) * policy["scale"], -policy["clip"], policy["clip"])
-    layers = sum(name.startswith("policy.") for name in policy) // 2
-    for i in range(layers):
-        x = x @ policy[f"policy.{i}.weight"] + policy[f"policy.{i}.bias"]
-        if i < layers - 1:
-            x = ACTIVATIONS[str(policy["activation"])](x)
-    if policy["kind"] in ("squashed", "noisy"):  # sac, tqc and td3
-        x = np.tanh(x[:, : len(policy["sizes"])])
+def make_state(policy: dict[str, Any], count: int = 1) -> np.ndarray:
+    """The hidden state at the start of `count` episodes; it is empty unless the policy is recurrent."""
+    return np.zeros((count, int(policy.get("state_size", 0))), np.float32)
+
+
+def act(policy: dict[str, Any], observation: Any, mask: Any = None, state: Any = None) -> Any:
+    """The best actions `[B, ...]` for raw observations `[B, ...]`, or for a Dict or Tuple of such arrays.
+
+    `mask [B, actions]` is True where an action is allowed. `state`, from `make_state`, is updated in place.
+    """
+    x = run_program(policy, observation, state) if "program" in policy else run_layers(policy, observation)
     if policy["kind"] in ("gaussian", "squashed", "noisy"):
+        x = x[:, : len(policy["sizes"])]
+        x = x if policy["kind"] == "gaussian" else np.tanh(x)
         action = np.clip(policy["middle"] + policy["stretch"] * x, policy["low"], policy["high"])
         return np.rint(action).astype(int) if "integers" in policy else action
     if mask is not None:
@@ -37,6 +49,45 @@ def act(policy: dict[str, Any], observation: Any, mask: Any = None) -> Any:
     return best[:, 0] if policy["kind"] == "categorical" else best
 
 
+def run_layers(policy: dict[str, Any], observation: Any) -> np.ndarray:
+    """The file of a feed-forward network on one Box holds its layers."""
+    x = np.asarray(observation, policy["mean"].dtype).reshape(len(observation), -1)
+    x = np.clip((x - policy["mean"]) * policy["scale"], -policy["clip"], policy["clip"])
+    layers = sum(name.startswith("policy.") for name in policy) // 2
+    for i in range(layers):
+        x = x @ policy[f"policy.{i}.weight"] + policy[f"policy.{i}.bias"]
+        if i < layers - 1:
+            x = ACTIVATIONS[str(policy["activation"])](x)
+    return x
+
+
+def run_program(policy: dict[str, Any], observation: Any, state: Any) -> np.ndarray:
+    """Any other file holds a list of operations."""
+    program = json.loads(str(policy["program"]))
+    entries = [np.asarray(reduce(getitem, keys, observation), np.float64) for keys in program["entries"]]
+    x = np.hstack([entry.reshape(len(entry), -1) for entry in entries])
+    if state is None and policy["state_size"]:
+        raise ValueError("this policy is recurrent: pass state=make_state(policy), a new one for each episode")
+    state = make_state(policy, len(x)) if state is None else state
+    values = {"observation": np.float32((x - policy["offset"]) * policy["factor"])[:, None], "state": state[:, None]}
+
+    def get_value(name: str) -> np.ndarray:
+        return values[name] if name in values else np.broadcast_to(policy[name], (len(x), *policy[name].shape))
+
+    for result, kind, arguments in program["operations"]:
+        function = OPERATIONS.get(kind) or getattr(np, kind)
+        values[result] = function(*map(get_value, arguments)).astype(np.float32)
+    state[:] = get_value(program["outputs"]["state_after"])[:, 0]
+    return get_value(program["outputs"]["parameters"])[:, 0]
+
+
+def make_batch(observation: Any) -> Any:
+    """Turn one observation into a batch of one."""
+    if isinstance(observation, dict):
+        return {key: make_batch(entry) for key, entry in observation.items()}
+    return tuple(map(make_batch, observation)) if isinstance(observation, tuple) else np.asarray(observation)[None]
+
+
 if __name__ == "__main__":
     import gymnasium as gym
 
@@ -44,8 +95,10 @@ if __name__ == "__main__":
     about = json.loads(str(policy["metadata"]))
     env = gym.make(about["env"])
     observation, _ = env.reset(seed=1)
+    state = make_state(policy)
     total, ended = 0.0, False
     while not ended:
-        observation, reward, terminated, truncated, _ = env.step(act(policy, observation[None])[0])
+        action = act(policy, make_batch(observation), state=state)[0]
+        observation, reward, terminated, truncated, _ = env.step(action)
         total, ended = total + float(reward), terminated or truncated
     print(f"{about['env']}, trained for {about['steps']} steps: return {total:.0f}")

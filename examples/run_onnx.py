@@ -2,7 +2,7 @@
 
 Make the file with `slipstream export RUN`.
 Run it with: python examples/run_onnx.py FILE.onnx
-Works for networks with a memory too. Gymnasium is only for the environment, of which one episode is played.
+Gymnasium is only for the environment, of which one episode is played.
 """
 
 from __future__ import annotations
@@ -10,28 +10,52 @@ from __future__ import annotations
 import json
 import os
 import sys
+from typing import Any
 
-import gymnasium as gym
 import numpy as np
 
 os.environ.setdefault("ORT_DISABLE_TELEMETRY", "1")  # ONNX Runtime reports to its maker otherwise
 import onnxruntime
 
-session = onnxruntime.InferenceSession(sys.argv[1])
-about = session.get_modelmeta().custom_metadata_map
-types = {i["name"]: i for i in json.loads(about["inputs"])}
 
-env = gym.make(about["env"])
-observation, _ = env.reset(seed=1)
-total, ended = 0.0, False
-given = {"observation": None}
-if "state" in types:
-    given |= {"state": np.zeros((1, *types["state"]["shape"]), np.float32), "starts": np.ones(1, bool)}
-while not ended:
-    given["observation"] = np.asarray(observation, types["observation"]["dtype"])[None]
-    _, _, action, *state = session.run(None, given)
-    if state:
-        given |= {"state": state[0], "starts": np.zeros(1, bool)}
-    observation, reward, terminated, truncated, _ = env.step(action[0])
-    total, ended = total + float(reward), terminated or truncated
-print(f"{about['env']}, trained for {about['steps']} steps: return {total:.0f}")
+def name_entries(observation: Any, name: str = "observation") -> dict[str, Any]:
+    """Each entry of a Dict or Tuple is an input of its own, such as `observation.position`."""
+    if not isinstance(observation, dict | tuple):
+        return {name: observation}
+    named = {}
+    for key, entry in observation.items() if isinstance(observation, dict) else enumerate(observation):
+        named |= name_entries(entry, f"{name}.{key}")
+    return named
+
+
+class Episode:
+    """Chooses the actions of one episode, and keeps the hidden state of a recurrent policy."""
+
+    def __init__(self, session: onnxruntime.InferenceSession) -> None:
+        self.session = session
+        self.inputs = json.loads(session.get_modelmeta().custom_metadata_map["inputs"])
+        self.memory = {each["name"]: np.zeros(each["shape"]) for each in self.inputs if each["name"] == "state"}
+        self.memory["starts"] = True
+
+    def act(self, observation: Any, mask: Any = None) -> Any:
+        values = name_entries(observation) | self.memory | {"mask": mask}
+        given = {each["name"]: np.asarray(values[each["name"]], each["dtype"])[None] for each in self.inputs}
+        _, _, action, *state = self.session.run(None, given)
+        if state:
+            self.memory = {"state": state[0][0], "starts": False}
+        return action[0]
+
+
+if __name__ == "__main__":
+    import gymnasium as gym
+
+    session = onnxruntime.InferenceSession(sys.argv[1])
+    about = session.get_modelmeta().custom_metadata_map
+    env = gym.make(about["env"])
+    observation, _ = env.reset(seed=1)
+    episode = Episode(session)
+    total, ended = 0.0, False
+    while not ended:
+        observation, reward, terminated, truncated, _ = env.step(episode.act(observation))
+        total, ended = total + float(reward), terminated or truncated
+    print(f"{about['env']}, trained for {about['steps']} steps: return {total:.0f}")

@@ -13,6 +13,7 @@ import numpy as np
 import pytest
 import torch
 from export_formats import TORCH_FORMAT
+from goal_envs import Reach
 from random_runs import Arm, Choice, Parts, run_of
 
 import slipstream as ss
@@ -34,9 +35,12 @@ CASES: dict[str, tuple[str, Any, dict[str, Any], list[str]]] = {
     "silu": ("CartPole-v1", None, {"net": {"activation": "silu"}}, ["numpy"]),
     "td3": ("Pendulum-v1", None, {**CRITICS, "algorithm": "td3"}, WITHOUT_EXTRA),
     "tqc": ("Pendulum-v1", None, {**CRITICS, "algorithm": "tqc", "algo": {"layer_norm": True}}, ["numpy"]),
-    "parts": ("Parts", Parts, {"net": {"core": "lstm"}}, [TORCH_FORMAT, "torch.export"]),
+    "parts": ("Parts", Parts, {"net": {"core": "lstm"}}, [TORCH_FORMAT, "torch.export", "numpy"]),
     "masks": ("Choice", Choice, {"algorithm": "dqn", "algo": {"quantiles": 4}}, [TORCH_FORMAT]),
     "half bounded": ("Arm", Arm, {"normalize_observations": True}, ["numpy", TORCH_FORMAT]),
+    "attention": ("Choice", Choice, {"net": {"core": "attention", "window": 4, "core_size": 16}}, ["numpy", "c"]),
+    "goals": ("Reach", Reach, {"algorithm": "xqc", "net": {"relative_goals": True}}, ["numpy", "c"]),
+    "layer norm": ("Reach", Reach, {"algorithm": "tqc", "algo": {"layer_norm": True}}, ["numpy"]),
     "images": ("slipstream/Catch-v0", None, {"net": {"torso": "a3c", "core": "lstm"}}, [TORCH_FORMAT]),
 }
 
@@ -97,18 +101,12 @@ def test_a_wrong_choice_is_found() -> None:
     assert measure_differences(head, one, {"action": np.array([[1, 0]])})["action"] == np.inf  # without its row
 
 
-@pytest.mark.parametrize(
-    ("env", "maker", "net", "why"),
-    [
-        ("slipstream/Catch-v0", None, {}, "fully connected networks only"),
-        ("CartPole-v1", None, {"core": "lstm"}, "no recurrent networks"),
-        ("Parts", Parts, {}, "no Dict, Tuple or discrete observations"),
-    ],
-)
-def test_numpy_says_what_it_cannot_take(env: str, maker: Any, net: dict[str, str], why: str, tmp_path: Path) -> None:
-    run = run_of(tmp_path / "run", env, maker, net=net)
-    with pytest.raises(ConfigError, match=f"format: numpy takes .*{why}.*onnx and torch.export do"):
-        ss.export(run, "numpy", env=maker)
+def test_numpy_says_what_it_cannot_take(tmp_path: Path) -> None:
+    run = run_of(tmp_path / "run", "slipstream/Catch-v0")
+    with pytest.raises(
+        ConfigError, match=r"format: numpy takes fully connected networks only.*onnx and torch.export do"
+    ):
+        ss.export(run, "numpy")
     assert not list((run / "exports").iterdir())
 
 

@@ -144,7 +144,8 @@ def test_it_learns_and_its_files_act_alike(case: str, tmp_path: Path) -> None:
     (params, _), _ = policy.network(torch.from_numpy(rows), torch.zeros(4, policy.state_size), torch.ones(1, 4) > 0)
     np.testing.assert_allclose(params[0].detach(), expected, rtol=1e-3, atol=1e-3)
     if case != "mixed actions":
-        assert ss.export(run, "torch.export" if policy.run.net.has_tables else "c", env=env).observations >= 1_000
+        for kind in ("c", "numpy"):
+            assert ss.export(run, kind, env=env).observations >= 1_000
 
 
 @pytest.mark.exhaustive(keep=1)

@@ -1,4 +1,4 @@
-"""The format `c`: an MLP, an LSTM policy or a small policy as one C99 header, without includes or allocation."""
+"""The format `c`: a policy as one C99 header, without includes or allocation."""
 
 from __future__ import annotations
 
@@ -13,26 +13,18 @@ import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from string import Template
-from typing import Any
 
 import numpy as np
-from gymnasium import spaces
 
-from slipstream.commands.export.standalone import Standalone, fold_dueling_layer, list_input_affines
+from slipstream.commands.export.c_source import Source
+from slipstream.commands.export.standalone import Standalone
+from slipstream.commands.export.translation import join_affines, translate_policy
 from slipstream.config.values import Json
-from slipstream.envs.core.spaces import count_features, is_image, is_integer_box, list_leaf_paths, list_leaves
+from slipstream.envs.core.spaces import is_integer_box, list_leaf_paths
 from slipstream.errors import ConfigError, RunFailed
-from slipstream.experience.normalizer import CLIP
-from slipstream.nets.cores import LSTM
-from slipstream.nets.relative_goals import GAIN
-from slipstream.nets.small.blocks import LOG_STD
-from slipstream.nets.small.module import SmallPolicy
-from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
 
 TEMPLATE = Path(__file__).with_name("policy.h.in")
-OTHERS = "; the formats onnx and torch.export do"
-ACTIVATIONS = {"tanh": "$_tanh($x)", "relu": "$x < 0.0f ? 0.0f : $x", "silu": "$x * $_sigmoid($x)"}
 
 
 def make_identifier(stem: str) -> str:
@@ -41,123 +33,14 @@ def make_identifier(stem: str) -> str:
     return name if name[:1].isalpha() else f"policy_{name}".rstrip("_")
 
 
-def _format_literal(value: float, kind: str) -> str:
-    if not math.isfinite(value):
-        raise ConfigError("format: c cannot hold this policy, whose weights or statistics are not finite")
-    return f"{int(value)}" if kind == "long" else f"{value:.8e}f" if kind == "float" else f"{value:.16e}"
-
-
-class Source:
-    """The constants and the statements of `step`; `$_` stands for the prefix."""
-
-    def __init__(self) -> None:
-        self.constants: list[str] = []
-        self.statements: list[str] = []
-
-    def define_constant(self, name: str, values: Any, kind: str = "float") -> str:
-        """Define an array; returns its name."""
-        numbers = [_format_literal(v, kind) for v in np.asarray(values).ravel().tolist()]
-        lines = "".join(f"    {', '.join(numbers[i : i + 6])},\n" for i in range(0, len(numbers), 6))
-        self.constants.append(f"static const {kind} $_{name}[{len(numbers)}] = {{\n{lines}}};")
-        return f"$_{name}"
-
-    def emit_loop(self, count: int, statement: str) -> None:
-        """Add a statement for each i below `count`."""
-        self.statements.append(f"for (i = 0; i < {count}; i++) {statement};")
-
-    def emit_linear(self, name: str, weight: Any, bias: Any, source: str, target: str) -> int:
-        """Add a fully connected layer; returns its outputs."""
-        arrays = self.define_constant(f"{name}_weight", weight), self.define_constant(f"{name}_bias", bias)
-        self.statements.append(f"$_linear({', '.join(arrays)}, {source}, {weight.shape[1]}, {target}, {len(weight)});")
-        return len(weight)
-
-
-def _emit_encoding(s: Standalone, source: Source) -> int:
-    """Emit the statements that encode the observation as `x`, and return the observation's length."""
-    read = written = 0
-    for n, (leaf, affine) in enumerate(zip(list_leaves(s.space), list_input_affines(s.encoder), strict=True)):
-        count = math.prod(leaf.shape or ())
-        if isinstance(leaf, spaces.Discrete | spaces.MultiDiscrete):
-            sizes = np.ravel(leaf.n if isinstance(leaf, spaces.Discrete) else leaf.nvec).tolist()
-            for i, (size, start) in enumerate(zip(sizes, np.ravel(leaf.start).tolist(), strict=True)):
-                at = written + sum(sizes[:i])
-                source.emit_loop(size, f"x[{at} + i] = (long)observation[{read + i}] == i + {start} ? 1.0f : 0.0f")
-        elif isinstance(leaf, spaces.Box | spaces.MultiBinary):
-            value = f"observation[{read} + i]" + (" / 255.0f" if is_image(leaf) else "")
-            if affine is not None:
-                offset, factor = (
-                    source.define_constant(f"{name}{n}", a, "double")
-                    for name, a in zip(("offset", "factor"), affine, strict=True)
-                )
-                value = f"({value} - {offset}[i]) * {factor}[i]"
-            source.emit_loop(count, f"x[{written} + i] = (float)({value})")
-        else:
-            raise ConfigError(f"format: c takes no observations of {leaf}")
-        read, written = read + count, written + count_features(leaf)
-    if s.normalized:
-        mean, scale = source.define_constant("mean", s.mean), source.define_constant("scale", s.scale)
-        source.emit_loop(written, f"x[i] = $_clip((x[i] - {mean}[i]) * {scale}[i], -{CLIP}f, {CLIP}f)")
-    if (goals := s.network.torso.relative) is not None:
-        reached, wanted = (f"x[{part.start} + i]" for part in (goals.reached, goals.wanted))
-        source.emit_loop(goals.reached.stop - goals.reached.start, f"{reached} = {GAIN}f * ({wanted} - {reached})")
-    return read
-
-
-def _emit_network(s: Standalone, source: Source) -> int:
-    """Emit the statements that compute `parameters` from `x`, and return the length that `x` and `y` need."""
-    net, (now, other), widest = s.network, ("x", "y"), math.prod(s.shape)
-    for n, layer in enumerate(net.torso.layers):
-        outputs = source.emit_linear(f"layer{n}", layer.weight, layer.bias, now, other)
-        source.emit_loop(outputs, f"{other}[i] = {ACTIVATIONS[net.torso.activation_name].replace('$x', f'{other}[i]')}")
-        now, other, widest = other, now, max(widest, outputs)
-    if net.core is not None:
-        cell, size, inputs = net.core.cell, net.core.size, net.torso.out_features
-        source.emit_loop(size, f"{now}[{inputs} + i] = state[i]")
-        weight = np.concatenate([cell.weight_ih_l0, cell.weight_hh_l0], 1)
-        source.emit_linear("lstm", weight, cell.bias_ih_l0 + cell.bias_hh_l0, now, other)
-        source.statements.append(f"$_lstm({other}, state, {size});")
-        now, widest = "state", max(widest, inputs + size, 4 * size)
-    last = fold_dueling_layer(net) if s.dueling else net.pi
-    outputs = source.emit_linear("head", last.weight, last.bias, now, "parameters")
-    if net.deviations is not None:
-        source.emit_loop(
-            s.head.deviations, f"parameters[{outputs} + i] = {source.define_constant('log_std', net.deviations)}[i]"
-        )
-    return widest
-
-
-def _emit_small_policy(s: Standalone, source: Source) -> int:
-    """As `_emit_network`. The small policy's outputs come first, as the base overwrites `x`."""
-    net = s.network
-    blocks = net.blocks
-    (block,) = blocks.each
-    features = len(blocks.plain)
-    source.statements.append(f"float z[{blocks.context}], sums[{block.outputs + blocks.units}], own[{s.head.outputs}];")
-    source.emit_loop(features, "z[i] = x[i]")
-    begun = f"state[{blocks.state_size - 1}]"
-    for n, decay in enumerate(blocks.decays.tolist()):
-        average, kept = f"state[{n * features} + i]", f"{begun} * {_format_literal(decay, 'float')}"
-        source.emit_loop(features, f"{average} = {kept} * {average} + (1.0f - {kept}) * x[i]")
-        source.emit_loop(features, f"z[{(n + 1) * features} + i] = {average} - x[i]")
-    if blocks.state_size:
-        source.statements.append(f"{begun} = 1.0f;")
-    layer = net.small[0]
-    source.emit_linear("first", layer.first.weight, layer.first.bias, "z", "sums")
-    source.emit_loop(blocks.units, f"sums[{block.outputs} + i] = $_tanh(sums[{block.outputs} + i])")
-    outer = np.hstack([np.eye(block.outputs), layer.second.numpy()])
-    if blocks.expansion is None:
-        source.emit_linear("second", outer, np.zeros(block.outputs), "sums", "own")
-    else:
-        source.emit_linear("second", outer, np.zeros(block.outputs), "sums", "y")
-        source.emit_linear("levels", blocks.expansion.T, blocks.offsets, "y", "own")
-
-    if net.net.base:
-        widest = _emit_network(s, source)
-        source.emit_loop(s.head.outputs, "parameters[i] += own[i]")
-        return max(widest, block.outputs)
-    source.emit_loop(s.head.outputs, "parameters[i] = own[i]")
-    source.emit_loop(s.head.deviations, f"parameters[{s.head.outputs} + i] = {LOG_STD}f")
-    return max(features, block.outputs)
+def _write_observation(s: Standalone, source: Source) -> str:
+    """Write element i of the program's observation."""
+    offset, factor = join_affines(s)
+    if not offset.any() and (factor == 1).all():
+        return "(float)observation[i]"
+    offsets = source.define_constant("offset", offset, "double")
+    factors = source.define_constant("factor", factor, "double")
+    return f"(float)((observation[i] - {offsets}[i]) * {factors}[i])"
 
 
 def _emit_action(s: Standalone, source: Source) -> None:
@@ -204,31 +87,25 @@ def write(s: Standalone, path: Path, about: Json) -> None:
     """Write the header; `about["name"]` gives the prefix of its names.
 
     Raises:
-        ConfigError: the network is neither an MLP nor an MLP with an LSTM.
+        ConfigError: as `translate_policy`.
     """
-    net = s.network
-    if type(net.torso) is not MLP or net.net.has_tables or not (net.core is None or type(net.core) is LSTM):
-        other = net.core if type(net.torso) is MLP else net.torso
-        name = "net.torso table" if net.net.has_tables else type(other).__name__
-        raise ConfigError(f"format: c takes MLPs, with or without an LSTM, not {name}{OTHERS}")
-    if s.dueling and net.value_torso is not None:
-        raise ConfigError(f"format: c takes no dueling network whose value has a torso of its own{OTHERS}")
-    source, name = Source(), make_identifier(about["name"])
-    observations = _emit_encoding(s, source)
-    emit = _emit_small_policy if isinstance(net, SmallPolicy) else _emit_network
-    widest = emit(s, source)
+    targets = {"parameters": "parameters", "state_after": "state"} if s.memory else {"parameters": "parameters"}
+    program = translate_policy(s, "c").prune(list(targets))
+    source = Source()
+    source.emit_program(program, _write_observation(s, source), targets)
+    name = make_identifier(about["name"])
     _emit_action(s, source)
     text = Template(TEMPLATE.read_text(encoding="utf-8")).safe_substitute(
         about="\n".join(_format_comment(s, about)),
-        observations=observations,
+        observations=len(join_affines(s)[0]),
         actions=len(s.head.sizes),
         parameters=s.head.parameters,
         choices=s.head.choices,
-        state=net.state_size,
-        widest=widest,
+        state=s.network.state_size,
+        work=source.size,
         input="double" if _has_double_observations(s) else "float",
         output="long" if s.head.choices else "float",
-        constants="\n".join(source.constants),
+        constants="\n".join(source.constants.values()),
         statements="\n".join(f"    {statement}" for statement in source.statements),
     )
     path.write_text(text.replace("$__", f"{name.upper()}_").replace("$_", f"{name}_"), encoding="ascii")

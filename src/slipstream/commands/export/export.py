@@ -249,6 +249,7 @@ def describe(policy: Policy, standalone: Standalone) -> Json:
         "version": policy.version,
         "inputs": [asdict(i) for i in standalone.inputs],
         "outputs": standalone.outputs,
+        "has_value": standalone.has_value,
         "observation_space": str(standalone.space),
         "action_space": str(standalone.action_space),
         "parameters": "values of actions" if standalone.by_value else drawn[standalone.head.kind],
@@ -264,7 +265,7 @@ class Options:
     run: RunPath
     """A run directory, a checkpoint in it, or a policy file."""
     format: Literal["onnx", "torchscript", "torch.export", "numpy", "c", "policy"] | None = None
-    """File format; default: by the suffix of --out, or else onnx. numpy supports feed-forward MLPs, c also LSTMs;
+    """File format; default: by the suffix of --out, or else onnx. numpy and c take no convolutions;
     policy is the file that Slipstream itself loads."""
     out: str | None = None
     """The file; default: exports/<env>-step<steps> with the format's suffix in the run directory."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import inspect
 import json
 import logging
 import warnings
@@ -12,24 +13,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
 
-import numpy as np
 import torch
-from gymnasium import spaces
-from torch import Tensor, nn
+from torch import Tensor
 from torch.torch_version import TorchVersion
 
-from slipstream.commands.export import c_header
-from slipstream.commands.export.standalone import Standalone, fold_dueling_layer
+from slipstream.commands.export import c_header, numpy_file
+from slipstream.commands.export.standalone import Standalone
 from slipstream.config import telemetry
 from slipstream.config.values import Json
-from slipstream.envs.core.spaces import is_integer_box
 from slipstream.errors import ConfigError, explain_read_errors
-from slipstream.experience.normalizer import CLIP
-from slipstream.nets.activations import IN_NUMPY
-from slipstream.nets.actor_critic import ActorCritic
-from slipstream.nets.distributions import MASKED
-from slipstream.nets.small.module import SmallPolicy
-from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
 
 Arrays = Sequence[Array]
@@ -102,9 +94,6 @@ def write(kind: Format, name: str, standalone: Standalone, path: Path, about: Js
         ) from e
 
 
-# -- torch and ONNX --------------------------------------------------------------------------------
-
-
 def _make_example_inputs(standalone: Standalone) -> tuple[Tensor, ...]:
     """A batch of two: the exporter would treat a batch size of one as a constant."""
     return tuple(torch.zeros(2, *i.shape, dtype=getattr(torch, i.dtype)) for i in standalone.inputs)
@@ -135,7 +124,7 @@ def _write_onnx(standalone: Standalone, path: Path, about: Json) -> None:
     names = [i.name for i in standalone.inputs]
     opset = about.get("opset")
     with _silence_warnings():
-        if _is_old_torch() or (opset and opset < EXPORTER_OPSET and has_torchscript()):
+        if _is_old_torch() or (opset and opset < EXPORTER_OPSET and _can_trace_onnx()):
             _trace_onnx(standalone, path, names, metadata, opset or EXPORTER_OPSET - 1)
             return
         made: Any = torch.onnx.export(
@@ -156,6 +145,11 @@ def _write_onnx(standalone: Standalone, path: Path, about: Json) -> None:
 
 def _is_old_torch() -> bool:
     return bool(TorchVersion(torch.__version__) < EXPORTER)
+
+
+def _can_trace_onnx() -> bool:
+    """Tell whether this torch still has the exporter that traces; it needs no `torch.jit.save`."""
+    return hasattr(torch.jit, "_get_trace_graph") and "dynamo" in inspect.signature(torch.onnx.export).parameters
 
 
 def _trace_onnx(standalone: Standalone, path: Path, names: list[str], metadata: dict[str, str], opset: int) -> None:
@@ -224,146 +218,12 @@ def _load_script(path: Path) -> Callable[..., Any]:
         return cast(Callable[..., Any], jit.load(str(path)))
 
 
-# -- NumPy -----------------------------------------------------------------------------------------
-
-LINEAR_SCALE = 2.0**-24
-
-
-def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
-    """Write `policy.N.weight [in, out]`, `policy.N.bias`, the `value` layers, and the input and output mappings.
-
-    Observations: clip((x - mean) * scale). Between layers `activation`. Then `log_std` or `start`; see `_read_numpy`.
-    Critics of actions are `critics.N.weight [critics, in, out]` and `critics.N.bias`, in the place of `value`.
-    """
-    net = standalone.network
-    other = "; the formats onnx and torch.export do"
-    for torso in (net.torso, net.value_torso or net.torso):
-        if not isinstance(torso, MLP) or net.net.has_tables:
-            raise ConfigError(f"format: numpy takes fully connected networks only (net.torso: mlp){other}")
-    if isinstance(net, SmallPolicy) and (net.net.base or net.net.averages):
-        raise ConfigError(f"format: numpy takes no small policy with a base network or with moving averages{other}")
-    if net.core is not None:
-        raise ConfigError(f"format: numpy takes no recurrent networks (net.core: {net.net.core}){other}")
-    if not isinstance(standalone.space, spaces.Box):
-        raise ConfigError(f"format: numpy takes no Dict, Tuple or discrete observations, {standalone.space}{other}")
-    if standalone.dueling and net.value_torso is not None:
-        raise ConfigError(f"format: numpy takes no dueling network whose value has a torso of its own{other}")
-    torso = cast(MLP, net.torso)
-    width = int(np.prod(standalone.shape))
-    seen = standalone.inputs[0].dtype == "uint8"
-    made: Json = {
-        "mean": standalone.mean.numpy().ravel(),
-        "scale": np.full(width, 1 / 255, np.float32) if seen else standalone.scale.numpy().ravel(),
-        "clip": np.float32(CLIP if standalone.normalized else np.inf),
-        "activation": torso.activation_name,
-        "kind": standalone.head.kind,
-        "sizes": np.array(standalone.head.sizes),
-    }
-    if standalone.encoder.offset:  # a float64 mean says that observations are to stay float64 until it is subtracted
-        factor = np.array(standalone.encoder.scale or 1.0)
-        made["mean"], made["scale"] = standalone.encoder.offset + made["mean"] / factor, made["scale"] * factor
-    if isinstance(net, SmallPolicy):
-        made |= _build_small_layers(net)
-    else:
-        last = fold_dueling_layer(net) if standalone.dueling else net.pi
-        made |= _build_layers("policy", [*torso.layers, last])
-    if isinstance(net, ActorCritic):
-        made["layer_norm"] = net.critics.layer_norm
-        for i, (w, b) in enumerate(net.get_critic_layers()):
-            made[f"critics.{i}.weight"], made[f"critics.{i}.bias"] = w.numpy(), b.numpy()
-        if net.categorical is not None:
-            made["atoms"] = net.categorical.atoms.numpy()
-    elif not standalone.by_value and standalone.has_value:
-        made |= _build_layers("value", [*cast(MLP, net.value_torso or net.torso).layers, net.v])
-    if is_integer_box(standalone.action_space):
-        made["integers"] = True
-    if net.deviations is not None:
-        made["log_std"] = net.deviations.numpy()
-    made |= {
-        k: v.numpy()
-        for k, v in standalone.named_buffers(recurse=False)
-        if k not in ("mean", "scale", "offset_0", "factor_0")
-    }
-    with path.open("wb") as file:
-        np.savez(file, metadata=json.dumps(about), **made)
-
-
-def _build_layers(name: str, layers: Sequence[nn.Module]) -> dict[str, Array]:
-    made: dict[str, Array] = {}
-    for i, layer in enumerate(cast(Sequence[nn.Linear], layers)):
-        made[f"{name}.{i}.weight"], made[f"{name}.{i}.bias"] = layer.weight.numpy().T, layer.bias.numpy()
-    return made
-
-
-def _build_small_layers(net: SmallPolicy) -> Json:
-    """Write a small policy as one tanh layer. Its linear part passes as u = tanh(e u) / e, for a tiny e."""
-    (layer,) = net.small
-    scale = np.where(np.arange(layer.first.out_features) < layer.outputs, LINEAR_SCALE, 1.0)
-    outer = np.hstack([np.eye(layer.outputs) / LINEAR_SCALE, layer.second.numpy()]).T
-    offsets = np.zeros(layer.outputs)
-    if net.blocks.expansion is not None:
-        outer = outer @ net.expansion.numpy()
-        offsets = net.offsets.numpy()
-    arrays = {
-        "policy.0.weight": layer.first.weight.numpy().T * scale,
-        "policy.0.bias": layer.first.bias.numpy() * scale,
-        "policy.1.weight": outer,
-        "policy.1.bias": offsets,
-    }
-    return {"activation": "tanh"} | {name: array.astype(np.float32) for name, array in arrays.items()}
-
-
-def _read_numpy(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays]:
-    """As examples/run_numpy.py does it, and with values."""
-    with np.load(path) as opened:
-        f = dict(opened)
-    kind = str(f["kind"])
-    bend = IN_NUMPY[str(f["activation"])]
-
-    def apply_network(name: str, x: Array, layer_norm: bool = False) -> Array:
-        depth = sum(k.startswith(f"{name}.") for k in f) // 2
-        for i in range(depth):
-            x = x @ f[f"{name}.{i}.weight"] + f[f"{name}.{i}.bias"]
-            if i < depth - 1:
-                if layer_norm:
-                    x = (x - x.mean(-1, keepdims=True)) / np.sqrt(x.var(-1, keepdims=True) + 1e-5)
-                x = bend(x)
-        return x
-
-    def run(arrays: Arrays) -> Arrays:
-        seen = np.asarray(arrays[0], f["mean"].dtype).reshape(len(arrays[0]), -1)
-        seen = np.clip((seen - f["mean"]) * f["scale"], -f["clip"], f["clip"]).astype(np.float32)
-        params = apply_network("policy", seen)
-        if kind in ("gaussian", "squashed", "noisy"):
-            mean = params if kind == "gaussian" else np.tanh(params[:, : len(f["sizes"])])
-            action = np.clip(f["middle"] + f["stretch"] * mean, f["low"], f["high"])
-            action = np.rint(action).astype(standalone.action_space.dtype) if "integers" in f else action
-            if "log_std" in f:
-                params = np.concatenate([params, np.broadcast_to(f["log_std"], params.shape)], -1)
-        else:
-            params = np.where(arrays[1], params, MASKED) if len(arrays) > 1 else params
-            parts = np.split(params, np.cumsum(f["sizes"])[:-1], -1)
-            action = np.stack([p.argmax(-1) for p in parts], -1) + f["start"]
-            action = action[:, 0] if kind == "categorical" else action
-        if "critics.0.weight" in f:
-            value = apply_network("critics", np.concatenate([seen, mean], -1), bool(f["layer_norm"]))
-            if "atoms" in f:  # the outputs are their logits
-                odds = np.exp(value - value.max(-1, keepdims=True))
-                value = odds @ f["atoms"][:, None] / odds.sum(-1, keepdims=True)
-            value = value.mean(-1).min(0)
-        else:
-            value = apply_network("value", seen)[:, 0] if "value.0.weight" in f else params.max(-1)
-        return [params, *([value] if standalone.has_value else []), action]
-
-    return run
-
-
 FORMATS = {
     "onnx": Format(".onnx", ("onnx", "onnxscript", "onnxruntime"), _write_onnx, _read_onnx),
     "torchscript": Format(".pt", (), _write_script, _make_module_reader(_load_script)),
     "torch.export": Format(
         ".pt2", (), _write_export, _make_module_reader(lambda path: torch.export.load(path).module())
     ),
-    "numpy": Format(".npz", (), _write_numpy, _read_numpy),
+    "numpy": Format(".npz", (), numpy_file.write, numpy_file.read),
     "c": Format(".h", (), c_header.write, c_header.read, value=False),
 }

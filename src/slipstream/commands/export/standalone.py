@@ -140,7 +140,7 @@ class Standalone(nn.Module):
     the state is ignored.
 
     The parameters are logits (-1e9 where masked), means and log standard deviations, or Q-values, whose maximum is then
-    the value. The action is the deterministic one, in the environment's units.
+    the value. A policy without a value function gives 0. The action is deterministic, in the environment's units.
     """
 
     mean: Tensor
@@ -156,7 +156,8 @@ class Standalone(nn.Module):
         super().__init__()
         subject = subject or list_subjects(policy)[0]
         self.encoder, self.shape, self.head = subject.encoder, subject.encoder.shape, subject.head
-        self.space, self.has_value = subject.encoder.space, value and subject.has_value
+        self.space = subject.encoder.space
+        self.has_value = subject.has_value
         self.network = subject.network.requires_grad_(False)
         self.network.spread = None  # for learning only
         for part in self.network.modules():
@@ -181,12 +182,9 @@ class Standalone(nn.Module):
             self.inputs.append(Input("mask", (self.head.outputs,), "bool"))
         if self.memory:
             self.inputs += [Input("state", (self.network.state_size,), "float32"), Input("starts", (), "bool")]
-        self.outputs = [
-            "parameters",
-            *(["value"] if self.has_value else []),
-            "action",
-            *(["state_after"] if self.memory else []),
-        ]
+        self.outputs = ["parameters", "value", "action"] if value else ["parameters", "action"]
+        if self.memory:
+            self.outputs.append("state_after")
         self.normalized = subject.statistics is not None
         mean, scale = subject.statistics or (np.zeros(self.shape, np.float32), np.ones(self.shape, np.float32))
         self.register_buffer("mean", torch.from_numpy(mean.copy()))
@@ -224,7 +222,10 @@ class Standalone(nn.Module):
             params = torch.where(mask, params, MASKED)
         if self.by_value:
             value = params.amax(-1)
-        return (params, *([value] if self.has_value else []), self._act(params), *([state] if self.memory else []))
+        if not self.has_value:
+            value = torch.zeros_like(params[:, 0])
+        outputs = {"parameters": params, "value": value, "action": self._act(params), "state_after": state}
+        return tuple(outputs[name] for name in self.outputs)
 
     def _act(self, params: Tensor) -> Tensor:
         kind = torch.from_numpy(np.zeros(0, self.action_space.dtype)).dtype

@@ -112,6 +112,8 @@ def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outp
         if mask is not None:
             params = np.where(mask, params, distributions.MASKED)
         value, after = params.max(-1) if is_value_based(policy.run) else v, state[:, : subject.network.state_size]
+        if not subject.has_value:
+            value = np.zeros_like(value)
         made.append({"parameters": params, "value": value, "action": action, "state_after": after})
     return _stack_steps(made)
 
