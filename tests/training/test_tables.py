@@ -115,10 +115,9 @@ def test_fine_tuning_takes_other_rows(trained: Path, tmp_path: Path) -> None:
     assert measure_accuracy(ss.load(run), Offers(20)) > 0.75
 
 
-def test_onnx_takes_tables_and_the_c_header_names_them(trained: Path, tmp_path: Path) -> None:
-    assert ss.export(trained, "onnx", out=tmp_path / "policy.onnx").difference < 1e-4
-    with pytest.raises(ConfigError, match=r"not net\.torso table"):
-        ss.export(trained, "c", out=tmp_path / "policy.h")
+def test_exports_take_tables(trained: Path, tmp_path: Path) -> None:
+    for name in ("policy.onnx", "policy.h", "policy.npz"):
+        assert ss.export(trained, out=tmp_path / name).difference < 1e-4
 
 
 @pytest.mark.exhaustive(keep=4)

@@ -56,7 +56,7 @@ class TableFacts:
 
     Attributes:
         names: `net.tables`, with so many `rows` each.
-        is_certain: the order of the rows means nothing, as far as the spaces and random play can tell.
+        is_certain: the examination has shown that the rows are interchangeable.
         further_actions: discrete actions beside those of the rows.
         first_row_action, padding: see `Net`.
         is_order_tested: random play has shown `first_row_action`.

@@ -73,7 +73,7 @@ class Net:
     torso: str = option("auto", needs=tuple(replace(each, only_for=("table",)) for each in SUITS_TABLES))
     """The feature extractor: `mlp`; the CNNs `nature`, `nips`, `a3c`, `impala`; `small`, `codes` or `board` for small
     grids; `table`; or `package.module.Torso`, a callable from observation shape to an nn.Module with `out_features`.
-    auto: a CNN for images, else mlp."""
+    auto: a CNN for images, table where random play shows one, else mlp."""
     parts: bool | None = on_in_new_runs()
     """Images in Dict and Tuple observations go through CNNs, and the other entries through the MLP."""
     centre: bool = option(True, acts_if=(HAS_CNN,))
@@ -164,6 +164,11 @@ class Net:
     def has_tables(self) -> bool:
         """Whether the torso is `table`."""
         return self.torso == "table" or bool(self.tables)
+
+    @property
+    def has_state(self) -> bool:
+        """Whether the policy has a memory: a recurrent core, or moving averages."""
+        return self.core != "none" or bool(self.averages)
 
     @property
     def critic_widths(self) -> tuple[int, ...]:

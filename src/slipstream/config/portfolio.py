@@ -139,10 +139,12 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
 
 
 def _add_other_network(portfolio: Json, plan: Plan) -> Json:
-    """Try a possible table as one, directly after the default; and last, try a recognized table as a flat vector."""
+    """Try a possible table as one, directly after the default. A recognized one is tried flat, one place later."""
     if plan.facts is None or not plan.facts.tables.names:
         return portfolio
+    candidates = list(portfolio.items())
     if plan.run.net.has_tables:
-        return portfolio | {"flat observation": {"any": {"net.torso": "mlp"}}}
-    first, *others = portfolio.items()
-    return dict([first, ("tables", {"any": {"net.torso": "table"}}), *others])
+        candidates.insert(2, ("flat observation", {"any": {"net.torso": "mlp"}}))
+    else:
+        candidates.insert(1, ("tables", {"any": {"net.torso": "table"}}))
+    return dict(candidates)

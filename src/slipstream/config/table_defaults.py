@@ -13,7 +13,7 @@ def uses_tables(options: Options) -> bool:
 
 
 def derive_tables(algorithm: Algorithm, facts: Facts, asked: Options, own_torso: bool) -> Derived:
-    """Choose the network for tables where the action space shows one, and else name the option."""
+    """Choose the network for tables where the examination has shown one, and else name the option."""
     tables = facts.tables
     if not tables.names or own_torso or asked.get("net.torso", "auto") not in ("auto", "table"):
         return {}, []
@@ -24,7 +24,8 @@ def derive_tables(algorithm: Algorithm, facts: Facts, asked: Options, own_torso:
         if obstacle := _find_obstacle(algorithm, facts, asked):
             return {}, [f"{subject} is flattened, as {obstacle}"]
         if not tables.is_certain:
-            return {}, [f"{subject} is flattened; if the order of its rows means nothing, try net.torso table"]
+            advice = "if its rows are interchangeable, try net.torso table"
+            return {}, [f"{subject} is flattened, as nothing has shown it to be a table; {advice}"]
 
     options: Options = {"net.torso": "table", "net.tables": tables.names}
     if algorithm.Search is None or asked.get("init"):  # a small policy alone has no such layers

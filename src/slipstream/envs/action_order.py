@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from slipstream.envs.tables.evidence import Samples
+from slipstream.envs.sampled_steps import Samples
 from slipstream.nets.distributions import Head
 
 MIN_CHOICES = 6  # fewer cost little as separate logits

@@ -19,8 +19,9 @@ from slipstream.envs.core.spaces import count_features, fits_cnn, is_image, list
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
 from slipstream.envs.recorded_steps import RecordedSteps
+from slipstream.envs.sampled_steps import Samples
 from slipstream.envs.step_cost import MIN_TIMED_STEPS, StepCost
-from slipstream.envs.tables.evidence import Samples, may_have_tables
+from slipstream.envs.tables.evidence import may_have_tables
 from slipstream.nets import distributions
 from slipstream.nets.images import choose_default_torso
 from slipstream.rollout import Array, Environment
@@ -120,6 +121,18 @@ class RandomPlay:
         """See `Facts`."""
         terminal, others = np.take(self.rewards, self.terminal_steps), np.delete(self.rewards, self.terminal_steps)
         return bool(len(terminal) and len(others) and np.median(terminal) < min(0, 1.5 * np.quantile(others, 0.01)))
+
+    @property
+    def forced(self) -> str:
+        """Says that the action mask never left a choice; else empty."""
+        head = self.description.head
+        masks = self.samples.masks
+        if len(masks) < MIN_TIMED_STEPS or any(mask is None or mask.sum() > len(head.sizes) for mask in masks):
+            return ""
+        text = f"the action mask left no choice in {len(masks):,} steps of random play"
+        if isinstance(self.description.action_space, spaces.MultiBinary):
+            text += "; integers mean 0, 1 or either (2), and booleans mark the components that may be 1"
+        return text
 
     @property
     def blind(self) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import statistics
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from slipstream.config.run import Run
 from slipstream.errors import quote_shell_word
@@ -16,8 +16,11 @@ MIN_STEPS = 5_000  # below which a run is not expected to have learned
 class StillRandom:
     """Compares the newest episodes, once, with those of random play before training."""
 
-    def __init__(self, run: Run, random_returns: Sequence[float]) -> None:
-        self.run, self.random = run, list(random_returns)
+    def __init__(self, run: Run, random_returns: Sequence[float], list_causes: Callable[[bool], list[str]]) -> None:
+        """`list_causes` is told whether nearly all returns are equal."""
+        self.run = run
+        self.random = list(random_returns)
+        self.list_causes = list_causes
         self.over = run.total_steps < MIN_STEPS
 
     def poll(self, steps: int, returns: Sequence[float], episodes: int) -> str | None:
@@ -35,21 +38,11 @@ class StillRandom:
         mean, random = statistics.fmean(now), statistics.fmean(self.random)
         if mean > random + error:
             return None
+        everything = [*now, *self.random]
+        is_sparse = everything.count(statistics.mode(everything)) > 0.9 * len(everything)
         return (
             f"after {steps:,} of {budget:,} steps the mean return is {mean:.4g}, and that of random play {random:.4g}. "
-            f"Likely causes: {'; '.join(self._list_causes(now))}. `slipstream check "
+            f"Likely causes: {'; '.join(self.list_causes(is_sparse))}. `slipstream check "
             f"{quote_shell_word(self.run.env)}` examines "
             "the environment"
         )
-
-    def _list_causes(self, now: list[float]) -> list[str]:
-        run, everything = self.run, [*now, *self.random]
-        sparse = everything.count(statistics.mode(everything)) > 0.9 * len(everything)
-        causes = {
-            "rewards are sparse (try --explore counts or rnd, or shape them)": sparse and run.explore == "none",
-            "the reward does not depend on the actions": True,
-            "observations lack what the decision depends on (try --net.core lstm)": run.net.core == "none",
-            "rewards are not normalized (--normalize-rewards)": not run.normalize_rewards,
-            "the budget is too small (--total-steps)": True,
-        }
-        return [cause for cause, applies in causes.items() if applies]

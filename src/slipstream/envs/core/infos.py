@@ -228,10 +228,10 @@ def _flatten_mask(mask: object, space: Space, lead: tuple[int, ...]) -> Array:
         if isinstance(mask, tuple) or not lead:
             return np.concatenate([_flatten_mask(part, spaces.Discrete(1), lead) for part in mask], -1)
     provided = np.asarray(mask).reshape(*lead, -1)
-    if isinstance(space, spaces.MultiBinary) and provided.shape[-1] == count_features(
-        space
-    ):  # 0 or 1: that value; 2: either
-        return np.stack([provided != 1, provided != 0], -1).reshape(*lead, -1)
+    if isinstance(space, spaces.MultiBinary) and provided.shape[-1] == count_features(space):
+        if provided.dtype == bool:  # the components that may be 1
+            return np.stack([np.ones_like(provided), provided], -1).reshape(*lead, -1)
+        return np.stack([provided != 1, provided != 0], -1).reshape(*lead, -1)  # Gymnasium's: 0, 1, or 2 for either
     return provided.astype(bool)
 
 

@@ -1,46 +1,61 @@
-"""Decides from the spaces and from random play whether 2-D observations are tables, and which action is which row's."""
+"""Decides from an environment's behaviour which entries of its observation are tables, and which action is which row's.
+
+Sizes only suggest a table. A wrong guess can make a task unlearnable, so an entry without evidence stays flat.
+"""
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, replace
+from enum import Enum
 
 import numpy as np
-from gymnasium import spaces
 
 from slipstream.config.facts import TableFacts
 from slipstream.config.options import Net
 from slipstream.envs.core.sequences import Padded
-from slipstream.envs.core.spaces import list_leaves
 from slipstream.envs.description import Description
+from slipstream.envs.sampled_steps import Samples
 from slipstream.envs.tables import layout
-from slipstream.rollout import Array, Step
+from slipstream.envs.tables.row_models import (
+    ACTION,
+    CHANGE,
+    MASK,
+    REWARD,
+    Errors,
+    Gain,
+    SharedModel,
+    Target,
+    compare_errors,
+    explain_columns,
+)
+from slipstream.envs.tables.row_steps import MAX_COLUMNS, TOLERANCE, RowArranger, shuffle_actions, shuffle_columns
+from slipstream.rollout import Array
 
-MIN_ROWS = 3  # with fewer, equal sizes are chance, and an MLP has little to learn twice
-MIN_STEPS = 30  # of random play, from which it is evidence
-MAX_SAMPLED_FEATURES = 2_000_000  # bounds the memory and the time of the tests
-CLEAR_SCORE = 40.0  # each score is about chi-squared, with a degree of freedom for each column, if rows do not matter
+MIN_ROWS = 3  # with fewer, an MLP has little to learn twice
+MIN_STEPS = 40  # from which there can be evidence
+AMPLE_STEPS = 600  # with which it is reliable
+SUPPORTING_T = 4.0  # a wrong table costs more than a missed one, so less speaks against it than for it
+CONTRARY_T = 1.5
+MIN_IDENTITY_GAIN = 0.02  # below it, the rows differ too little to matter
+MIN_MASK_GAIN = 0.3  # from which the mask follows the rows
+MAX_IDENTITY_GAIN_WITH_MASK = 0.2
 
 
-@dataclass
-class Samples:
-    """The first agent's steps within episodes of random play: flattened observations, raw actions and masks."""
+class Evidence(Enum):
+    """What the steps say of a table."""
 
-    before: list[Array] = field(default_factory=list)
-    after: list[Array] = field(default_factory=list)
-    actions: list[Array] = field(default_factory=list)
-    rewards: list[float] = field(default_factory=list)
-    masks: list[Array] = field(default_factory=list)
+    FOR = 1
+    NONE = 0
+    AGAINST = -1
 
-    def add_step(self, obs: Array, mask: Array | None, action: Array, step: Step, following: Array) -> None:
-        """Keep a step, unless it is a reset or there are enough."""
-        if not step.valid[0] or step.final is not None or len(self.before) * obs.size > MAX_SAMPLED_FEATURES:
-            return
-        self.before.append(obs)
-        self.after.append(following)
-        self.actions.append(action[0].ravel())
-        self.rewards.append(float(step.reward[0]))
-        if mask is not None:
-            self.masks.append(mask[0].copy())
+
+@dataclass(frozen=True)
+class Finding:
+    """The result of the tests of one table; `first_row_action` is None if the steps do not tell it."""
+
+    name: str
+    evidence: Evidence = Evidence.NONE
+    first_row_action: int | None = None
 
 
 def may_have_tables(env: Description) -> bool:
@@ -48,39 +63,185 @@ def may_have_tables(env: Description) -> bool:
     return not (env.images or env.dtype == np.uint8 or env.has_levels or env.two_players) and len(env.groups) == 1
 
 
+def needs_evidence(env: Description) -> bool:
+    """Tell whether the sizes of the spaces suggest a table with an action for each row."""
+    if not may_have_tables(env) or env.turns or env.goals:
+        return False
+    rows = [_count_rows(name, env) for name in layout.name_tables(env.observation_space)]
+    return bool(layout.link_actions(env.action_space, [count for count in rows if count >= MIN_ROWS]))
+
+
 def find_tables(env: Description, samples: Samples, net: Net) -> TableFacts:
     """Collect the facts about the tables that `net` names, or else about all 2-D Boxes."""
     if not may_have_tables(env):
         return TableFacts()
-    space = env.observation_space
-    names = net.tables or layout.name_tables(space)
-    cells = {name: layout.locate_cells(name, space) for name in names}
-    if not net.has_tables:
-        cells = {name: own for name, own in cells.items() if not _is_window(own, samples)}
-    if not cells:
+    names = net.tables or layout.name_tables(env.observation_space)
+    if not net.tables:
+        names = tuple(filter(None, (_drop_windows(name, env, samples, net.has_tables) for name in names)))
+    if not names:
         return TableFacts()
-    tables = list(cells.values())
-    links = layout.link_actions(env.action_space, [len(own) for own in tables])
-    is_certain = any(isinstance(leaf, Padded) for leaf in list_leaves(space))
-    is_certain |= any(_is_clear_sign(link, tables[link.table], env, samples) for link in links)
+    padding = _find_padding([layout.locate_cells(name, env.observation_space) for name in names], samples)
+    findings = [Finding(name) for name in names]
+    if len(samples.before) >= MIN_STEPS and (net.has_tables or needs_evidence(env) or _has_sequence(names, env)):
+        findings = [TableTest(name, env, samples, padding).examine(is_declared=bool(net.tables)) for name in names]
 
-    first_row_action = 0
-    is_tested = True
-    for link in links:
-        if link.further:
-            scores = [_score_rows(link, tables[link.table], first, env, samples) for first in (0, link.further)]
-            first_row_action = link.further * (scores[1] > scores[0] + CLEAR_SCORE)
-            is_tested = abs(scores[1] - scores[0]) > CLEAR_SCORE
+    shown = [finding for finding in findings if _is_table(finding, env)]
+    is_certain = not (env.turns or env.goals) and _is_worth_a_network([each.name for each in shown], env)
+    if is_certain and not net.has_tables:
+        findings = shown
+    rows = [_count_rows(finding.name, env) for finding in findings]
+    links = layout.link_actions(env.action_space, rows)
+    orders = [findings[link.table].first_row_action for link in links if link.further]
     return TableFacts(
-        names=tuple(cells),
-        rows=tuple(len(own) for own in tables),
-        is_certain=is_certain and not (env.turns or env.goals),
+        names=tuple(finding.name for finding in findings),
+        rows=tuple(rows),
+        is_certain=is_certain,
         has_row_actions=bool(links),
         further_actions=max((link.further for link in links), default=0),
-        first_row_action=first_row_action,
-        is_order_tested=is_tested,
-        padding=_find_padding(tables, samples),
+        first_row_action=max(filter(None, orders), default=0),
+        is_order_tested=None not in orders,
+        padding=padding,
     )
+
+
+def _count_rows(name: str, env: Description) -> int:
+    return len(layout.locate_cells(name, env.observation_space))
+
+
+def _has_sequence(names: tuple[str, ...] | list[str], env: Description) -> bool:
+    entries = layout.list_entries(env.observation_space)
+    parts = [part for name in names for part in layout.split_parts(name, entries)]
+    return any(part in entries and isinstance(entries[part].space, Padded) for part in parts)
+
+
+def _is_table(finding: Finding, env: Description) -> bool:
+    """A Sequence declares its rows, so it is a table unless the steps speak against that."""
+    if _has_sequence([finding.name], env):
+        return finding.evidence is not Evidence.AGAINST
+    return finding.evidence is Evidence.FOR and _count_rows(finding.name, env) >= MIN_ROWS
+
+
+def _is_worth_a_network(names: list[str], env: Description) -> bool:
+    """Without actions of its rows, a table is only pooled, which often learns no faster than an MLP."""
+    rows = [_count_rows(name, env) for name in names]
+    return _has_sequence(names, env) or bool(layout.link_actions(env.action_space, rows))
+
+
+class TableTest:
+    """The tests of the entries that have the same number of rows; see `row_models.py`."""
+
+    def __init__(self, name: str, env: Description, samples: Samples, padding: float) -> None:
+        space = env.observation_space
+        self.entries = layout.list_entries(space)
+        self.cells = {part: layout.locate_cells(part, space) for part in layout.split_parts(name, self.entries)}
+        self.rows = _count_rows(name, env)
+        self.links = layout.link_actions(env.action_space, [self.rows])
+        self.arranger = RowArranger(env, samples, self.rows, padding)
+        self.first = 0
+
+    def examine(self, is_declared: bool) -> Finding:
+        """Decide which entries are its columns, unless the user has, and whether its rows are interchangeable."""
+        first_row_action = self._choose_first_row_action()
+        self.first = first_row_action or 0
+        parts = list(self.cells)
+        if is_declared:
+            return Finding("+".join(parts), Evidence.FOR, first_row_action)
+        for part in self.cells:
+            others = [other for other in parts if other != part]
+            if any(self.entries[other].is_matrix for other in others) and self._is_better_as_context(part, others):
+                parts = others
+        return Finding("+".join(parts), self._weigh_evidence(parts), first_row_action)
+
+    def _fit(self, parts: list[str], first: int, context: Array | None = None) -> SharedModel:
+        cells = np.hstack([self.cells[part] for part in parts])
+        return SharedModel(self.arranger.arrange(cells, self.links, first, context))
+
+    def _choose_first_row_action(self) -> int | None:
+        """Tell whether the further actions come after those of the rows, or before them."""
+        further = max((link.further for link in self.links), default=0)
+        if not further:
+            return 0
+        last, first = (self._fit(list(self.cells), place).errors for place in (0, further))
+        if _is_supported(compare_errors(first, last)) == _is_supported(compare_errors(last, first)):
+            return None
+        return further if _is_supported(compare_errors(first, last)) else 0
+
+    def _is_better_as_context(self, part: str, others: list[str]) -> bool:
+        """Tell whether an entry concerns all rows, as a forecast does, rather than each its own."""
+        as_column = self._fit([*others, part], self.first).errors
+        as_context = self._fit(others, self.first, self.cells[part]).errors
+        return _is_supported(compare_errors(as_context, as_column))
+
+    def _weigh_evidence(self, parts: list[str]) -> Evidence:
+        model = self._fit(parts, self.first)
+        alignments = [self._measure_alignment(model, columns) for columns in self._list_action_columns()]
+        if self._do_rows_differ(model, alignments):
+            return Evidence.AGAINST
+        is_aligned = all(map(_is_supported, alignments))
+        if not self.links:
+            is_aligned = self._does_reward_follow_rows(model)
+        if is_aligned and (len(parts) == 1 or all(self._is_column(model, parts, part) for part in parts)):
+            return Evidence.FOR
+        return Evidence.NONE
+
+    def _list_action_columns(self) -> list[Array]:
+        """List the columns of `RowSteps.actions` that each leaf of the action space has."""
+        widths = [self.arranger.locate_outputs(link, self.rows, 0).shape[1] for link in self.links]
+        return np.split(np.arange(sum(widths)), np.cumsum(widths))[:-1]
+
+    def _measure_alignment(self, model: SharedModel, columns: Array) -> dict[Target, Gain]:
+        return compare_errors(model.errors, SharedModel(shuffle_actions(model.steps, columns)).errors)
+
+    def _do_rows_differ(self, model: SharedModel, alignments: list[dict[Target, Gain]]) -> bool:
+        """Tell whether the place of a row predicts something.
+
+        A mask that follows the rows shows what the actions mean. The order of the rows may then predict their changes,
+        as it does in a fixed instance of a problem or in a sorted list.
+        """
+        masks = [gain for gains in alignments for (kind, _), gain in gains.items() if kind == MASK]
+        has_row_masks = any(gain.size > MIN_MASK_GAIN and gain.t > SUPPORTING_T for gain in masks)
+        kinds = (REWARD, MASK) if has_row_masks else (REWARD, MASK, ACTION, CHANGE)
+        least = MAX_IDENTITY_GAIN_WITH_MASK if has_row_masks else MIN_IDENTITY_GAIN
+        for gains in model.measure_identity_gains():
+            for (kind, _), gain in gains.items():
+                if kind in kinds and gain.size > least and gain.t > CONTRARY_T:
+                    return True
+        return False
+
+    def _does_reward_follow_rows(self, model: SharedModel) -> bool:
+        steps = model.steps
+        blind = SharedModel(replace(steps, rows=steps.rows * 0, is_present=np.ones_like(steps.is_present)))
+        return _is_supported(compare_errors(_keep_reward(model.errors), blind.errors))
+
+    def _is_column(self, model: SharedModel, parts: list[str], part: str) -> bool:
+        """Tell whether an entry's values belong to the rows in which they stand. Constant ones lose nothing there."""
+        values = self.arranger.before[:, self.cells[part]]
+        first = sum(self.cells[other].shape[1] for other in parts[: parts.index(part)])
+        columns = np.arange(first, min(first + values.shape[-1], MAX_COLUMNS))
+        if np.allclose(values, values[0]):
+            return True
+        shuffled = shuffle_columns(model.steps, columns)
+        aligned = model.errors | explain_columns(model.steps, columns)
+        return _is_supported(compare_errors(aligned, SharedModel(shuffled).errors | explain_columns(shuffled, columns)))
+
+
+def _keep_reward(errors: Errors) -> Errors:
+    return {target: error for target, error in errors.items() if target[0] == REWARD}
+
+
+def _is_supported(gains: dict[Target, Gain]) -> bool:
+    return any(gain.t > SUPPORTING_T for gain in gains.values())
+
+
+def _drop_windows(name: str, env: Description, samples: Samples, keeps_matrices: bool) -> str:
+    """Return the name of a table without the entries whose rows are time steps; empty if no 2-D Box remains."""
+    entries = layout.list_entries(env.observation_space)
+    parts = []
+    for part in layout.split_parts(name, entries):
+        is_kept = keeps_matrices and entries[part].is_matrix
+        if is_kept or not _is_window(layout.locate_cells(part, env.observation_space), samples):
+            parts.append(part)
+    return "+".join(parts) if any(entries[part].is_matrix for part in parts) else ""
 
 
 def _is_window(cells: Array, samples: Samples) -> bool:
@@ -96,65 +257,13 @@ def _is_window(cells: Array, samples: Samples) -> bool:
     return bool(has_changed.any() and max(moves_up[has_changed].mean(), moves_down[has_changed].mean()) > 0.9)
 
 
-def _is_clear_sign(link: layout.RowAction, cells: Array, env: Description, samples: Samples) -> bool:
-    """Tell whether an action's size marks a table. If it equals the number of columns too, random play decides."""
-    rows, columns = cells.shape
-    if rows < MIN_ROWS or 2 * link.further > rows:
-        return False
-    if columns not in (rows, rows + link.further):
-        return True
-    if not isinstance(list_leaves(env.action_space)[link.leaf], spaces.Discrete):
-        return True
-    by_rows = max(_score_rows(link, cells, first, env, samples) for first in (0, link.further))
-    return by_rows > CLEAR_SCORE + 3 * _score_rows(link, cells.T, 0, env, samples)
-
-
-def _score_rows(link: layout.RowAction, cells: Array, first: int, env: Description, samples: Samples) -> float:
-    """Score the hypothesis that action `first` + i means row i, by the masks, the rewards and the rows that change."""
-    if len(samples.before) < MIN_STEPS:
-        return 0.0
-    before = np.nan_to_num(np.array(samples.before, np.float64)[:, cells])
-    after = np.nan_to_num(np.array(samples.after, np.float64)[:, cells])
-    centred = before - before.mean(1, keepdims=True)
-    score = 0.0
-    if len(samples.masks) == len(before):
-        allowed = np.array(samples.masks, np.float64)[:, link.start + first :][:, : len(cells)]
-        allowed -= allowed.mean(1, keepdims=True)
-        score += len(before) * _measure_explained(centred.reshape(-1, cells.shape[1]), allowed.ravel())
-
-    earlier = list_leaves(env.action_space)[: link.leaf]
-    component = sum(max(1, int(np.prod(leaf.shape or ()))) for leaf in earlier if not isinstance(leaf, spaces.Box))
-    row = np.array(samples.actions)[:, component].astype(np.int64) - first
-    steps = np.flatnonzero((row > 0) & (row < len(cells)))
-    if len(steps) < MIN_STEPS:
-        return score
-    row = row[steps]
-    score += len(steps) * _measure_explained(centred[steps, row], np.array(samples.rewards)[steps])
-    # The row above is the control: it stays as it is even where a list closes the gap of the chosen row.
-    change = (np.abs(after - before) / np.maximum(before.std((0, 1)), 1e-30)).clip(max=3).sum(-1)
-    excess = change[steps, row] - change[steps, row - 1]
-    if excess.mean() > 0:
-        score += len(steps) * excess.mean() ** 2 / np.mean(excess**2)
-    return float(score)
-
-
-def _measure_explained(features: Array, target: Array) -> float:
-    """Return R^2 of a linear regression."""
-    target = np.nan_to_num(target - target.mean())
-    if not target.any():
-        return 0.0
-    features = (features - features.mean(0)) / np.maximum(features.std(0), 1e-30)
-    fitted = features @ np.linalg.lstsq(features, target, rcond=1e-6)[0]
-    return float(fitted @ fitted / (target @ target))
-
-
 def _find_padding(tables: list[Array], samples: Samples) -> float:
     """Return -1 if rows of that value occur and rows of zeros do not; else 0."""
     if not samples.before:
         return 0.0
     seen = np.array(samples.before)
-    has_zeros = any((np.abs(seen[:, cells]) < 1e-4).all(-1).any() for cells in tables)
-    has_minus_ones = any((np.abs(seen[:, cells] + 1) < 1e-4).all(-1).any() for cells in tables)
+    has_zeros = any((np.abs(seen[:, cells]) < TOLERANCE).all(-1).any() for cells in tables)
+    has_minus_ones = any((np.abs(seen[:, cells] + 1) < TOLERANCE).all(-1).any() for cells in tables)
     if has_minus_ones and not has_zeros:
         return -1.0
     return 0.0

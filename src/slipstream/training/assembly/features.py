@@ -15,6 +15,7 @@ from slipstream.config.values import Json
 from slipstream.envs.description import Description
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.envs.registry import Request
+from slipstream.envs.sampled_steps import Samples
 from slipstream.envs.shared_state import Act
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
@@ -105,6 +106,10 @@ class Feature:
 
     def make_probe_actor(self, objects: UserObjects, env: Environment) -> Act | None:
         """Make the function that chooses the actions with which the environment is examined."""
+        return None
+
+    def sample_steps(self, objects: UserObjects, env: Environment) -> Samples | None:
+        """Collect the steps from which tables are recognized, where there is no random play."""
         return None
 
     def may_step_exclusive_environment(self) -> bool:

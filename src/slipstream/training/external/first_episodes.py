@@ -16,6 +16,7 @@ from slipstream.config.facts import EXPENSIVE_SECONDS, Facts
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs import random_play
+from slipstream.envs.core.infos import MASK
 from slipstream.envs.description import Description, describe
 from slipstream.envs.random_play import RandomPlay, sample_random_actions
 from slipstream.envs.step_cost import MIN_TIMED_STEPS, StepCost
@@ -112,14 +113,20 @@ class _Recording(gym.Env[Any, Any]):
 
     def __init__(self, first: FirstEpisodes) -> None:
         self.observation_space, self.action_space = first.description.observation_space, first.description.action_space
+        self.choices = first.description.head.choices
         self.episodes = iter(first.episodes)
         self.left: deque[tuple[Array, Message]] = deque()
 
     def reset(self, *, seed: int | None = None, options: Any = None) -> tuple[Any, dict[str, Any]]:
         episode = next(self.episodes)
         self.left = deque(zip(episode.actions, episode.messages[1:], strict=False))
-        return episode.messages[0].raw, {}
+        return episode.messages[0].raw, self._make_info(episode.messages[0])
 
     def step(self, action: Any) -> tuple[Any, float, bool, bool, dict[str, Any]]:
         m = self.left.popleft()[1]
-        return m.raw, m.reward, m.terminated, m.truncated, {}
+        return m.raw, m.reward, m.terminated, m.truncated, self._make_info(m)
+
+    def _make_info(self, message: Message) -> dict[str, Any]:
+        if message.mask is None or message.terminated or message.truncated:
+            return {}
+        return {MASK: message.mask[0, : self.choices]}

@@ -36,7 +36,7 @@ from slipstream.envs.random_play import RandomPlay
 from slipstream.envs.remote import Remote
 from slipstream.envs.shared_state import Player
 from slipstream.envs.step_cost import MIN_TIMED_STEPS
-from slipstream.envs.tables.evidence import find_tables
+from slipstream.envs.tables.evidence import AMPLE_STEPS, find_tables, needs_evidence
 from slipstream.envs.turn_based.game import MAX_MOVES
 from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed
 from slipstream.rollout import Environment
@@ -100,17 +100,30 @@ def play(
 
     rng = np.random.default_rng(derive_seeds(run, Role.EVALUATION, 4))
     if run.init:  # random actions may harm a real machine
-        with suppress(ConfigError):  # a source that does not fit is reported when its weights are taken
-            is_safe = any(feature.may_step_exclusive_environment() for feature in list_features(run))
-            if run.total_steps and (is_safe or not run.exclusive):
-                act = make_act(run, objects, env)
-                return random_play.measure_step_cost(env, lambda obs, mask: act(obs, mask, rng), 2 * MIN_TIMED_STEPS)
-        return RandomPlay.from_environment(env)
+        return _follow_start(run, objects, env)
     steps = max(min(MAX_STEPS, run.total_steps // 20), 2 * MIN_TIMED_STEPS * env.agents) if run.total_steps else 0
+    if steps and needs_evidence(describe(env)) and not run.exclusive:
+        steps = max(steps, AMPLE_STEPS * env.agents)
     played = random_play.play(env, steps, MAX_EPISODES, rng, is_enough)
     if (played.description.turns or played.description.two_players) and not played.returns and not run.exclusive:
         # a game that never ends is rejected now
         return random_play.play(env, MAX_MOVES + 1, 1, rng, lambda p: p.seconds > MAX_GAME_SECONDS)
+    return played
+
+
+def _follow_start(run: Run, objects: UserObjects, env: Environment) -> RandomPlay:
+    """Examine the environment with the actions of what `init` names."""
+    played = RandomPlay.from_environment(env)
+    features = list_features(run)
+    rng = np.random.default_rng(derive_seeds(run, Role.EVALUATION, 4))
+    is_safe = not run.exclusive or any(feature.may_step_exclusive_environment() for feature in features)
+    with suppress(ConfigError):  # a source that does not fit is reported when its weights are taken
+        if run.total_steps and is_safe:
+            act = make_act(run, objects, env)
+            played = random_play.measure_step_cost(env, lambda obs, mask: act(obs, mask, rng), 2 * MIN_TIMED_STEPS)
+        if needs_evidence(played.description):
+            for feature in features:
+                played.samples = feature.sample_steps(objects, env) or played.samples
     return played
 
 
@@ -162,6 +175,7 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         played.raised,
         played.not_finite,
         played.blind,
+        played.forced,
         explain_unsaved_statistics(played),
         *(f.describe_out_of_bounds() for f in played.features),
     ]
@@ -197,7 +211,7 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         vector_size=played.vector_size,
         returns=tuple(r for r in played.returns if np.isfinite(r)),
         warnings=tuple(filter(None, problems))[:3],
-        ordered=is_action_ordered(d.head, played.samples),
+        ordered=not run.init and is_action_ordered(d.head, played.samples),
         tables=find_tables(d, played.samples, run.net),
     )
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.training.assembly.features import list_features
+from slipstream.training.assembly.remedies import list_causes_of_no_progress
 from slipstream.training.cluster.connection import count_required_gpus
 from slipstream.training.cluster.pool import ClusterPool
 from slipstream.training.processes.keeper import KeeperPool
@@ -72,7 +74,8 @@ class NoProgressAlarm(Service):
     def start(self, context: Context) -> None:
         """See `Service.start`."""
         self.context = context
-        self.check: StillRandom = StillRandom(context.run, context.facts.returns if context.facts else ())
+        list_causes = partial(list_causes_of_no_progress, context.run, context.parts.description)
+        self.check: StillRandom = StillRandom(context.run, context.facts.returns if context.facts else (), list_causes)
         if context.previous is not None and not context.environment_changed:
             self.check = next(s.check for s in context.previous.services if isinstance(s, NoProgressAlarm))
         elif context.loaded is not None or _is_game(context.parts.environment):

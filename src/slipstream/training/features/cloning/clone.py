@@ -30,14 +30,13 @@ from slipstream.training.assembly.policy_contents import collect_policy_contents
 from slipstream.training.assembly.torch_network import make_network, show_first
 from slipstream.training.features.cloning.fidelity import list_missed_actions
 from slipstream.training.features.cloning.losses import Examples, compute_cloning_loss, compute_outputs, split_outputs
-from slipstream.training.features.cloning.options import LOG_STD, Q_TEMPERATURE
+from slipstream.training.features.cloning.options import LOG_STD, MAX_GREEDY_PROBABILITY, Q_TEMPERATURE
 from slipstream.training.features.cloning.whitening import compute_whitening
 from slipstream.training.trained.policy import Policy
 
 LEARNING_RATE, IMAGE_LEARNING_RATE, WEIGHT_DECAY = 1e-2, 1e-3, 0.1
 MIN_FINAL_UPDATES, MAX_FINAL_UPDATES = 1_000, 5_000
 STATISTICS_WEIGHT = 10  # of each state of cloning, so that the normalization hardly moves under the clone
-MAX_GREEDY_PROBABILITY = 0.9  # of the greedy action on average, so that RL still explores
 FIRST_LAYER = "torso.layers.0.weight"
 MIN_DEVIATION = 1e-3  # of a raw action, below which the teacher holds it constant
 MAX_KEPT_EXAMPLES, MAX_KEPT_BYTES = 30_000, 64 * 2**20

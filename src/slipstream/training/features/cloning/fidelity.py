@@ -5,8 +5,10 @@ from __future__ import annotations
 import numpy as np
 
 from slipstream.config.run import Run
+from slipstream.envs.description import Description
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Array
+from slipstream.training.assembly.remedies import doubt_network, list_remedies, offer_memory
 
 MIN_EXPLAINED = 0.8  # of the variance of a continuous action
 MIN_RECALL = 0.7  # of the states in which the teacher takes a discrete action
@@ -56,14 +58,10 @@ def _compare_choices(name: str, label: Array, action: Array) -> list[tuple[float
     return missed
 
 
-def describe_poor_clone(run: Run, missed: list[str]) -> str:
+def describe_poor_clone(run: Run, env: Description, missed: list[str]) -> str:
     """Word the warning, with the likely causes."""
-    remedies = []
-    if run.net.core == "none":
-        remedies.append("if its teacher has a state, such as an integral, observe that or give net.core lstm")
-    if run.net.has_tables:
-        remedies.append("a complex rule needs a larger net.row_hidden")
-    else:
-        remedies.append("a complex rule needs a larger net.hidden, and one over a table's rows net.torso table")
-    advice = "; ".join(remedies)
-    return f"the clone is poor: {'; '.join(missed)}. {advice[0].upper()}{advice[1:]}"
+    remedies = doubt_network(run, env)
+    remedies += offer_memory(run, "its teacher has a state, such as an integral, which the observation lacks")
+    width = "net.row_hidden" if run.net.has_tables else "net.hidden"
+    causes = [*list_remedies(run, env, remedies), f"a complex rule needs a larger {width}"]
+    return f"the clone is poor: {'; '.join(missed)}. Likely causes: {'; '.join(causes)}"

@@ -14,6 +14,7 @@ from slipstream.config.plan import Plan
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.description import Description, describe
+from slipstream.envs.sampled_steps import Samples
 from slipstream.envs.shared_state import Act
 from slipstream.errors import ConfigError
 from slipstream.experience.logs.observation_check import check_observations
@@ -28,6 +29,7 @@ from slipstream.training.features.cloning import shared_clone
 from slipstream.training.features.cloning.fidelity import describe_poor_clone
 from slipstream.training.features.cloning.options import Q_TEMPERATURE, choose_cloning_options
 from slipstream.training.features.cloning.peak import PeakPolicy
+from slipstream.training.features.cloning.teacher_steps import sample_controlled_steps, sample_logged_steps
 from slipstream.training.features.cloning.teachers import clone_teacher, get_controller, read_logged_actions
 from slipstream.training.session.conclusion import CLOSE_SECONDS, SHORT_RUN_SECONDS
 from slipstream.training.workers.entry_points import use_heartbeat_file
@@ -81,6 +83,11 @@ class Hooks(Feature):
         constant = ConstantPlayer(_first_actions[env], env, rng)
         return lambda obs, mask, _: constant.choose(obs, mask, np.ones(1, bool))
 
+    def sample_steps(self, objects: UserObjects, env: Environment) -> Samples:
+        if self.run.teacher == "controller":
+            return sample_controlled_steps(self.run, objects, env)
+        return sample_logged_steps(self.run, env)
+
     def may_step_exclusive_environment(self) -> bool:
         return self.run.teacher == "controller"
 
@@ -100,7 +107,7 @@ class Hooks(Feature):
         if setup.directory and (file := setup.directory / "checkpoints" / checkpoint.CLONE).exists():
             missed = checkpoint.read_part(file)[0].get("missed")
             if missed and not checkpoint.list_checkpoints(setup.directory):
-                setup.warnings.append(describe_poor_clone(self.run, missed))
+                setup.warnings.append(describe_poor_clone(self.run, describe(setup.env), missed))
         if self.run.teacher == "log" and setup.directory and not checkpoint.list_checkpoints(setup.directory):
             _, examples = checkpoint.read_part(setup.directory / source.EXAMPLES_FILE)
             setup.warnings += check_observations(examples["obs"], setup.env, "init")

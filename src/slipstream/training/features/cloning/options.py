@@ -12,6 +12,7 @@ USUAL_FRACTION, MAX_FRACTION = 0.1, 0.6  # of the steps, for cloning
 MIN_STEPS, MAX_STEPS = 3_000, 15_000
 MAX_TIME_FRACTION, LABELLING_SECONDS = 0.25, 3e-4  # of a limit of time; and what a step of cloning adds to its cost
 LOG_STD = -1.5  # of the clone's continuous actions
+MAX_GREEDY_PROBABILITY = 0.9  # of the greedy action on average, so that RL still explores
 Q_TEMPERATURE = 0.03  # Q-values over it are the logits of the clone, and of its exploration
 
 
