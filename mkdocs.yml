@@ -97,6 +97,7 @@ nav:
       - reference/options.md
       - Python API: reference/api.md
       - reference/platforms.md
+      - What every policy can do: reference/policies.md
       - reference/kernels.md
       - reference/architecture.md
       - results.md

@@ -83,6 +83,14 @@ def pytest_runtest_call() -> Iterator[None]:
         raise
 
 
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Count the cells of the conformance test that have passed."""
+    reports = terminalreporter.stats.get("passed", [])
+    cells = [value for report in reports for name, value in report.user_properties if name == "cell"]
+    if cells:
+        terminalreporter.write_line(f"conformance: {len(cells)} cells, of which {cells.count('refusal')} are refusals")
+
+
 @pytest.fixture(autouse=True)
 def registrations() -> Iterator[None]:
     """Restore the Gymnasium ids that a test has replaced or removed, in their order; those that it added stay."""

@@ -35,6 +35,10 @@ def stated(space: gym.Space) -> dict[str, Any]:
         return {"tuple": [stated(part) for part in space]}
     if isinstance(space, spaces.Box):
         return {"low": space.low.tolist(), "high": space.high.tolist(), "dtype": str(space.dtype)}
+    if isinstance(space, spaces.Sequence):
+        return {"sequence": stated(space.feature_space)}
+    if isinstance(space, spaces.Text):
+        return {"text": space.max_length}
     if isinstance(space, spaces.Discrete):
         return {"n": int(space.n), "start": int(space.start)}
     return {"nvec": space.nvec.tolist()} if isinstance(space, spaces.MultiDiscrete) else {"binary": space.n}

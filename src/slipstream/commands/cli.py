@@ -29,6 +29,7 @@ from slipstream.commands.train_options import (
 from slipstream.config.completion import complete_run
 from slipstream.config.files import load_config
 from slipstream.config.run import EXTERNAL
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, SlipstreamError, limit_of, nearest, quote_shell_word
 from slipstream.training.processes.launcher import Launcher
 from slipstream.version import __version__
@@ -189,6 +190,33 @@ def _print_result(result: Any, as_json: bool, verdict_shown: bool = True) -> int
         return code
     if not verdict_shown and result.verdict is not None:
         print(result.verdict)
+    if "policy_steps" in s:
+        _print_budget_figures(s)
+    else:
+        _print_run_figures(s)
+    if "policy" in s:
+        print(f"policy: {s['policy']}")
+    d = s["run"]
+    again = f"  slipstream replay {quote_shell_word(d)}\n" if (Path(d) / "schedule.bin").exists() else ""
+    use = "serve" if s["env"] == EXTERNAL else "eval"
+    print(
+        f"\nrun: {d}\nnext:\n  slipstream {use} {quote_shell_word(d)}\n{again}  tensorboard --logdir "
+        f"{quote_shell_word(d)}"
+    )
+    return code
+
+
+def _print_budget_figures(s: Json) -> None:
+    attempts = len(s["attempts"])
+    print(
+        f"\n{s['steps']:,} steps of {attempts} {'attempt' if attempts == 1 else 'attempts'} in {s['seconds']:.1f} s: "
+        f"{s['steps_per_second']:,.0f} steps/s; the delivered policy has had {s['policy_steps']:,} steps"
+    )
+    if s["solved_at"] is not None:
+        print(f"solved: mean return {format_figure(s['mean_return'])} at step {s['solved_at']:,} of its attempt")
+
+
+def _print_run_figures(s: Json) -> None:
     units = "episodes" if s.get("search") else "rollouts"
     over = f" ({s['steps'] - s['steps_asked']:,} over the budget: {units} are finished)"
     print(
@@ -225,14 +253,6 @@ def _print_result(result: Any, as_json: bool, verdict_shown: bool = True) -> int
             f"staleness: mean {s['staleness_mean']:.2f}, 99 % within {s['staleness_p99']:.0f}; waiting "
             f"{100 * s['wait_share']:.1f} % of the workers' time{torn}"
         )
-    d = s["run"]
-    again = f"  slipstream replay {quote_shell_word(d)}\n" if (Path(d) / "schedule.bin").exists() else ""
-    use = "serve" if s["env"] == EXTERNAL else "eval"
-    print(
-        f"\nrun: {d}\nnext:\n  slipstream {use} {quote_shell_word(d)}\n{again}  tensorboard --logdir "
-        f"{quote_shell_word(d)}"
-    )
-    return code
 
 
 # -- the other commands ----------------------------------------------------------------------------

@@ -184,6 +184,11 @@ class Algorithm(Contract):
             own()
 
     @property
+    def has_learner(self) -> bool:
+        """Whether it can learn in a process of its own, from the steps of actors."""
+        return bool(self.SPLIT or self.prepare)
+
+    @property
     def takes_tensors(self) -> bool:
         """Whether the loss has the decorator `tensor_loss`; a function that wraps such a loss has not."""
         return hasattr(type(self.loss), "TAKES_TENSORS")

@@ -25,6 +25,9 @@ class Source(StrEnum):
     ARGUMENT = "argument"
 
 
+GIVEN = (Source.CONFIGURATION, Source.FILE, Source.ARGUMENT)  # by the user
+
+
 @dataclass(frozen=True)
 class Origin:
     """The source of a value, and why it was chosen."""

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
+from slipstream.config.options import Net
 from slipstream.config.plan import Plan
 from slipstream.config.request import find_foreign_options, list_algorithms_with
 from slipstream.config.resolver import resolve_again
@@ -50,6 +51,19 @@ def classify_learner(run: Run) -> Learner:
     if run.net.core != "none":
         return RECURRENT
     return TABLES if run.net.has_tables else POLICY_GRADIENT
+
+
+def list_burdens(run: Run, default: Run) -> list[str]:
+    """List what makes a run's policy harder to deploy than a plain one of the default's size."""
+    net = run.net
+    has_network = net.base or not run.is_search
+    burdens = {
+        "state": net.has_state,
+        "size": has_network and sum(net.hidden) > max(sum(default.net.hidden), sum(Net.hidden)),
+        "correction": net.base,
+        "rows": has_network and net.has_tables and not default.net.has_tables,
+    }
+    return [name for name, applies in burdens.items() if applies]
 
 
 def load_portfolio() -> Json:

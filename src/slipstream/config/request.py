@@ -16,6 +16,7 @@ from slipstream.config.run import Run
 from slipstream.config.values import KWARGS, Json, coerce, flatten_options, nest_options, replace_aliases
 from slipstream.errors import ConfigError, abbreviate_value
 
+START_FILE = "init.safetensors"  # in a run's directory
 SEARCH_HEADING = "# Found by `slipstream search"  # the first line of a file that a search has written
 
 
@@ -123,7 +124,8 @@ def read_request(
         file = expand_aliases(read_config(Path(path)))
         if _is_whole_configuration(Path(path), file):
             file |= {"algorithm": arguments["algorithm"]} if "algorithm" in arguments else {}
-            base, file = _load_large_arguments(run_from_dict(nest_options(file)), Path(path).parent), {}
+            stored = _find_start(run_from_dict(nest_options(file)), Path(path).parent)
+            base, file = _load_large_arguments(stored, Path(path).parent), {}
     named = coerce(file.pop("env", base.env if base else Run.env), str, "env")
     return Request(env or named, arguments, file, base, preset)
 
@@ -133,6 +135,13 @@ def _is_whole_configuration(path: Path, options: Json) -> bool:
     with path.open("rb") as file:
         of_a_search = file.readline().startswith(SEARCH_HEADING.encode())
     return of_a_search or {"algorithm", "limits.max_restarts", "check_reads"} <= set(options)
+
+
+def _find_start(run: Run, directory: Path) -> Run:
+    """Take a run's own copy of the policy that it began with, if the original has moved or is gone."""
+    if run.init and not run.teacher and not os.path.exists(run.init) and (directory / START_FILE).is_file():
+        return replace(run, init=str((directory / START_FILE).absolute()))
+    return run
 
 
 def _load_large_arguments(run: Run, directory: Path) -> Run:

@@ -58,6 +58,11 @@ def resolve(request: Request, access: Access, facts: Facts | None, machine: Mach
     plan = _build_plan(blank, stated)
     if request.base is None:
         plan = _ignore_redundant_options(blank, stated, plan)
+    if access.own_torso and plan.run.is_search and not plan.run.net.base:
+        raise ConfigError(
+            f"torso: {plan.run.algorithm!r} searches for a small policy, which has no feature extractor; train the "
+            "network with ppo, and give that run as init"
+        )
     return _record_stated_origins(plan)
 
 
@@ -106,6 +111,9 @@ def _expand_shorthands(request: Request) -> Json:
     # PPO's learner also applies its gradients under the lock, so the rule alone does not ask for learning workers.
     if request.base is None and stated.get("update") == "lock" and "algorithm" in stated:
         stated.setdefault("split.schedule", None)
+    algorithm = (request.inherited | stated).get("algorithm")
+    if stated.get("net.core") == "none" and algorithm and find_algorithm(algorithm).Search is not None:
+        stated.setdefault("net.averages", ())  # its kind of memory
     return stated
 
 

@@ -7,6 +7,7 @@ dataclass whose type depends on `algorithm`.
 from __future__ import annotations
 
 import math
+import os
 from dataclasses import dataclass, fields, replace
 from typing import Any, Literal
 
@@ -114,7 +115,8 @@ class Run(Compatibility):
     """The seed from which all other seeds are derived."""
     init: str = option("", fixed=True, kw_only=True)
     """What the run starts from: the weights of a run, checkpoint, policy file or Stable-Baselines3 zip; or the clone of
-    a controller (`file.py:NAME`, or a function or class in Python) or of a log (.csv, .npz, or a DataFrame)."""
+    a controller (`file.py:NAME`, or a function or class in Python) or of a log (.csv, .npz, or a DataFrame). A policy
+    whose weights do not fit the algorithm is cloned too."""
     teacher: Literal["controller", "log"] | None = option(None, documented=False, kw_only=True)
     """What `init` names, if that is cloned."""
     cloning_steps: int = option(0, documented=False, kw_only=True)
@@ -347,6 +349,11 @@ class Run(Compatibility):
     def is_search(self) -> bool:
         """Whether the algorithm searches for a small policy, without gradients."""
         return self.traits.Search is not None
+
+    @property
+    def clones_policy(self) -> bool:
+        """Whether the teacher is a stored policy. The name of a controller is no path, or ends with `.py:NAME`."""
+        return self.teacher == "controller" and os.path.isabs(self.init) and ".py:" not in self.init
 
     @property
     def first_step(self) -> int:

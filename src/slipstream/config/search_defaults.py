@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from slipstream.config.derivation import Derived, Options, starts_from_weights
 from slipstream.config.facts import Facts
+from slipstream.config.plan import list_values
 from slipstream.config.run import EXTERNAL, Run
 from slipstream.errors import ConfigError
 
@@ -28,7 +29,8 @@ ONLY_FOR_GRADIENTS = (
     "compile",
     "precision",
 )
-ONLY_FOR_A_BASE = ("net.log_std", "net.row_hidden", "net.critic", "net.orthogonal")
+ONLY_FOR_A_BASE = ("net.log_std", "net.row_hidden", "net.critic", "net.orthogonal", "net.relative_goals")
+NEED_GRADIENTS = (*ONLY_FOR_GRADIENTS, "replay.", "update", "compress", "net.log_std", "net.critic")
 
 
 def derive_small_policy(facts: Facts, asked: Options) -> Derived:
@@ -40,7 +42,7 @@ def derive_small_policy(facts: Facts, asked: Options) -> Derived:
     if facts.ordered and not facts.tables.has_row_actions:
         options["net.ordered"] = True
         lines.append("a discrete action is a quantity, as neighbouring ones have similar effects (net.ordered)")
-    if facts.hidden and not asked.get("init"):
+    if facts.hidden and not asked.get("init") and "net.averages" not in asked:
         options["net.averages"] = AVERAGES
         lines.append(f"moving averages, as {facts.hidden} in random play; policy.reset() starts an episode")
     if facts.offset and not (facts.tables.names or facts.scale):
@@ -68,6 +70,12 @@ def lay_out_search(run: Run, given: frozenset[str], cores: int) -> tuple[Run, li
     return replace(run, workers=workers, copies=copies, algo=algo), [line]
 
 
+def list_gradient_options(asked: Options, prefixes: tuple[str, ...] = NEED_GRADIENTS) -> list[str]:
+    """List the options with these prefixes that differ from their defaults."""
+    defaults = list_values(Run())
+    return [name for name, value in asked.items() if name.startswith(prefixes) and value != defaults.get(name, value)]
+
+
 def check_search(run: Run, changed: dict[str, object]) -> None:
     """Raise ConfigError for the first of the `changed` options that a search cannot follow."""
     lacks = f"is for algorithms with gradients, not for {run.algorithm!r}"
@@ -77,6 +85,8 @@ def check_search(run: Run, changed: dict[str, object]) -> None:
         if name in ("normalize_observations", "net.core") and not run.net.base:
             raise ConfigError(f"{name}: {value} {lacks}, which standardizes its inputs itself, and has net.averages")
         if name in ONLY_FOR_A_BASE and not run.net.base:
+            raise ConfigError(f"{name}: {value} {lacks}, whose policy has only net.units")
+        if name == "net.torso" and value not in ("mlp", "table") and not run.net.base:
             raise ConfigError(f"{name}: {value} {lacks}, whose policy has only net.units")
     if run.env == EXTERNAL:
         raise ConfigError(f"algorithm: {run.algorithm!r} seeds its episodes, which an external environment cannot do")

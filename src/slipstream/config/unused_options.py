@@ -50,19 +50,19 @@ class Built:
         return shapes != {"constant"}
 
 
-def list_unused_options(built: Built) -> list[str]:
-    """List the options that differ from the preset and have no effect, each with the reason."""
+def list_unused_options(built: Built) -> dict[str, str]:
+    """Word a warning for each option that differs from the preset and has no effect."""
     run = built.run
     preset = find_preset(find_variant(run.env, run.env_kwargs), run.algorithm, run.explore)
     standard = list_values(run_from_dict({**preset, "env": run.env}).as_new())
     for feature in list_features(run):
         standard |= feature.choose_options(None, own_torso=False)
-    unused = []
+    unused = {}
     for setting in list_run_settings(run):
         if not setting.declaration.acts_if or setting.value in (None, standard.get(setting.name)):
             continue
         objection = setting.find_objection(setting.declaration.acts_if, run, built)
         if objection is not None:
             value = list(setting.value) if isinstance(setting.value, tuple) else setting.value
-            unused.append(f"{setting.name}: {value} changes nothing, as {explain_condition(objection, run)}")
+            unused[setting.name] = f"{setting.name}: {value} changes nothing, as {explain_condition(objection, run)}"
     return unused

@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.envs.core import infos
+from slipstream.envs.core.sequences import Padded
 from slipstream.envs.core.spaces import Space, is_text, list_leaf_paths, nest_values
 from slipstream.rollout import Array
 
@@ -33,10 +34,10 @@ def split_leaves(space: Space, value: Any) -> Iterator[tuple[Space, Any]]:  # a 
 
 
 def flatten_value(space: Space, value: object) -> list[Cell]:
-    """Return the cells of one value, in the order of `name_columns`."""
+    """Return the cells of one value, in the order of `name_columns`. A Sequence is padded, as it is in exports."""
     cells: list[Cell] = []
-    for _, part in split_leaves(space, value):
-        array = np.ravel(part)
+    for leaf, part in split_leaves(space, value):
+        array = np.ravel(leaf.pad(part, ()) if isinstance(leaf, Padded) else part)
         # The shortest digits that identify a float32, rather than the 17 of its float64 value.
         cells += [float(str(number)) for number in array] if array.dtype == np.float32 else array.tolist()
     return cells

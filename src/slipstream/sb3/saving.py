@@ -17,7 +17,8 @@ from slipstream.nets import policy_file
 from slipstream.nets.policy_file import SUFFIX, PolicyFile
 from slipstream.nets.policy_limits import BASE_ALLOWANCE, LAYER_OVERHEAD, MAX_RATIO
 from slipstream.schedule import sample_schedule, scheduled
-from slipstream.training.assembly.fine_tuning import sb3_zip, source
+from slipstream.training.assembly.fine_tuning import sb3_zip
+from slipstream.training.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.training.trained.policy import Policy
 
 NOTE = "slipstream.sb3"
@@ -154,7 +155,7 @@ def _select_numeric_options(options: Json, network: Json) -> Json:
 
 def _select_network_options(found: PolicyFile) -> Json:
     """The options that the file's weights depend on."""
-    return {name: value for name, value in source.inherit_options(found, {}).items() if name.startswith(OF_NETWORK)}
+    return {name: value for name, value in inherit_options(found, {}).items() if name.startswith(OF_NETWORK)}
 
 
 def read_spaces(saved: PolicyFile) -> Description | StandIn | None:

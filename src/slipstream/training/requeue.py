@@ -18,6 +18,7 @@ from slipstream.errors import ConfigError, explain_read_errors
 from slipstream.experience.logs.data_frames import is_data_frame
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
+from slipstream.system.desktop import join_command
 from slipstream.training.session.result import Result, from_summary
 from slipstream.training.session.run_directory import discard
 
@@ -77,4 +78,14 @@ def get_finished_result(directory: Path, settings: Json, objects: UserObjects, e
     if changes := "; ".join(list_differences(old, replace(new, total_steps=old.total_steps))):
         warnings.warn(f"{directory} has finished, so this is its result without these changes: {changes}", stacklevel=3)
     with explain_read_errors(f"{directory / 'summary.json'}: damaged"):
-        return from_summary(json.loads((directory / "summary.json").read_bytes()) | {"run": str(directory)}, objects)
+        return from_summary(
+            _relocate_summary(json.loads((directory / "summary.json").read_bytes()), directory), objects
+        )
+
+
+def _relocate_summary(summary: Json, directory: Path) -> Json:
+    """After a move, the commands of a time budget may name files that are gone; its configuration does not."""
+    if "command" in summary and not Path(summary["run"]).exists():
+        summary["command"] = join_command(["slipstream", "train", "--config", str(directory / "config.yaml")])
+        summary.pop("start_command", None)
+    return summary | {"run": str(directory)}

@@ -123,6 +123,7 @@ def export(
         )
     from slipstream.commands.export import formats
     from slipstream.envs import external
+    from slipstream.envs.core.spaces import is_text, list_leaves
 
     kind = formats.check(format)
     policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
@@ -135,6 +136,8 @@ def export(
         raise ConfigError(
             f"{Path(run)}: actions of Dict and Tuple spaces are not exported; the format policy takes them"
         )
+    if any(map(is_text, list_leaves(policy.description.observation_space))):
+        raise ConfigError(f"{Path(run)}: Text observations are not exported; the format policy takes them")
     file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", kind.suffix)
     if file.is_dir():
         raise ConfigError(f"out: {file} is a directory")

@@ -24,7 +24,7 @@ from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
 
 LINEAR_SCALE = 2.0**-24
-OPERATIONS: dict[str, Callable[..., Any]] = {  # the others are NumPy's functions of their names
+OPERATIONS: dict[str, Any] = {  # the others are NumPy's functions of their names
     "take": lambda x, indices: x.reshape(len(x), -1)[:, indices[0]],
     "join": lambda *parts: np.concatenate(parts, -1),
     "linear": lambda x, weight, bias: x @ weight + bias,
@@ -165,7 +165,8 @@ def read(path: Path, standalone: Standalone) -> Callable[[Sequence[Array]], Sequ
 
 def _run_program(file: dict[str, Array], obs: Array, state: Array) -> list[Array]:
     program = json.loads(str(file["program"]))
-    values = {"observation": np.float32((obs - file["offset"]) * file["factor"])[:, None], "state": state[:, None]}
+    x = ((obs - file["offset"]) * file["factor"]).astype(np.float32)
+    values: dict[str, Array] = {"observation": x[:, None], "state": state[:, None]}
 
     def get_value(name: str) -> Array:
         return values[name] if name in values else np.broadcast_to(file[name], (len(obs), *file[name].shape))

@@ -46,7 +46,7 @@ class Program:
 
     def add_constant(self, values: ArrayLike, dtype: type = np.float32) -> Value:
         """Add a matrix; a vector is one row."""
-        matrix = np.atleast_2d(np.asarray(values, dtype))
+        matrix: Array = np.atleast_2d(np.asarray(values, dtype))
         name = f"c{len(self.constants)}"
         self.constants[name] = matrix
         return Value(name, *matrix.shape)

@@ -183,12 +183,13 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
         return [charts.make_line_chart(spec, by_group) for spec in specs]
 
     terms, said_in_info = charts.list_run_specific_charts(runs)
-    add_chart_section("learning", "Learning", make_line_charts(charts.LEARNING))
+    budget = read_json(first.directory / "budget.json") if len(runs) == 1 else {}
+    add_chart_section("attempts", "Attempts", [make_race_chart(budget)], _list_attempts(budget))
+    learning = "Learning of the delivered attempt" if len(budget.get("attempts", ())) > 1 else "Learning"
+    add_chart_section("learning", learning, make_line_charts(charts.LEARNING))
     if len(runs) == 1 and (tree := draw_family_tree(first.directory)):
         add("population", "Population", render_part("family", tree))
     if len(runs) == 1:
-        budget = read_json(first.directory / "budget.json")
-        add_chart_section("attempts", "Attempts", [make_race_chart(budget)], _list_attempts(budget))
         add_chart_section("weights", "Linear weights", [], _render_linear_weights(first))
         add_chart_section("episode", "One episode", charts.plot_episode(first))
     add_chart_section("environment", "Means of the environment's info", make_line_charts(said_in_info))
@@ -211,9 +212,8 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
     add("log", "Log", render_part("lines", _render_log(runs)))
     add("again", "Do it again", render_part("commands", _render_commands(by_group)))
     links = "".join(f'<a href="#{name}">{e(heading)}</a>' for name, heading in sections.items())
-    top = render_part(
-        "figures", _show_verdict(first) + _render_headline_figures(first) if len(runs) == 1 else _render_runs(runs)
-    )
+    figures = _show_verdict(first) + _render_headline_figures(first, budget) if len(runs) == 1 else _render_runs(runs)
+    top = render_part("figures", figures)
     contents = f'<nav class="contents" aria-label="Contents">{links}</nav>'
     page.html = "\n".join([above, _render_head(runs, by_group), top, contents, *pieces])
     return page
@@ -228,7 +228,7 @@ def _render_head(runs: list[RunFiles], by_group: Groups) -> str:
     first = runs[0]
     about = [
         first.format_option("env"),
-        first.format_option("algorithm"),
+        str(first.summary.get("policy") or first.format_option("algorithm")),
         f"rule {first.format_option('update')}",
         f"workers {first.format_option('workers')}, copies {first.format_option('copies')}",
     ]
@@ -306,18 +306,15 @@ def _show_evaluation_details(evaluation: Json) -> str:
     return text + (render_table(["info, over all steps", "minimum", "mean", "maximum"], rows, "Info") if rows else "")
 
 
-def _render_headline_figures(left: RunFiles) -> str:
-    """The headline figures."""
+def _render_headline_figures(left: RunFiles, budget: Json) -> str:
+    """The headline figures; `budget` is the ledger of a time budget, or empty."""
     m, s = left.metrics, left.summary
-    budget, elapsed = left.options.get("total_steps"), m.get_last("elapsed")
     episodes = m.get_last("return_episodes")
     solved = f"; solved at step {format_number(s['solved_at'])}" if s.get("solved_at") is not None else ""
     over = f"mean of {format_number(episodes)} episodes{solved}" if episodes else "no episode has ended yet"
     shown = [
         ("Return in training", format_number(m.get_last("return")), over),
-        ("Steps", format_number(m.get_last("steps")), f"of {format_number(budget)}"),
-        ("Training time", format_duration(elapsed), f"{format_number(m.get_last('updates'))} updates"),
-        ("Speed", format_number(m.speed), "steps a second"),
+        *_list_effort(left, budget),
         ("Waiting", format_percent(m.mean("wait_share")), "of the workers' time"),
         ("Memory", f"{format_number(m.get_max('memory_mib'))} MiB", "at most"),
     ]
@@ -330,6 +327,31 @@ def _render_headline_figures(left: RunFiles) -> str:
         + "".join(f"<div><dt>{a}</dt><dd><b>{b}</b><span>{c}</span></dd></div>" for a, b, c in shown)
         + "</dl>"
     )
+
+
+def _list_effort(left: RunFiles, budget: Json) -> list[tuple[str, str, str]]:
+    """List the steps, the time and the speed: of the whole time budget, unless the run was continued without it."""
+    m = left.metrics
+    own_steps = m.get_last("steps")
+    is_continued = budget.get("finished") and "attempts" not in left.summary
+    if is_continued or not budget.get("attempts") or not budget["used"]:
+        return [
+            ("Steps", format_number(own_steps), f"of {format_number(left.options.get('total_steps'))}"),
+            (
+                "Training time",
+                format_duration(m.get_last("elapsed")),
+                f"{format_number(m.get_last('updates'))} updates",
+            ),
+            ("Speed", format_number(m.speed), "steps a second"),
+        ]
+    steps = sum(attempt["steps"] for attempt in budget["attempts"])
+    if budget["finished"] and "policy_steps" in left.summary:  # it counts the steps of a shared clone once
+        steps = left.summary["steps"]
+    return [
+        ("Steps", format_number(steps), f"of all attempts; {format_number(own_steps)} of the delivered one"),
+        ("Time", format_duration(budget["used"]), f"of a budget of {format_duration(budget['seconds'])}"),
+        ("Speed", format_number(steps / budget["used"]), "steps a second"),
+    ]
 
 
 def _render_runs(runs: list[RunFiles]) -> str:

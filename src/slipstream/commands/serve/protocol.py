@@ -96,6 +96,8 @@ class Conversation:
     def _step(self, message: Json) -> Json:
         obs, reward, info = message.get("obs"), message.get("reward"), read_scalars(message.get("info"))
         terminated, truncated = _parse_flag(message, "terminated"), _parse_flag(message, "truncated")
+        if obs is None and "sequence" in self.greeting["observations"]:  # an empty array counts as absent
+            obs = []
         episode = self.episode or self.service.episode()
         if terminated or truncated:
             episode.end(obs, reward, terminated=terminated, info=info)

@@ -9,7 +9,8 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.commands.serve.dialects import drop_empty, flatten_array, read_scalar
-from slipstream.envs.core.spaces import Space, count_features, list_leaf_paths
+from slipstream.envs.core.sequences import Padded, pad_sequences
+from slipstream.envs.core.spaces import Space, count_features, is_text, list_leaf_paths
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 
 LIMITS = {"observations": 2**17, "actions": 2**12}  # numbers in a space; a discrete one counts with its choices
@@ -20,6 +21,8 @@ KEYS = {
     "binary": set(),
     "dict": set(),
     "tuple": set(),
+    "sequence": set(),
+    "text": set(),
     "low": {"high", "shape", "dtype"},
 }
 
@@ -37,23 +40,32 @@ def _parse_space(data: Any, room: int, limit: int) -> Space:
         data = {end: data[end] or None for end in ("low", "high") if end in data and is_box} | given
     kind = next((key for key in KEYS if isinstance(data, dict) and key in data), None)
     if kind is None or data.keys() - KEYS[kind] - {kind} or (kind == "low" and "high" not in data):
-        raise ValueError(f"{abbreviate_value(data)} must have low and high, or one of n, nvec, binary, dict and tuple")
+        raise ValueError(
+            f"{abbreviate_value(data)} must have low and high, or one of n, nvec, binary, text, sequence, dict and tuple"
+        )
+    if kind == "sequence":
+        element = _parse_space(data[kind], room, limit)
+        if not isinstance(element, spaces.Box):
+            raise ValueError("the element of a sequence must have low and high")
+        return spaces.Sequence(element)
     if kind in ("dict", "tuple"):
         if not (data[kind] and isinstance(data[kind], dict if kind == "dict" else list)):
             raise ValueError(f"{kind} must be {'an object' if kind == 'dict' else 'an array'} of spaces")
         parts: dict[Any, Space] = {}
         for key, part in data[kind].items() if kind == "dict" else enumerate(data[kind]):
             parts[key] = _parse_space(part, room, limit)
-            room -= max(count_features(parts[key]), limit // 1024)
+            room -= max(count_features(pad_sequences(parts[key], 1)), limit // 1024)
         return spaces.Dict(parts) if kind == "dict" else spaces.Tuple(parts.values())
     sizes = data.get("shape", _infer_shape(data)) if kind == "low" else data[kind]
-    sizes = list(map(read_scalar, [sizes] if kind == "n" else flatten_array(sizes)))
+    sizes = list(map(read_scalar, [sizes] if kind in ("n", "text") else flatten_array(sizes)))
     if not sizes or not all(type(n) is int and n > 0 for n in sizes):
         raise ValueError(f"{abbreviate_value(sizes)} are not positive whole numbers")
     if (sum(sizes) if kind == "nvec" else math.prod(sizes[:33])) > room:
         raise ValueError(f"it has more than the limit of {limit:,} numbers, or of 1,024 parts")
     if kind == "low":
         return _parse_box(data, tuple(sizes))
+    if kind == "text":
+        return spaces.Text(sizes[0])
     if type(start := read_scalar(data.get("start", 0))) is not int or abs(start) >= 2**31:
         raise ValueError(f"start {abbreviate_value(start)} is not a 32-bit integer")
     if kind == "n":
@@ -85,6 +97,10 @@ def check_same(name: str, stated: Space, served: Space, bounds: bool) -> None:
 
 
 def _is_same_space(a: Space, b: Space, bounds: bool) -> bool:
+    if isinstance(a, spaces.Sequence) and isinstance(b, Padded):
+        return _is_same_space(a.feature_space, b.element, bounds)
+    if is_text(a) and is_text(b):  # its words are hashed, whatever their letters
+        return True
     if not (isinstance(a, spaces.Box) and isinstance(b, spaces.Box)):
         return bool(a == b)
     return a.shape == (b.shape or (1,)) and (not bounds or (np.allclose(a.low, b.low) and np.allclose(a.high, b.high)))

@@ -212,7 +212,7 @@ def _measure_errors(residuals: dict[str, Array]) -> Errors:
 def _predict_rows(features: Array, targets: Array, has_constant: bool = True) -> Array:
     """Return the residuals `[N, R, targets]` of one regression for all rows. A row without features is no sample."""
     if has_constant:
-        features = _join(features.any(-1, keepdims=True), features[..., :MAX_FEATURES])
+        features = _join(np.asarray(features.any(-1, keepdims=True)), features[..., :MAX_FEATURES])
     return np.asarray(_cross_validate(features[None], targets[None])[0])
 
 

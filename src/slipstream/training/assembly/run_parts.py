@@ -23,6 +23,8 @@ class RunParts:
         init: what the run starts from.
         agents, networks: of a team, the agents' names, and those of each network.
         memory: the arrays of a row of the replay buffer.
+        unused: a warning for each option that has no effect, by its name.
+        initial_checksum: of the weights with which the run began.
     """
 
     environment: Json
@@ -41,6 +43,8 @@ class RunParts:
     agents: list[str] = field(default_factory=list)
     networks: dict[str, list[str]] = field(default_factory=dict)
     memory: Json = field(default_factory=dict)
+    unused: dict[str, str] = field(default_factory=dict)
+    initial_checksum: int = 0
 
     @property
     def description(self) -> Description | None:
@@ -50,7 +54,7 @@ class RunParts:
     def to_dict(self) -> Json:
         """Return the values as they are stored, without those that the run does not have."""
         values = asdict(self)
-        for name in ("agents", "networks", "memory"):
+        for name in ("agents", "networks", "memory", "unused"):
             if not values[name]:
                 del values[name]
         return values

@@ -8,6 +8,7 @@ from __future__ import annotations
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from zlib import crc32
 
 import numpy as np
 from gymnasium import spaces
@@ -168,10 +169,11 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
             *setup_messages.describe_shortened_episodes(run),
         ],
         warnings=[
-            *list_unused_options(built),
             *setup.warnings,
             *setup_messages.list_environment_warnings(run, setup.objects, env),
         ],
+        unused=list_unused_options(built),
+        initial_checksum=crc32(setup.weights.tobytes()),
     )
     if run.is_search and not run.net.base:
         parts.path = "computed by NumPy"

@@ -7,6 +7,7 @@ from slipstream.errors import quote_shell_word
 from slipstream.training.evaluation.comparison import TOLERATED_FAILURES
 from slipstream.training.evaluation.finished_run import FinishedRun
 from slipstream.training.evaluation.verdict import Verdict
+from slipstream.training.trained.policy import exists_once
 from slipstream.watch.digits import format_figure
 
 
@@ -26,6 +27,8 @@ def _warn(finished: FinishedRun, verdict: Verdict) -> str:
         return f"{better.name} is better ({format_figure(better.mean)}); `slipstream eval {path}` measures it."
     if verdict.delivers_clone:
         return f"RL has not improved on the clone. {_suggest_budget(finished)}."
+    if verdict.is_unchanged and finished.run.is_search and "race_seconds" not in finished.summary:
+        return f"No candidate has won its test against the initial policy. {_suggest_steps(finished)}."
     if any(other.outcome == "worse" for other in verdict.comparisons):
         return f"Do not use this policy yet. {_suggest_improvement(finished, verdict)}."
     return ""
@@ -87,6 +90,9 @@ def _suggest_budget(finished: FinishedRun) -> str:
     if seconds := finished.summary.get("race_seconds"):
         place = quote_shell_word(finished.directory)
         return f"`slipstream resume {place} --time-budget {seconds}s` continues the race, with further candidates"
+    run = finished.run
+    if run.population > 1 or run.limits.max_seconds or exists_once(run, finished.objects):  # it allows no race
+        return _suggest_steps(finished)
     option = "A longer --time-budget" if "attempts" in finished.summary else "--time-budget 10m"
     return f"{option} tries other configurations"
 
@@ -97,4 +103,6 @@ def _suggest_evaluation(finished: FinishedRun) -> str:
 
 
 def _suggest_export(finished: FinishedRun) -> str:
-    return f"`slipstream export {quote_shell_word(finished.directory)}` writes this policy to a file"
+    has_parts = finished.env is not None and finished.env.team is None and finished.env.decoder.parts
+    option = " --format policy" if has_parts or finished.run.hierarchy.every else ""
+    return f"`slipstream export {quote_shell_word(finished.directory)}{option}` writes this policy to a file"

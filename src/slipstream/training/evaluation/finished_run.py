@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
+from zlib import crc32
 
 import numpy as np
 
@@ -46,11 +47,18 @@ class FinishedRun:
         self.run: Run = run_from_dict(self.state["config"])
         self.env = description.read_description(self.state["parts"])
         self.init_name = f"the controller {name_controller(self.run.init)}"
+        if self.run.clones_policy:
+            self.init_name = f"the policy {self.run.init}"
 
     @property
     def final_policy(self) -> SavedPolicy:
         """The policy of the newest checkpoint."""
         return _extract_policy(self.loaded)
+
+    @property
+    def has_initial_weights(self) -> bool:
+        """Whether training has changed no weight."""
+        return bool(self.state["parts"].get("initial_checksum") == crc32(self.loaded.arrays["weights"].tobytes()))
 
     @cached_property
     def clone(self) -> SavedPolicy | None:
@@ -117,7 +125,9 @@ class FinishedRun:
         elif against:
             rules[f"the policy {against}"] = Rule(partial(players.ForeignPolicyPlayer, against))
         teacher = self.objects.controller or self.run.init
-        if self.run.teacher == "controller" and teacher != against:
+        if self.run.clones_policy:
+            rules[self.init_name] = Rule(partial(players.ForeignPolicyPlayer, self.run.init))
+        elif self.run.teacher == "controller" and teacher != against:
             if self.init_name in rules:
                 self.init_name += " of init"
             rules[self.init_name] = _make_controller_rule(teacher)

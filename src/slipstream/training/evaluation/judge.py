@@ -64,6 +64,7 @@ def pass_verdict(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
             trend=trend,
             trend_returns=quarters,
             lacks_rule=can_have_rule and not finished.rules,
+            is_unchanged=finished.has_initial_weights,
         )
         verdict = replace(verdict, advice=advise(finished, verdict))
     write_verdict(finished, verdict)

@@ -58,6 +58,7 @@ class Verdict:
         better_checkpoint: a policy of the run that is better than the delivered one.
         env_kwargs: the arguments, as text, in which the environment differed from that of training.
         lacks_rule: the user has given no rule to compare with.
+        is_unchanged: training has changed no weight.
     """
 
     mean: float | None = None
@@ -92,6 +93,7 @@ class Verdict:
     env_kwargs: dict[str, str] = field(default_factory=dict, hash=False)
     lacks_rule: bool = False
     peak_steps: int = 0
+    is_unchanged: bool = False
 
     @property
     def is_one_episode(self) -> bool:
@@ -269,6 +271,8 @@ def _describe_gap_to_training(verdict: Verdict) -> str:
 
 
 def _describe_trend(verdict: Verdict) -> str:
+    if verdict.is_unchanged:
+        return "Nothing was learned: the weights are unchanged since the start of the run."
     if not verdict.trend_returns:
         return f"{TRENDS[verdict.trend]}."
     before, after = map(format_figure, verdict.trend_returns)

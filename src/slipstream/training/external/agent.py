@@ -19,13 +19,15 @@ import gymnasium as gym
 
 from slipstream.config.files import load_config
 from slipstream.config.run import EXTERNAL, Run, UserObjects
-from slipstream.envs.core.spaces import Space
+from slipstream.envs.core.sequences import pad_sequences
+from slipstream.envs.core.spaces import Space, list_leaves
 from slipstream.envs.description import describe
 from slipstream.envs.external import StandIn
 from slipstream.errors import ArgumentError, ConfigError, abbreviate_value
 from slipstream.store.parameters import Store
 from slipstream.training import requeue
 from slipstream.training.assembly.architecture import resolve_architecture
+from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.callbacks import EVENTS, Callbacks
 from slipstream.training.external import program_end
@@ -97,7 +99,8 @@ class Agent:
         self.result: Result | None = None
         self._request = read_external_request(settings, options)
         self._place, self._wait, self._notify = run, wait, notify
-        self._objects = UserObjects(torso=torso, stand_in=partial(StandIn, observation_space, action_space))
+        self._stand_in = partial(StandIn, self._pad_sequences(observation_space), action_space)
+        self._objects = UserObjects(torso=torso, stand_in=self._stand_in)
         self._segments, self._lock = Segments(show, None, called, self._act), threading.RLock()
         self._first: FirstEpisodes | None = None
         self._cloning: CloningEpisodes | None = None
@@ -112,6 +115,16 @@ class Agent:
         else:
             self._prepare()
         program_end.call_at_end(self._close_at_exit)
+
+    def _pad_sequences(self, space: Space) -> Space:
+        """Give each Sequence the `max_rows` of the options, of the stored run, or of the policy in `init`."""
+        stated = self._request.stated
+        rows = stated.get("max_rows") or (self._request.base or Run()).max_rows
+        if not rows and any(isinstance(leaf, gym.spaces.Sequence) for leaf in list_leaves(space)):
+            for place in (self._place, stated.get("init")):
+                with suppress(ConfigError):
+                    rows = rows or source.read(str(place)).options["max_rows"]
+        return pad_sequences(space, rows) if isinstance(rows, int) and rows > 0 else space
 
     def _prepare(self) -> None:
         """Check the options now, so that no error waits until after random play."""
@@ -133,9 +146,7 @@ class Agent:
     def _begin(self, first: FirstEpisodes) -> None:
         if self._cloning is not None:
             self._objects.clone = self._cloning.dagger.finish()
-        self._objects.stand_in = partial(
-            StandIn, self.observation_space, self.action_space, first.get_example_observations()
-        )
+        self._objects.stand_in = partial(self._stand_in, first.get_example_observations())
         made = make_external_plan(self._request, self._objects, first.collect_facts)
         made = finalize_plan(made, self._objects, None)
         self._start(open_run(made, self._objects, self._place, self._segments))

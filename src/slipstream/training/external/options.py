@@ -60,7 +60,7 @@ def _drop_options(request: Request, prefixes: tuple[str, ...]) -> Request:
 
 
 def _require_learner(algorithm: str) -> None:
-    if not (find_algorithm(algorithm).SPLIT or find_algorithm(algorithm).prepare):
+    if not find_algorithm(algorithm).has_learner:
         raise ConfigError(
             f"algorithm: {algorithm} has no learner, which an external environment needs; ppo, appo, impala, dqn, sac, "
             "td3, tqc and xqc have one"

@@ -20,7 +20,7 @@ from slipstream.config.memory import WORKER_MIB
 from slipstream.config.plan import Plan
 from slipstream.config.request import Request, read_request
 from slipstream.config.resolver import draft_run, is_derived, resolve, resolve_again
-from slipstream.config.run import LocalValue, Run, UserObjects
+from slipstream.config.run import EXTERNAL, LocalValue, Run, UserObjects
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import (
@@ -40,6 +40,7 @@ from slipstream.nets.kernels.timing import time_gradient
 from slipstream.store import checkpoint
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.fine_tuning import source
+from slipstream.training.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.training.assembly.user_objects import collect_user_objects, find_unsendable, separate_large_arguments
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
@@ -147,7 +148,7 @@ def _inherit_options(request: Request, objects: UserObjects) -> Json:
         return {"teacher": "log", "cloning_steps": 0}
     if request.base is not None:
         return {} if init is None else {"teacher": None, "cloning_steps": 0}
-    return source.inherit_options(source.read(init), request.stated) if init else {}
+    return inherit_options(source.read(init), request.stated, request.env == EXTERNAL) if init else {}
 
 
 def _name_init(init: object, objects: UserObjects) -> str:

@@ -13,6 +13,7 @@ from slipstream.config.run import UserObjects
 from slipstream.config.values import Json
 from slipstream.training.evaluation.verdict import Verdict
 from slipstream.training.session.context import Context
+from slipstream.training.trained.kind import describe_policy
 
 
 @dataclasses.dataclass(frozen=True)
@@ -21,12 +22,12 @@ class Result:
 
     Attributes:
         directory: the run directory.
-        steps: environment steps so far, also those before a resume.
+        steps: environment steps so far, also those before a resume; of a time budget, those of all attempts.
         updates: optimizer steps so far.
         episodes: finished training episodes.
         mean_return: the mean over the last `target_window` training episodes; NaN if none has ended.
         solved_at: the step at which that mean reached `target_return`, or None.
-        seconds: wall time of this call's training.
+        seconds: wall time of this call's training; of a time budget, all its time before the verdict.
         steps_per_second: environment steps of this call, divided by `seconds`.
         interrupted: the name of the signal that stopped the run, or None.
         summary: the contents of summary.json.
@@ -76,6 +77,7 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
         "run": str(context.directory),
         "env": run.env,
         "algorithm": run.algorithm,
+        "policy": describe_policy(run, context.parts.description, context.objects.torso is not None),
         "update": run.update,
         "workers": run.workers,
         "seed": run.seed,

@@ -59,6 +59,9 @@ class Resumption(Start):
             self.context.say(f"changed: {change}")
         continue_from(self.context, self.loaded, quiet)
 
+    def is_given(self, option: str) -> bool:
+        return any(change.startswith(f"{option}:") for change in self.changes)
+
     def _warm_up_learning_rate(self) -> Json:
         """Let the KL control raise the rate gradually to a longer schedule. Return what a replay needs of that."""
         run = self.context.run

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from slipstream.config.files import run_to_dict, write_file
 from slipstream.config.machine import describe_machine
-from slipstream.config.plan import Plan
+from slipstream.config.plan import GIVEN, Plan
 from slipstream.config.values import Json
 from slipstream.store import recording
 from slipstream.store.layout import Header
@@ -58,9 +58,15 @@ class Start:
         if not any(context.parts.path in text for text in context.parts.messages):
             context.log("info", context.parts.path)
 
+    def is_given(self, option: str) -> bool:
+        """Tell whether the user has chosen an option, as far as that is known."""
+        return self.plan is None or self.plan.origins[option].source in GIVEN
+
     def show_warnings(self) -> None:
         """Show the warnings of planning and of setting up."""
-        warnings = [*self.context.parts.warnings, *compute_path.list_patched_functions(self.context.run)]
+        parts = self.context.parts
+        unused = [text for name, text in parts.unused.items() if self.is_given(name)]
+        warnings = [*unused, *parts.warnings, *compute_path.list_patched_functions(self.context.run)]
         if self.plan is not None:
             warnings = [*self.plan.warnings, *warnings]
         for text in warnings:

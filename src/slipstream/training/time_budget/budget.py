@@ -6,11 +6,13 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from slipstream.config.files import load_config
 from slipstream.config.plan import Plan
 from slipstream.config.portfolio import classify_learner, list_candidates
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.config.values import Json
+from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
@@ -27,6 +29,7 @@ from slipstream.training.time_budget.pilot import Pilot, fly_pilot
 from slipstream.training.time_budget.state import BudgetState
 from slipstream.training.time_budget.turns import Trainer
 from slipstream.training.time_budget.validation_set import measure_episode_steps
+from slipstream.training.trained.kind import describe_policy
 from slipstream.training.trained.policy import exists_once
 from slipstream.training.trials import on_cluster
 
@@ -175,7 +178,9 @@ class TimeBudget:
             self.plan, self.actions, lambda name, why: skipped.append(f"{name} is skipped: {why}")
         )
         if not ledger.attempts and self._is_worth_a_race(len(candidates)):
-            self.state.view.say("\n  ".join([self.plan.describe()[0], *skipped]))
+            self.state.view.say(
+                "\n  ".join([self.plan.describe()[0], *(note.strip() for note in self.plan.notes), *skipped])
+            )
         return candidates
 
     def _is_worth_a_race(self, candidates: int) -> bool:
@@ -226,9 +231,12 @@ class TimeBudget:
         summary["busy_fraction"] = ledger.busy_seconds / (state.now * self.plan.machine.cores)
         if ledger.is_race and home == self.directory and ledger.can_use_more_time():
             summary["race_seconds"] = round(ledger.seconds)
-        state.view.say(f"{best}, is delivered after {summary['steps']:,} steps. This trains it again:\n  {command}")
-        if best.parent:
-            parent = ledger.attempts[best.parent - 1]
+        summary |= self._sum_up_attempts()
+        parent = ledger.attempts[best.parent - 1] if best.parent else None
+        summary["policy"] = self._describe_policy(best, parent)
+        state.view.say(f"{best}, is delivered after {summary['policy_steps']:,} steps: {summary['policy']}")
+        state.view.say(f"This trains it again:\n  {command}")
+        if parent is not None:
             summary["start_command"] = self._write_command(parent, state.locate(parent.number), parent.steps)
             state.view.say(f"This trains its start again:\n  {summary['start_command']}")
         seconds = self._allot_verdict_seconds()
@@ -238,6 +246,26 @@ class TimeBudget:
         ledger.finished = home == self.directory  # else `resume` delivers it
         state.save()
         return result
+
+    def _sum_up_attempts(self) -> Json:
+        """Return the steps and the time of the whole budget. All attempts share the steps of cloning."""
+        ledger = self.ledger
+        first = self.plan.run.first_step
+        steps = sum(max(0, each.steps - first) for each in ledger.attempts)
+        own = ledger.champion.summary
+        return {
+            "steps": max(first + steps, own["steps"]),
+            "seconds": self.state.now,
+            "steps_per_second": steps / self.state.now,
+            "policy_steps": own["steps"],
+            "policy_seconds": own["seconds"],
+        }
+
+    def _describe_policy(self, attempt: Attempt, parent: Attempt | None) -> str:
+        place = self.state.locate(attempt.number)
+        env = read_description(checkpoint.load_newest(place).state["parts"])
+        start = load_config(self.state.locate(parent.number) / "config.yaml") if parent else None
+        return describe_policy(load_config(place / "config.yaml"), env, self.objects.torso is not None, start)
 
     def _write_command(self, attempt: Attempt, place: Path, steps: int) -> str:
         plan, options = self.plan, attempt.options

@@ -8,6 +8,8 @@ from contextlib import suppress
 from dataclasses import replace
 from statistics import fmean
 
+from slipstream.config.files import load_config
+from slipstream.config.portfolio import list_burdens
 from slipstream.config.values import Json
 from slipstream.errors import SlipstreamError, format_one_line
 from slipstream.training.assembly.environment import find_spare_index
@@ -85,7 +87,12 @@ class Referee:
             champion = self.ledger.champion
             is_preferred = attempt.number == self.ledger.best or result.solved_at is not None
             is_preferred |= attempt.core_seconds > LONGER_TRAINING * champion.core_seconds
-            is_best = not self.ledger.best or standings.beats_champion(returns, champion.returns, is_preferred)
+            burden = 0
+            if self.ledger.best and result.solved_at is None:
+                burden = standings.compare_burdens(
+                    self._list_burdens(attempt.number), self._list_burdens(self.ledger.best)
+                )
+            is_best = not self.ledger.best or standings.beats_champion(returns, champion.returns, is_preferred, burden)
             if is_best:
                 self.crown(attempt, result.summary, returns)
             state.say(_describe_validation(attempt, is_best))
@@ -101,6 +108,9 @@ class Referee:
             finished = FinishedRun(self.state.directory, self.state.objects, self.ledger.champion.summary)
             returns = self._play_policy(finished, "the champion")
             self.ledger.champion.returns = max(returns, self.ledger.champion.returns, key=len)
+
+    def _list_burdens(self, number: int) -> list[str]:
+        return list_burdens(load_config(self.state.locate(number) / "config.yaml"), self.state.plan.run)
 
     def _get_episodes(self) -> ValidationSet:
         assert self.ledger.validation is not None

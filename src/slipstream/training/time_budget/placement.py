@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from slipstream.config.completion import complete_run
 from slipstream.config.memory import USABLE_FRACTION, estimate_mib
-from slipstream.config.plan import Plan, list_values
+from slipstream.config.plan import Origin, Plan, Source, list_values
 from slipstream.config.resolver import LAYOUT_OPTIONS, resolve_again
 from slipstream.config.run import Run
 from slipstream.config.values import Json
@@ -51,7 +51,9 @@ def resolve_attempt(state: BudgetState, options: Json, cores: int, plan: Plan | 
     if cores < plan.machine.cores:
         plan = replace(plan, machine=replace(plan.machine, free_mib=plan.machine.free_mib / state.ledger.slots))
     plan = decide_precision(resolve_again(plan, options, cores), state.objects, None)
-    return replace(plan, run=complete_run(replace(plan.run, time_budget=0.0)))
+    chosen = options.keys() - state.plan.request.stated.keys()
+    origins = plan.origins | dict.fromkeys(chosen, Origin(Source.DERIVED, "for an attempt of the time budget"))
+    return replace(plan, run=complete_run(replace(plan.run, time_budget=0.0)), origins=origins)
 
 
 def list_layout(run: Run) -> Json:

@@ -14,6 +14,7 @@ from slipstream.config.portfolio import POLICY_GRADIENT, SEARCH, TABLES, classif
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.training.assembly.fine_tuning import source
+from slipstream.training.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.training.time_budget import schedule, standings
 from slipstream.training.time_budget.ledger import Attempt, Heat
 from slipstream.training.time_budget.state import BudgetState
@@ -58,7 +59,7 @@ def add_start(state: BudgetState, attempt: Attempt) -> tuple[Plan, Json]:
     if not attempt.parent:
         return plan, attempt.options
     options = attempt.options | {"init": str(state.locate_start(attempt.number).absolute())}
-    inherited = source.inherit_options(source.read(options["init"]), plan.request.stated | options)
+    inherited = inherit_options(source.read(options["init"]), plan.request.stated | options)
     return replace(plan, request=replace(plan.request, inherited=inherited)), options
 
 

@@ -44,11 +44,19 @@ def is_clearly_better(first: Returns, second: Returns) -> bool:
     return difference is not None and difference.low > 0
 
 
-def beats_champion(challenger: Returns, champion: Returns, is_preferred: bool) -> bool:
+def compare_burdens(challenger: list[str], champion: list[str]) -> int:
+    """Return 1 if the challenger has a burden that the champion lacks, else -1 if it has fewer, and else 0."""
+    if set(challenger) - set(champion):
+        return 1
+    return -1 if len(challenger) < len(champion) else 0
+
+
+def beats_champion(challenger: Returns, champion: Returns, is_preferred: bool, burden: int = 0) -> bool:
     """Test a challenger in pairs; fewer failed episodes count before a higher return.
 
     A champion's score is flattered by its selection, so a challenger that `is_preferred` for its longer training wins
-    a close test. Any other loses it.
+    a close test. Any other loses it. `burden` is that of `compare_burdens`: the plainer policy wins unless the other is
+    clearly better.
     """
     if not (challenger and champion):
         return bool(challenger) or (is_preferred and not champion)
@@ -58,6 +66,8 @@ def beats_champion(challenger: Returns, champion: Returns, is_preferred: bool) -
         other = _count_failures(champion)
         if difference is None or fails_more_often(own, other) or fails_more_often(other, own):
             return own.fraction < other.fraction
+    if burden:
+        return difference.low > 0 if burden > 0 else difference.high >= 0
     if is_preferred:
         return difference.mean >= -CHAMPION_MARGIN * difference.margin
     return difference.mean > CHAMPION_MARGIN * difference.margin

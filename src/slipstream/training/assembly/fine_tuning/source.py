@@ -1,13 +1,12 @@
-"""The policy that a run starts from: where it is read, the copy that the run keeps, and the options that it implies."""
+"""The policy that a run starts from: where it is read, and the copy that the run keeps."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 from slipstream.config.files import run_from_dict
-from slipstream.config.registry import find_algorithm
+from slipstream.config.request import START_FILE
 from slipstream.config.run import UserObjects
-from slipstream.config.values import Json, flatten_options
 from slipstream.errors import ConfigError
 from slipstream.nets import policy_file
 from slipstream.nets.pieces import Piece
@@ -16,34 +15,8 @@ from slipstream.store import checkpoint
 from slipstream.training.assembly.fine_tuning import sb3_zip
 from slipstream.training.assembly.policy_contents import collect_policy_contents
 
-FILE = "init.safetensors"  # in a run's directory
-EXAMPLES_FILE = "cloning.safetensors"  # likewise: the states of cloning, with the clone's outputs
-NOT_INHERITED = (
-    "seed",
-    "copies",
-    "exclusive",
-    "kernels",
-    "explore",
-    "net.log_std",
-    "net.orthogonal",
-    "net.sparse",
-    "net.fast_lstm",
-    "net.standardize_rnd",
-    "revised_adapters",
-    "autograd",
-)
-# With the same algorithm these are inherited too: they shape its networks, or set the scale of its values.
-OF_ALGORITHM = (
-    "gamma",
-    "dueling",
-    "quantiles",
-    "critics",
-    "layer_norm",
-    "initial_temperature",
-    "critic_hidden",
-    "atoms",
-    "support",
-)
+FILE = START_FILE
+EXAMPLES_FILE = "cloning.safetensors"  # in a run's directory: the states of cloning, with the clone's outputs
 
 
 def read(name: str, directory: Path | None = None) -> PolicyFile:
@@ -78,38 +51,3 @@ def _read_run_policy(path: Path) -> PolicyFile:
     stored = collect_policy_contents(run, UserObjects(), pieces, loaded.arrays["weights"], loaded.arrays["moments"])
     stored.steps, stored.description = int(loaded.state["steps"]), parts.get("environment")
     return stored
-
-
-def inherit_options(source: PolicyFile, asked: Json) -> Json:
-    """The options, by dotted names, that keep the meaning of the source's weights; the user's `asked` override them.
-
-    Raises:
-        ConfigError: an algorithm with gradients is to start from a small policy.
-    """
-    theirs = flatten_options(source.options)
-    algorithm = asked.get("algorithm", theirs["algorithm"])
-    is_search = find_algorithm(algorithm).Search is not None
-    was_search = find_algorithm(theirs["algorithm"]).Search is not None
-    if was_search and not is_search:
-        raise ConfigError(
-            f"init: it is a small policy of {theirs['algorithm']}, whose weights {algorithm} cannot take; leave out "
-            "the algorithm to continue the search, or clone it with init=ss.load(...).act"
-        )
-    kept = {name: value for name, value in theirs.items() if not name.startswith("algo.") and name not in NOT_INHERITED}
-    switches = "net.parts", "net.background", "revised_traffic"
-    kept |= {name: False for name in switches if name in kept and kept[name] is None}
-    if algorithm == theirs["algorithm"]:
-        kept |= {name: theirs[name] for name in (f"algo.{part}" for part in OF_ALGORITHM) if name in theirs}
-    else:
-        for name in ("normalize_rewards", "reward_scale", "net.critic"):
-            kept.pop(name, None)
-    if is_search and not was_search:
-        kept["net.base"] = True
-        if theirs.get("net.critic", "auto") != "auto":
-            kept["net.critic"] = theirs["net.critic"]
-    hyper = vars(find_algorithm(algorithm).Hyperparameters())
-    if "random_steps" in hyper:  # a trained policy explores better than random actions do
-        kept["algo.random_steps"] = 0
-    if "explore_start" in hyper and asked.get("algo.explore", "linear") == "linear":
-        kept["algo.explore_start"] = asked.get("algo.explore_end", 0.1)
-    return {name: value for name, value in kept.items() if name not in asked}

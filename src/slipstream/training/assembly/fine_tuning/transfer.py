@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 
 import numpy as np
 
@@ -16,6 +17,7 @@ from slipstream.nets.policy_file import PolicyFile
 from slipstream.rollout import Array
 from slipstream.training.assembly.environment import describe_critics
 from slipstream.training.assembly.fine_tuning import sb3_zip
+from slipstream.training.assembly.fine_tuning.inheritance import OF_SMALL_POLICY
 from slipstream.training.assembly.network import FlatNetwork
 
 POLICY = "the policy"
@@ -76,7 +78,11 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
         weights = sb3_zip.fit(weights, env, extractor)
     here = _group_parameters({piece.name: piece.shape for piece in network.pieces})
     there = _group_parameters({name: array.shape for name, array in weights.items()})
-    if SMALL in there:
+    is_corrected = SMALL in there and not run.is_search
+    if is_corrected:
+        source = _drop_correction(source)
+        there = {group: shapes for group, shapes in there.items() if any(weights[name].any() for name in shapes)}
+    elif SMALL in there:
         _check(source, run, env, here.get(SMALL, {}), there[SMALL])
     _check(source, run, env, here.get(POLICY, {}), there.get(POLICY, {}))
     fitting = [group for group in here if here[group] == there.get(group)]
@@ -93,7 +99,15 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
     fresh = (
         [group for group in here if group not in fitting] + ["the optimizer"] + ["the replay buffer"] * run.has_replay
     )
-    return f"starts from {run.init} (step {source.steps:,}); taken: {', '.join(taken)}; fresh: {', '.join(fresh)}"
+    without = ", without the correction that its search has found" if is_corrected else ""
+    return (
+        f"starts from {run.init} (step {source.steps:,}){without}; taken: {', '.join(taken)}; fresh: {', '.join(fresh)}"
+    )
+
+
+def _drop_correction(source: PolicyFile) -> PolicyFile:
+    net = {name: value for name, value in source.options["net"].items() if f"net.{name}" not in OF_SMALL_POLICY}
+    return replace(source, options=source.options | {"net": net})
 
 
 def _check(

@@ -102,6 +102,8 @@ class Hooks(Feature):
             labels = f"{steps:,} steps of DAgger"
         name = self.run.init.rpartition("/")[2]
         setup.start = f"starts from a clone of {name}, by {labels}"
+        if self.run.clones_policy:
+            setup.start += ", as its weights do not fit this run's network"
         if not self.run.is_search:
             setup.start += "; the critic is fitted first"
         if setup.directory and (file := setup.directory / "checkpoints" / checkpoint.CLONE).exists():

@@ -27,6 +27,8 @@ from slipstream.rollout import Array
 from slipstream.training.assembly.environment import make_environment, seed_worker
 from slipstream.training.evaluation.episodes import ENDLESS, EpisodeLoop, list_returns
 from slipstream.training.evaluation.players import ControllerPlayer
+from slipstream.training.features.cloning.policy_teacher import PolicyTeacher
+from slipstream.training.trained.loading import load
 
 if TYPE_CHECKING:
     from slipstream.training.features.cloning.dagger import Dagger
@@ -36,6 +38,8 @@ MAX_SIMULATORS = 16
 
 def get_controller(run: Run, objects: UserObjects) -> Controller:
     """Return the controller that `init` names; raises ConfigError if only another program has it."""
+    if run.clones_policy:
+        return PolicyTeacher(load(run.init, torso=objects.torso))
     if objects.controller is None and not is_controller(run.init):
         raise ConfigError(f"init: the controller {run.init} cannot be imported here; give it as init= in Python")
     return objects.controller or run.init

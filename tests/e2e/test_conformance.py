@@ -1,0 +1,345 @@
+"""Every kind of policy and of space against every operation that follows training, with default options.
+
+The manual's page lists the operations, and the only cells that may be refusals.
+"""
+
+from __future__ import annotations
+
+import csv
+import ctypes
+import re
+import runpy
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+from gymnasium import spaces
+from policy_kinds import KINDS, ROWS, Kind, OwnTorso
+
+import slipstream as ss
+from benchmarks.common.clients import Client, drive, serving
+from slipstream.commands.export.export import KINDS as FORMATS
+from slipstream.commands.export.formats import has_torchscript
+from slipstream.commands.report.write import report
+from slipstream.envs.core.spaces import list_leaves
+
+ROOT = Path(__file__).parents[2]
+PAGE = (ROOT / "docs/reference/policies.md").read_text()
+STEPS = 1_200
+OUTPUTS = ["parameters", "value", "action"]
+TRAITS: dict[str, Callable[[ss.Policy], bool]] = {
+    "with convolutions or a custom network": lambda policy: (
+        policy.description.images or policy.run.net.torso not in ("auto", "mlp", "table")
+    ),
+    "with Dict or Tuple actions": lambda policy: bool(policy.description.decoder.parts),
+    "with Text observations": lambda policy: any(
+        isinstance(leaf, spaces.Text) for leaf in list_leaves(policy.description.observation_space)
+    ),
+}
+REFUSALS = {trait: re.findall("`(.*?)`", cell) for trait, cell in re.findall(r"^\| (with .*?) \| (.*?) \|", PAGE, re.M)}
+Act = Callable[[Any, Any], Any]  # from an observation and a mask to an action, within one episode
+
+
+@dataclass
+class Trained:
+    """A finished run. Operations that change a run work on a copy."""
+
+    kind: Kind
+    result: ss.Result
+
+    @cached_property
+    def policy(self) -> ss.Policy:
+        return ss.load(self.result)
+
+    @cached_property
+    def episodes(self) -> list[list[tuple[Any, Any, Any]]]:
+        """The observations, masks and deterministic actions of two episodes."""
+        env = self.kind.env()
+        episodes = []
+        for seed in range(2):
+            obs, info = env.reset(seed=seed)
+            self.policy.reset()
+            steps = []
+            for _ in range(8):
+                action = self.policy.act(obs, deterministic=True, action_mask=info.get("action_mask"))
+                steps.append((obs, info.get("action_mask"), action))
+                obs, *_, info = env.step(action)
+            episodes.append(steps)
+        return episodes
+
+    def assert_acts_alike(self, begin_episode: Callable[[], Act], is_padded: bool = False) -> None:
+        """Compare actions. Rounding may decide a near tie, so one discrete action in all may differ."""
+        space = self.kind.actions
+        misses = 0
+        for steps in self.episodes:
+            act = begin_episode()
+            for obs, mask, expected in steps:
+                action = act(pad_sequences(self.kind.observations, obs) if is_padded else obs, mask)
+                if not isinstance(space, spaces.Dict | spaces.Tuple):
+                    action = np.reshape(action, space.shape).astype(space.dtype)
+                misses += not np.allclose(spaces.flatten(space, action), spaces.flatten(space, expected), atol=1e-3)
+        assert misses <= (not isinstance(space, spaces.Box))
+
+    def export(self, format: str, place: Path) -> Path:
+        made = ss.export(self.result, format, out=place / "policy", env=self.kind.env)
+        outputs = [name for name in OUTPUTS if (format, name) != ("c", "value")]
+        assert made.outputs == outputs + ["state_after"] * bool(self.policy.state_size)
+        return Path(made.file)
+
+    def fine_tune(self, place: Path, **options: Any) -> ss.Result:
+        tuned = ss.train(self.kind.env, init=self.result, total_steps=200, run=place, show="none", **options)
+        assert tuned.steps >= 200
+        assert "changes nothing" not in (place / "log.jsonl").read_text()
+        return tuned
+
+
+def pad_sequences(space: spaces.Space, obs: Any) -> Any:
+    """An export takes a Sequence as rows with one more column, which is 1 for an element."""
+    if isinstance(space, spaces.Dict):
+        return {key: pad_sequences(part, obs[key]) for key, part in space.items()}
+    if not isinstance(space, spaces.Sequence):
+        return obs
+    rows = np.zeros((ROWS, 1 + space.feature_space.shape[0]), np.float32)
+    for row, element in zip(rows, obs, strict=False):
+        row[:] = [*element, 1]
+    return rows
+
+
+def list_entries(space: spaces.Space, obs: Any) -> Iterator[np.ndarray]:
+    if isinstance(space, spaces.Dict | spaces.Tuple):
+        for key, part in space.spaces.items() if isinstance(space, spaces.Dict) else enumerate(space):
+            yield from list_entries(part, obs[key])
+    else:
+        yield np.asarray(obs)
+
+
+def check_verdict(trained: Trained, place: Path) -> None:
+    verdict = trained.result.verdict
+    assert trained.result.updates
+    assert not verdict.first_error, verdict
+    assert verdict.fresh, verdict
+    assert trained.result.summary["policy"]
+
+
+def check_act(trained: Trained, place: Path) -> None:
+    assert all(trained.kind.actions.contains(action) for steps in trained.episodes for *_, action in steps)
+
+
+def check_eval(trained: Trained, place: Path) -> None:
+    assert np.isfinite(ss.evaluate(trained.result, 4).mean)
+
+
+def check_against(trained: Trained, place: Path) -> None:
+    evaluation = ss.evaluate(trained.result, 4, against=trained.result.directory, deterministic=True)
+    assert evaluation.against.mean == pytest.approx(evaluation.mean, rel=1e-4)
+
+
+def check_save(trained: Trained, place: Path) -> None:
+    ss.evaluate(trained.result, 2, save=place / "steps.csv")
+    with (place / "steps.csv").open() as file:
+        assert len(list(csv.DictReader(file))) == 16
+    ss.evaluate(trained.result, 2, save=place / "steps.npz")
+    assert len(np.load(place / "steps.npz")["action"]) == 16
+
+
+def check_policy_file(trained: Trained, place: Path) -> None:
+    file = ss.export(trained.result, out=place / "policy.safetensors").file
+    policy = ss.load(file, torso=OwnTorso if "." in trained.policy.run.net.torso else None)
+
+    def begin_episode() -> Act:
+        policy.reset()
+        return lambda obs, mask: policy.act(obs, deterministic=True, action_mask=mask)
+
+    trained.assert_acts_alike(begin_episode)
+
+
+def check_onnx(trained: Trained, place: Path) -> None:
+    file = trained.export("onnx", place)
+    example = runpy.run_path(str(ROOT / "examples/run_onnx.py"))
+    session = example["onnxruntime"].InferenceSession(file)
+    assert [output.name for output in session.get_outputs()][:3] == OUTPUTS
+    trained.assert_acts_alike(lambda: example["Episode"](session).act, is_padded=True)
+
+
+def check_torch_format(format: str, trained: Trained, place: Path) -> None:
+    if format == "torchscript" and not has_torchscript():
+        pytest.skip("this torch has no TorchScript")
+    file = trained.export(format, place)
+    with file.open("rb") as opened:
+        module = torch.jit.load(opened) if format == "torchscript" else torch.export.load(opened).module()
+    size = trained.policy.state_size
+
+    def begin_episode() -> Act:
+        memory = [torch.zeros(1, size), torch.ones(1, dtype=torch.bool)] if size else []
+
+        def act(obs: Any, mask: Any) -> Any:
+            entries = [*list_entries(trained.kind.observations, obs), *([] if mask is None else [mask])]
+            tensors = [
+                torch.tensor(entry[None], dtype=torch.float32 if entry.dtype == np.int8 else None) for entry in entries
+            ]
+            _, _, action, *state = module(*tensors, *memory)
+            memory[:] = [state[0], torch.zeros(1, dtype=torch.bool)] if size else []
+            return action[0].numpy()
+
+        return act
+
+    trained.assert_acts_alike(begin_episode, is_padded=True)
+
+
+def check_numpy(trained: Trained, place: Path) -> None:
+    policy = dict(np.load(trained.export("numpy", place)))
+    example = runpy.run_path(str(ROOT / "examples/run_numpy.py"))
+
+    def begin_episode() -> Act:
+        state = example["make_state"](policy)
+        return lambda obs, mask: example["act"](policy, example["make_batch"](obs), mask, state)[0]
+
+    trained.assert_acts_alike(begin_episode, is_padded=True)
+
+
+def check_c(trained: Trained, place: Path) -> None:
+    if not shutil.which("cc"):
+        pytest.skip("needs a C compiler")
+    trained.export("c", place)
+    (place / "main.c").write_text(
+        '#include "policy"\n'
+        "void act(const double *given, const unsigned char *mask, float *state, double *chosen) {\n"
+        "    policy_input observation[POLICY_OBSERVATIONS];\n"
+        "    policy_action action[POLICY_ACTIONS];\n"
+        "    for (int i = 0; i < POLICY_OBSERVATIONS; i++) observation[i] = (policy_input)given[i];\n"
+        "    policy_act(observation, mask, state, action);\n"
+        "    for (int i = 0; i < POLICY_ACTIONS; i++) chosen[i] = (double)action[i];\n"
+        "}\n"
+    )
+    flags = ["-std=c99", "-Wall", "-Wextra", "-pedantic", "-Werror", "-shared", "-fPIC"]
+    subprocess.run(["cc", *flags, "main.c", "-o", "main.so"], cwd=place, check=True)
+    library = ctypes.CDLL(str(place / "main.so"))
+
+    def act(state: np.ndarray, obs: Any, mask: Any) -> Any:
+        numbers = np.concatenate(list(list_entries(trained.kind.observations, obs)), None, dtype=np.float64)
+        action = np.zeros(trained.kind.actions.shape or 1)
+        library.act(numbers.ctypes, None if mask is None else mask.ctypes, state.ctypes, action.ctypes)
+        return action
+
+    trained.assert_acts_alike(lambda: partial(act, np.zeros(trained.policy.state_size + 1, np.float32)), is_padded=True)
+
+
+def check_serve(trained: Trained, place: Path) -> None:
+    clients = []
+    with serving(trained.result.directory) as (_, port):
+
+        def begin_episode() -> Act:
+            clients.append(client := Client(port, trained.kind.env()))
+            assert client.greeted == {"ok": True}
+            return lambda obs, mask: client.act(obs, 0.0, mask)
+
+        if trained.policy.deterministic:
+            trained.assert_acts_alike(begin_episode)
+        else:
+            obs, mask, _ = trained.episodes[0][0]
+            assert begin_episode()(obs, mask) is not None
+    for client in clients:
+        client.close()
+
+
+def check_init(trained: Trained, place: Path) -> None:
+    """As the guide to fine-tuning does it. Gradients take the weights of every network that they can train."""
+    tuned = ss.load(trained.fine_tune(place / "run", algo={"learning_rate": 1e-4}))
+    source = trained.policy.run
+    assert bool(tuned.run.teacher) == (source.is_search and not source.net.base)
+
+
+def check_init_with_another_algorithm(trained: Trained, place: Path) -> None:
+    """Take an algorithm whose policy has another form, where the spaces allow one."""
+    source = trained.policy.run
+    env = trained.policy.description
+    algorithm = "impala"
+    if source.algorithm not in ("sac", "dqn", "xqc"):
+        algorithm = "dqn" if env.head.kind == "categorical" else "cmaes"
+    if env.head.kind == "gaussian" and np.isfinite(env.action_space.low).all() and source.algorithm != "ppo":
+        algorithm = "sac"
+    assert ss.load(trained.fine_tune(place / "run", algorithm=algorithm)).run.algorithm == algorithm
+
+
+def check_agent(trained: Trained, place: Path) -> None:
+    env = trained.kind.env()
+    options = {"init": trained.result.directory, "total_steps": 200, "run": place / "run", "show": "none"}
+    with ss.Agent(env.observation_space, env.action_space, wait=True, **options) as agent:
+        drive(agent, env)
+    assert agent.result.steps >= 200
+
+
+def check_resume(trained: Trained, place: Path) -> None:
+    copy = shutil.copytree(trained.result.directory, place / "run")
+    steps = trained.result.steps + 100
+    assert ss.resume(copy, env=trained.kind.env, total_steps=steps, show="none").steps >= steps
+
+
+def check_replay(trained: Trained, place: Path) -> None:
+    assert ss.replay(trained.result.directory, env=trained.kind.env).identical
+
+
+def check_report(trained: Trained, place: Path) -> None:
+    assert trained.result.summary["policy"] in report([trained.result.directory]).read_text(encoding="utf-8")
+
+
+OPERATIONS: dict[str, Callable[[Trained, Path], None]] = {
+    "verdict": check_verdict,
+    "act": check_act,
+    "eval": check_eval,
+    "eval --against": check_against,
+    "eval --save": check_save,
+    "export policy": check_policy_file,
+    "export onnx": check_onnx,
+    "export torch.export": partial(check_torch_format, "torch.export"),
+    "export torchscript": partial(check_torch_format, "torchscript"),
+    "export numpy": check_numpy,
+    "export c": check_c,
+    "serve": check_serve,
+    "init": check_init,
+    "init with another algorithm": check_init_with_another_algorithm,
+    "Agent(init=)": check_agent,
+    "resume": check_resume,
+    "replay": check_replay,
+    "report": check_report,
+}
+
+
+@pytest.fixture(scope="module", params=KINDS)
+def trained(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trained]:
+    """A run that is this short gets no time for a verdict, unless it is given some."""
+    kind = KINDS[request.param]
+    place = tmp_path_factory.mktemp("kind")
+    options = {"total_steps": STEPS, "show": "none"}
+    if kind.parent is not None:
+        options["init"] = ss.train(kind.env, run=place / "parent", **options | kind.parent).directory
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("slipstream.training.segments.allot_seconds", lambda _: 30.0)
+        result = ss.train(kind.env, run=place / "run", **options | kind.options)
+    yield Trained(kind, result)
+    shutil.rmtree(place)
+
+
+@pytest.mark.parametrize("operation", OPERATIONS)
+def test_cell(trained: Trained, operation: str, tmp_path: Path, record_property: Callable) -> None:
+    is_refused = any(operation in REFUSALS[trait] and applies(trained.policy) for trait, applies in TRAITS.items())
+    record_property("cell", "refusal" if is_refused else "works")
+    if not is_refused:
+        OPERATIONS[operation](trained, tmp_path)
+        return
+    with pytest.raises(ss.ConfigError, match="format") as refusal:
+        OPERATIONS[operation](trained, tmp_path)
+    assert len(str(refusal.value).splitlines()) == 1
+
+
+def test_the_manual_lists_the_operations_and_the_refusals() -> None:
+    assert re.findall("`(.*?)`", PAGE.split("\n\n")[2]) == list(OPERATIONS)
+    assert {f"export {name}" for name in FORMATS} <= set(OPERATIONS)
+    assert list(REFUSALS) == list(TRAITS)
