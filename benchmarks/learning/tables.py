@@ -1,10 +1,12 @@
 """The network for tables beside an MLP on the flattened observation.
 
-    python -m benchmarks.learning.tables [--parts scores larger rows job-shop] [--seeds 0 1 2] [--seconds 120]
+    python -m benchmarks.learning.tables [--parts recognition scores larger rows job-shop]
+        [--seeds 0 1 2] [--seconds 120]
 
 scores    one run with the default options for a fixed time; 0 is the naive rule, and 1 the classical method
 larger    the policies of Deliveries, which has 20 to 40 stops, on 80 stops
 rows      the time and memory of a gradient with 40 and with 400 rows
+recognition  the runs in which the default options take a 2-D Box for a table; it needs JSSEnv too
 job-shop  JSSEnv (Tassel, Gebser and Schekotihin 2021) on Taillard's instances; it needs `pip install JSSEnv`
 """
 
@@ -26,6 +28,7 @@ from benchmarks.common.figures import about
 from benchmarks.learning.demanding import scoring
 from benchmarks.learning.demanding.development_operations import Deliveries
 from benchmarks.learning.demanding.task import make_box
+from benchmarks.learning.matrices import NO_TABLES, recognize_tables
 from slipstream.config.options import Net
 from slipstream.envs.core.spaces import make_action_decoder
 from slipstream.envs.tables.layout import lay_out_tables
@@ -93,6 +96,20 @@ def print_scores(arguments: argparse.Namespace) -> None:
                 print(f"| the same policies on 80 stops | table | {scores} | |", flush=True)
 
 
+def print_recognition(seeds: list[int]) -> None:
+    """Print how often each group of environments is taken for a table, in a short run and in a default one."""
+    tables = {name: scoring.TASKS[name] for name in ("Deliveries", "CarPark", "PrintShop", "Freezers")}
+    print("\n| environments | taken for a table, at 10,000 steps | at 1,000,000 |\n" + "| --- " * 3 + "|")
+    for group in (tables | {"JSSEnv": JobShop}, NO_TABLES):
+        cells = []
+        for steps in (10_000, 1_000_000):
+            taken = [name for name, env in group.items() for seed in seeds if recognize_tables(env, steps, seed)]
+            wrong = f" ({', '.join(sorted(set(taken)))})" if taken and group is NO_TABLES else ""
+            cells.append(f"{len(taken)} of {len(group) * len(seeds)} runs{wrong}")
+        title = f"{len(group)} whose rows are not interchangeable" if group is NO_TABLES else ", ".join(group)
+        print(f"| {title} | {' | '.join(cells)} |", flush=True)
+
+
 def measure_gradient(rows: int) -> tuple[float, float]:
     """Measure the milliseconds and the peak MiB of a gradient of 240 observations without padding."""
     actions = spaces.Discrete(rows)
@@ -155,7 +172,7 @@ def print_job_shop(arguments: argparse.Namespace) -> None:
 
 def main() -> None:
     """Measure and print."""
-    parts = ["scores", "larger", "rows", "job-shop"]
+    parts = ["recognition", "scores", "larger", "rows", "job-shop"]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--parts", nargs="+", choices=parts, default=parts)
     parser.add_argument("--tasks", nargs="+", choices=list(scoring.TASKS), default=["Deliveries", "CarPark"])
@@ -164,6 +181,8 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
     arguments = parser.parse_args()
     print(about()["machine"])
+    if "recognition" in arguments.parts:
+        print_recognition(arguments.seeds)
     if {"scores", "larger"} & set(arguments.parts):
         print_scores(arguments)
     if "rows" in arguments.parts:

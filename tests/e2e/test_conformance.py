@@ -12,6 +12,7 @@ import runpy
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
@@ -21,6 +22,7 @@ import numpy as np
 import pytest
 import torch
 from gymnasium import spaces
+from harness import environment
 from policy_kinds import KINDS, ROWS, Kind, OwnTorso
 
 import slipstream as ss
@@ -94,6 +96,7 @@ class Trained:
         return Path(made.file)
 
     def fine_tune(self, place: Path, **options: Any) -> ss.Result:
+        options |= self.kind.own_network
         tuned = ss.train(self.kind.env, init=self.result, total_steps=200, run=place, show="none", **options)
         assert tuned.steps >= 200
         assert "changes nothing" not in (place / "log.jsonl").read_text()
@@ -151,7 +154,7 @@ def check_save(trained: Trained, place: Path) -> None:
 
 def check_policy_file(trained: Trained, place: Path) -> None:
     file = ss.export(trained.result, out=place / "policy.safetensors").file
-    policy = ss.load(file, torso=OwnTorso if "." in trained.policy.run.net.torso else None)
+    policy = ss.load(file, torso=OwnTorso if trained.kind.own_network else None)
 
     def begin_episode() -> Act:
         policy.reset()
@@ -233,12 +236,14 @@ def check_c(trained: Trained, place: Path) -> None:
 
 def check_serve(trained: Trained, place: Path) -> None:
     clients = []
-    with serving(trained.result.directory) as (_, port):
+    with pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
+        patch.setenv("PYTHONPATH", environment()["PYTHONPATH"])
+        _, port = stack.enter_context(serving(trained.result.directory))
 
         def begin_episode() -> Act:
             clients.append(client := Client(port, trained.kind.env()))
             assert client.greeted == {"ok": True}
-            return lambda obs, mask: client.act(obs, 0.0, mask)
+            return lambda obs, mask: client.ask({"obs": obs, "reward": 0, "action_mask": mask})["action"]
 
         if trained.policy.deterministic:
             trained.assert_acts_alike(begin_episode)
@@ -271,7 +276,7 @@ def check_init_with_another_algorithm(trained: Trained, place: Path) -> None:
 def check_agent(trained: Trained, place: Path) -> None:
     env = trained.kind.env()
     options = {"init": trained.result.directory, "total_steps": 200, "run": place / "run", "show": "none"}
-    with ss.Agent(env.observation_space, env.action_space, wait=True, **options) as agent:
+    with ss.Agent(env.observation_space, env.action_space, wait=True, **options, **trained.kind.own_network) as agent:
         drive(agent, env)
     assert agent.result.steps >= 200
 

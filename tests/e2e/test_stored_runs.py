@@ -18,6 +18,7 @@ import pytest
 from export_formats import TORCH_FORMAT
 
 import slipstream as ss
+from benchmarks.learning.demanding.development_operations import Deliveries
 from slipstream.commands.report.write import report
 from slipstream.config.files import FORMAT, load_config
 from slipstream.nets.kernels.library import get_library
@@ -31,6 +32,7 @@ RELEASED = {
     "4956add": DATA / "runs-format-3",
     "08393bc": DATA / "runs-format-4",
     "92be953e": DATA / "runs-0.5",
+    "031af882": DATA / "runs-0.6",
 }
 FOLDERS = [*RELEASED.values(), DATA / "runs-format-1" / "avx512"]
 RUNS = [run for folder in FOLDERS for run in sorted(folder.iterdir()) if (run / "config.yaml").exists()]
@@ -41,7 +43,7 @@ def copied(run: Path, place: Path) -> Path:
 
 
 def test_all_are_there() -> None:
-    assert [sum(run.parent == folder for run in RUNS) for folder in FOLDERS] == [5, 4, 3, 3, 2, 5]
+    assert [sum(run.parent == folder for run in RUNS) for folder in FOLDERS] == [5, 4, 3, 3, 2, 1, 5]
 
 
 def checkout(commit: str, place: Path) -> Path:
@@ -118,6 +120,15 @@ def test_a_stored_policy_file_acts_as_its_run(file: Path, tmp_path: Path) -> Non
 @pytest.mark.parametrize("name", ["car-counts", "pendulum-rounds"])
 def test_a_stored_run_of_the_kernels_replays(name: str, tmp_path: Path) -> None:
     assert ss.replay(copied(RELEASED["08393bc"] / name, tmp_path)).identical
+
+
+def test_a_stored_policy_for_tables_keeps_its_network(tmp_path: Path) -> None:
+    run = RELEASED["031af882"] / "tables" / "deliveries-table"
+    then = json.loads(run.with_suffix(".eval.json").read_text())
+    for stored in (copied(run, tmp_path), run.with_suffix(".safetensors")):
+        assert ss.load(stored).run.net.tables == ("stops",)
+        assert ss.evaluate(stored, 20, env=Deliveries).mean == pytest.approx(then["mean"], abs=then["std"] / 2)
+        assert ss.export(stored, out=tmp_path / "policy.npz", env=Deliveries).difference < 1e-4
 
 
 @pytest.mark.parametrize("name", ["pendulum-budget", "pendulum-clone"])

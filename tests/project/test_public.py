@@ -46,6 +46,9 @@ DOCUMENTED = [
     "nets.policy:Policy",
     "nets.heads:log_prob_and_entropy",
     "watch.budget:budget",
+    "watch.log:read",
+    "nets.extractors:ExtractorTorso",
+    "algos:tensor_loss",
     "algos.dqn:explore",
     "algos.dqn:target_update",
     *(f"sb3:{name}" for name in sb3.__all__),
@@ -141,7 +144,7 @@ def offered_in(section: str) -> Any:
 
 
 def test_all_released_commits_are_listed() -> None:
-    assert set(RELEASED) >= {"b0a9f86", "13d0cc3", "4956add", "08393bc", "92be953e"}
+    assert set(RELEASED) >= {"b0a9f86", "13d0cc3", "4956add", "08393bc", "92be953e", "031af882"}
 
 
 @offered_in("api")

@@ -26,6 +26,8 @@ VALVES = spaces.Box(0, 9, (2,))
 TABLE = spaces.Dict(jobs=spaces.Box(-1, 1, (ROWS, 2)), clock=spaces.Box(0, 1, (1,)))
 SCREEN = spaces.Box(0, 255, (36, 36, 1), np.uint8)
 GRID = spaces.Box(0, 3, (6, 7, 2), np.uint8)
+BOARD = spaces.Box(0, 1, (2, 6, 7))
+FEW_STEPS = {"total_steps": 300}  # where an update takes long
 SEQUENCE = spaces.Sequence(spaces.Box(-1, 1, (2,)))
 
 
@@ -94,6 +96,12 @@ class Kind:
     parent: dict[str, Any] | None = None
 
     @property
+    def own_network(self) -> dict[str, str]:
+        """The option that a run which starts from this one is given again."""
+        torso = self.options.get("net.torso", "")
+        return {"net.torso": torso} if "." in torso else {}
+
+    @property
     def env(self) -> partial[Plant]:
         return partial(Plant, self.observations, self.actions, self.has_masks)
 
@@ -102,7 +110,8 @@ def list_algorithm_kinds() -> dict[str, Kind]:
     kinds = {}
     for name in list_built_in_names("algorithm"):
         actions = CHOICE if find_algorithm(name).by_value else VALVES
-        kinds[name] = Kind(actions=actions, options={"algorithm": name})
+        steps = FEW_STEPS if name == "xqc" else {}
+        kinds[name] = Kind(actions=actions, options={"algorithm": name} | steps)
     return kinds
 
 
@@ -111,7 +120,7 @@ def list_network_kinds() -> dict[str, Kind]:
     for name, torso in list_torsos().items():
         observations = TABLE
         if torso.takes_images:
-            observations = GRID if name in ("small", "codes", "board") else SCREEN
+            observations = {"small": GRID, "codes": GRID, "board": BOARD}.get(name, SCREEN)
         kinds[f"torso {name}"] = Kind(observations, CHOICE, {"net.torso": name}, has_masks=True)
     for core in set(typing.get_args(get_option_types(Net)["core"])) - {"none"}:
         kinds[f"core {core}"] = Kind(options={"net.core": core})
@@ -121,7 +130,7 @@ def list_network_kinds() -> dict[str, Kind]:
 ROW_VALVES = spaces.Box(0, 9, (ROWS,))
 SEARCH = {"algorithm": "cmaes"}
 WINNERS = {  # what else a time budget can deliver, and a network of the user's
-    "custom network": Kind(options={"net.torso": "policy_kinds.OwnTorso"}),
+    "custom network": Kind(options={"net.torso": f"{__name__}.OwnTorso"}),
     "exploration bonus": Kind(actions=CHOICE, options={"algorithm": "dqn", "explore": "counts"}),
     "dqn on a table": Kind(TABLE, CHOICE, {"algorithm": "dqn", "net.torso": "table"}),
     "sac on a Dict": Kind(TABLE, options={"algorithm": "sac"}),

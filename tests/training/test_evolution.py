@@ -175,10 +175,10 @@ def test_a_server_acts_alike(trained: Path) -> None:
 
 def test_ppo_clones_it_instead_of_taking_its_weights(trained: Path, tmp_path: Path) -> None:
     options = QUICK | {"algorithm": "ppo", "workers": 1, "total_steps": 1_500}
-    with pytest.raises(ConfigError, match=r"clone it with init=ss\.load\(\.\.\.\)\.act"):
-        ss.train(Oven, init=trained, run=tmp_path / "weights", **options)
-    cloned = ss.train(Oven, init=ss.load(trained).act, run=tmp_path / "clone", **options)
-    assert ss.evaluate(ss.load(cloned, "clone"), 50).mean > ss.evaluate(trained, 50).mean - 5
+    for name, start in (("run", trained), ("method", ss.load(trained).act)):
+        cloned = ss.train(Oven, init=start, run=tmp_path / name, **options)
+        assert ss.evaluate(ss.load(cloned, "clone"), 50).mean > ss.evaluate(trained, 50).mean - 5
+    assert "as its weights do not fit" in (tmp_path / "run/log.jsonl").read_text()
 
 
 def test_it_refines_a_policy_of_ppo(tmp_path: Path) -> None:
@@ -186,8 +186,10 @@ def test_it_refines_a_policy_of_ppo(tmp_path: Path) -> None:
     refined = ss.train(Oven, init=start, run=tmp_path / "refined", **QUICK)
     before, after = (ss.evaluate(run, episodes=50).mean for run in (start, refined))
     assert after > before / 2
-    with pytest.raises(ConfigError, match=r"whose weights ppo cannot take"):
-        ss.train(Oven, init=refined, run=tmp_path / "back", **QUICK | {"algorithm": "ppo"})
+    options = {"algo": {"learning_rate": 1e-30}, "total_steps": 100, "show": "none"}
+    back = ss.load(ss.train(Oven, init=refined, run=tmp_path / "back", **options))
+    assert "without the correction" in (tmp_path / "back/log.jsonl").read_text()
+    np.testing.assert_allclose(back.weights, ss.load(start).weights, atol=1e-6)
 
 
 def test_killed_processes_lose_nothing_and_the_resumed_run_is_replayed(tmp_path: Path) -> None:

@@ -40,9 +40,8 @@ def _parse_space(data: Any, room: int, limit: int) -> Space:
         data = {end: data[end] or None for end in ("low", "high") if end in data and is_box} | given
     kind = next((key for key in KEYS if isinstance(data, dict) and key in data), None)
     if kind is None or data.keys() - KEYS[kind] - {kind} or (kind == "low" and "high" not in data):
-        raise ValueError(
-            f"{abbreviate_value(data)} must have low and high, or one of n, nvec, binary, text, sequence, dict and tuple"
-        )
+        others = "n, nvec, binary, text, sequence, dict and tuple"
+        raise ValueError(f"{abbreviate_value(data)} must have low and high, or one of {others}")
     if kind == "sequence":
         element = _parse_space(data[kind], room, limit)
         if not isinstance(element, spaces.Box):

@@ -24,6 +24,7 @@ ORDERS = {
     "unseeded": "The seed does not determine an episode, so the players' episodes are not paired.",
 }
 HOW_TO_ADD_A_RULE = "`--against FILE.py:RULE` (against=) of train or eval compares it with your own rule"
+UNCHANGED = "Nothing was learned: the weights are unchanged since the start of the run."
 FEW_DISTINCT = 0.5  # of the episodes, below which the repeats are worth a sentence
 NOTABLE_ASYMMETRY = 1.2  # the ratio of an interval's two sides from which both ends are shown
 
@@ -118,7 +119,8 @@ class Verdict:
 
     def __str__(self) -> str:
         if self.mean is None:
-            return f"The policy was not measured, as {self.reason}.\n{self.advice}"
+            advice = _join_sentences(UNCHANGED if self.is_unchanged else "", self.advice)
+            return f"The policy was not measured, as {self.reason}.\n{advice}"
         lines = [
             _describe_return(self, self.mean),
             _join_sentences(_describe_comparisons(self), _describe_missing_players(self)),
@@ -272,7 +274,7 @@ def _describe_gap_to_training(verdict: Verdict) -> str:
 
 def _describe_trend(verdict: Verdict) -> str:
     if verdict.is_unchanged:
-        return "Nothing was learned: the weights are unchanged since the start of the run."
+        return UNCHANGED
     if not verdict.trend_returns:
         return f"{TRENDS[verdict.trend]}."
     before, after = map(format_figure, verdict.trend_returns)

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from typing import Any
 
 import gymnasium as gym
 import numpy as np
 from gymnasium import spaces
+
+from slipstream.config.run import Run, UserObjects
+from slipstream.training.session import probe
 
 MOVES = np.array([(-1, 0), (0, 1), (1, 0), (0, -1), (0, 0)])
 
@@ -272,6 +276,15 @@ class Depot(Small):
 
     def observe(self) -> Any:
         return {"cars": np.float32(self.cars), self.other: np.float32(self.values)}
+
+
+def recognize_tables(make: Callable[[], Any], steps: int, seed: int) -> tuple[str, ...]:
+    """Return the tables that a run of so many steps would take."""
+    objects = UserObjects(env=make)
+    run, env = probe.open_environment(Run("matrix", algorithm="ppo", total_steps=steps, seed=seed).as_new(), objects)
+    with closing(env):
+        tables = probe.collect_facts(run, probe.play(run, objects, env), relabels=False).tables
+    return tables.names if tables.is_certain else ()
 
 
 FOUR = spaces.Discrete(4)
