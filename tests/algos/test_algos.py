@@ -79,6 +79,7 @@ VARIANTS = [
 ]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("variant", VARIANTS, ids=lambda v: ",".join(v) or "defaults")
 def test_without_autograd_the_gradient_is_the_same(name, variant):
     """`differentiate`, where there is one, is `loss` and its backward pass: every term and every weight."""
@@ -151,6 +152,7 @@ def test_values_out_of_range_are_rejected_by_name(name):
                 hyper(**{f.name: bad}).check()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("head", "core", "masks"), NETS)
 def test_the_loss_of_random_experience_is_finite_and_has_a_gradient(name, head, core, masks):
     if not fits(name, head, core):

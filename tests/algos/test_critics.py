@@ -300,6 +300,7 @@ class Endless(Choices):
     action_space = spaces.Box(-np.inf, np.inf, (2,), np.float32)
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize(
     ("env", "options", "words"),

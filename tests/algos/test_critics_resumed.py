@@ -14,6 +14,8 @@ import slipstream as ss
 from slipstream.compat.numpy_acting import make_numpy_forward
 from slipstream.nets.acting import make_torch_forward
 
+pytestmark = pytest.mark.trains
+
 
 @pytest.fixture(scope="module")
 def trained(tmp_path_factory: pytest.TempPathFactory) -> Path:

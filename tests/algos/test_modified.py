@@ -67,6 +67,7 @@ def test_what_counts_as_an_edit(old: str, new: str, counts: bool) -> None:
     assert (definitions.compute_checksum(SOURCE.replace(old, new)) != definitions.compute_checksum(SOURCE)) == counts
 
 
+@pytest.mark.trains
 def test_an_edit_to_the_clipping_runs_in_every_update(tmp_path: Path) -> None:
     assert not definitions.find_edited_update_path(), "change c/store.h alike, then run `make kernels`"
     file = shutil.copytree(definitions.PACKAGE, tmp_path / "slipstream") / "store/clipping.py"
@@ -123,6 +124,7 @@ def test_an_edit_in_the_package_runs_is_reported_and_needs_no_compat(tmp_path: P
     assert "my_term" in (tmp_path / "run/metrics.jsonl").read_text()
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("source", "by_hand", "warned"),
     [

@@ -56,6 +56,7 @@ def test_the_first_to_finish_waits_for_its_group() -> None:
     assert [episode[1:3] for episode in rollout.episodes] == [(3, 2), (10, 4)] * 2
 
 
+@pytest.mark.trains
 def test_shared_seeds_find_an_effect_that_luck_hides(tmp_path: Path) -> None:
     obs = np.random.default_rng(0).uniform(-1, 1, (200, 2))
     accuracy = {}
@@ -66,6 +67,7 @@ def test_shared_seeds_find_an_effect_that_luck_hides(tmp_path: Path) -> None:
     assert accuracy[4] > 0.9 > accuracy[1]
 
 
+@pytest.mark.trains
 def test_episodes_of_different_lengths_are_resumed_and_replayed(tmp_path: Path) -> None:
     options = {"show": "none", "verdict": False, "algo": {"group_size": 2}, "workers": 1}
     result = ss.train("CartPole-v1", preset=False, run=tmp_path / "run", total_steps=2_000, **options)
@@ -82,6 +84,7 @@ def test_every_machine_gets_whole_groups(steps: int, size: int) -> None:
         assert resolve_again(plan, cores=cores).run.copies % size == 0
 
 
+@pytest.mark.trains
 def test_what_cannot_form_groups_is_refused(tmp_path: Path) -> None:
     options = {"run": tmp_path / "run", "show": "none", "total_steps": 100, "algo": {"group_size": 4}}
     with pytest.raises(ss.ConfigError, match="group_size: 4 does not divide copies: 6"):

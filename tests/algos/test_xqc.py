@@ -75,6 +75,7 @@ def test_returns_are_scaled_into_the_support(rewards: list[float]) -> None:
     assert 3 < largest * by.reward_scale < 5
 
 
+@pytest.mark.trains
 def test_it_learns_is_replayed_exported_and_fine_tuned(tmp_path: Path) -> None:
     """Random play returns about 0.2, and the best policy 3.5."""
     options = {"replay.updates_per_step": 0.25, "replay.learners": 1, **SMALL}
@@ -101,6 +102,7 @@ def test_it_takes_her_and_demonstrations(tmp_path: Path) -> None:
     assert ss.replay(shown).updates > 20
 
 
+@pytest.mark.trains
 def test_without_the_throttle_actors_do_not_wait_for_the_learner(tmp_path: Path) -> None:
     options = {"step_cost": "expensive", "replay.updates_per_step": 50.0, "replay.learners": 1, "workers": 1, **SMALL}
     run = ss.train(Target, total_steps=2_000, run=tmp_path / "run", **options)

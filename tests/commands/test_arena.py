@@ -197,6 +197,7 @@ def test_estimates_keep_their_order_below_certainty() -> None:
     assert found[np.abs(x) < 0.9] == pytest.approx(x[np.abs(x) < 0.9])
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("algorithm", "options"),
     [

@@ -34,6 +34,7 @@ class Raising(Corridor):
         return [super().step(action)][action]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("env", "severity", "text"),
     [
@@ -56,6 +57,7 @@ def test_a_problem_comes_first_with_its_remedy(env: Any, severity: str, text: st
     assert found.problems[0].remedy
 
 
+@pytest.mark.trains
 def test_a_sound_environment_has_its_figures_and_the_configuration_of_train(tmp_path: Any) -> None:
     options: dict[str, Any] = {"env_kwargs": {"discrete": False, "shift": 300}, "total_steps": 600}
     found = ss.check_env(Target, **options)
@@ -66,11 +68,13 @@ def test_a_sound_environment_has_its_figures_and_the_configuration_of_train(tmp_
     assert found.config["algo"] == vars(ss.load(run).run.algo)
 
 
+@pytest.mark.trains
 def test_environments_that_share_state_are_trained_as_one(tmp_path: Any) -> None:
     run = ss.train(Shared, total_steps=600, run=tmp_path / "r", show="none")
     assert ss.load(run).run.exclusive
 
 
+@pytest.mark.heavy
 def test_the_command_exits_with_1_on_an_error(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.run(["check", "CartPole-v1"]) == 0
     assert "from the preset of CartPole-v1" in capsys.readouterr().out

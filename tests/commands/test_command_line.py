@@ -39,6 +39,7 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
+@pytest.mark.trains
 def test_json_of_every_command(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """One object on standard output and nothing else there."""
     run = tmp_path / "r"
@@ -78,6 +79,7 @@ gym.register("Loud-v0", entry_point=Loud, max_episode_steps=50)
 """
 
 
+@pytest.mark.trains
 def test_what_environments_print_is_not_among_json(tmp_path: Path) -> None:
     (tmp_path / "loud.py").write_text(LOUD)
     options = ("--workers", 1, "--total-steps", 200, "--run", tmp_path / "r", "--json")
@@ -106,6 +108,7 @@ def strict(text: str) -> Any:
     return json.loads(text, parse_constant=refuse)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("steps", [0, 1])
 def test_json_of_a_run_without_an_episode(steps: int, here: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """A budget of nothing, or smaller than a rollout: no NaN, and the overshoot is told."""
@@ -122,6 +125,7 @@ def test_json_of_a_run_without_an_episode(steps: int, here: Path, capsys: pytest
     assert ("over the budget" in text) == (steps == 1)
 
 
+@pytest.mark.heavy
 def test_json_of_the_lists(capsys: pytest.CaptureFixture[str]) -> None:
     assert do("envs", "cartpole", "--json") == 0
     assert "CartPole-v1" in [e["id"] for e in strict(capsys.readouterr().out)["environments"]]
@@ -177,6 +181,7 @@ def test_doctor_knows_every_extra() -> None:
 # -- refusals: exit code 2, a sentence that names the right thing, nothing started ---------------------
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
@@ -198,6 +203,7 @@ def test_invalid_request(arguments: list[str], words: list[str], tmp_path: Path)
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
@@ -297,6 +303,7 @@ def test_every_flag_is_tried_here() -> None:
     assert flags(run_from_dict({})) == {*FLAGS, *PARSED}
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("word", ["false", "False", "no", "0", "true", "True", "yes", "1"])
 def test_flags_with_a_word(word: str, here: Path) -> None:
@@ -314,6 +321,7 @@ def test_flags_with_a_word(word: str, here: Path) -> None:
             assert value is (word.lower() in ("true", "yes", "1")), name
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("name", PARSED)
 def test_flags_that_are_only_parsed(name: str) -> None:
@@ -332,6 +340,7 @@ def test_flag_with_nonsense(name: str, here: Path, capfd: pytest.CaptureFixture[
     assert not list(here.iterdir())
 
 
+@pytest.mark.trains
 def test_configuration_runs_again(here: Path) -> None:
     """The file in the run directory makes the same run; options go over it."""
     options = (
@@ -361,6 +370,7 @@ def test_configuration_runs_again(here: Path) -> None:
 # -- output -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.trains
 def test_plain_lines_in_a_pipe(tmp_path: Path) -> None:
     """No control characters, however large a terminal the environment promises."""
     done = command("train", "CartPole-v1", "--workers", 2, "--total-steps", 5000, cwd=tmp_path, timeout=60)
@@ -392,6 +402,7 @@ def test_reader_that_goes_away(reader: str, lines: int, tmp_path: Path) -> None:
     assert len(done.stdout.splitlines()) == lines
 
 
+@pytest.mark.trains
 def test_runs_of_one_second_have_their_own_directories(here: Path) -> None:
     results: list[ss.Result] = []
     start = threading.Barrier(4)
@@ -427,6 +438,7 @@ def test_help_of_a_group_has_the_values_of_the_algorithm(capsys: pytest.CaptureF
     assert "net" in capsys.readouterr().err
 
 
+@pytest.mark.trains
 def test_aliases_set_their_options(here: Path, capsys: pytest.CaptureFixture[str]) -> None:
     common = ("CartPole-v1", "--backend", "thread", "--show", "none", "--num-workers", 1, "--total-timesteps", 50)
     assert do("train", *common, "--num-envs", 3, "--run", "a") == 0

@@ -563,6 +563,7 @@ def test_the_csv_has_every_figure_of_every_seed(comparison: Comparison) -> None:
         assert {f"{figure}_{f}" for f in ("median", "iqm", "low", "high", "n", "seeds")} <= set(a2c)
 
 
+@pytest.mark.heavy
 def test_the_files(comparison: Comparison, tmp_path: Path) -> None:
     report.write(comparison, tmp_path)
     markdown, page = ((tmp_path / f"comparison.{e}").read_text() for e in ("md", "html"))

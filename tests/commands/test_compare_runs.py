@@ -87,6 +87,7 @@ def test_a_killed_comparison_continues_with_what_is_missing(tmp_path: Path) -> N
     assert finished(out) == after
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("number", "group", "code"),
     [(signal.SIGINT, True, 130), pytest.param(signal.SIGTERM, False, 143, marks=pytest.mark.slow)],
@@ -111,6 +112,7 @@ def test_a_stopped_comparison_leaves_nothing_behind(number: int, group: bool, co
     assert done.seconds < 15
 
 
+@pytest.mark.heavy
 def test_a_run_that_is_rejected_ends_the_comparison(tmp_path: Path) -> None:
     """What `train` finds only when it makes the environment; the directory is free for another attempt."""
     more = ("--workers", 1, "--total-steps", 5000, "--", "--env-kwargs", "{nonsense: 1}")

@@ -42,6 +42,7 @@ def post(dashboard: Dashboard, order: str) -> str:
         return str(json.load(reply)["message"])
 
 
+@pytest.mark.trains
 def test_a_run_is_steered(tmp_path: Path) -> None:
     """A checkpoint when it is asked for, after which the run goes on; then a stop with another."""
     directory = tmp_path / "run"
@@ -69,6 +70,7 @@ def test_once(tmp_path: Path) -> None:
     assert done.json["bytes"] > 1000
 
 
+@pytest.mark.trains
 @in_a_browser
 def test_in_a_browser(tmp_path: Path) -> None:
     """The live page of a run up to its end by a button, then its report at both widths."""

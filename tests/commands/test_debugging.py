@@ -53,6 +53,7 @@ def early_worker(recorded: Path) -> int:
     return int(read(recorded / "schedule.bin")["worker"][9])
 
 
+@pytest.mark.trains
 def test_a_workers_computation_is_dumped(recorded: Path, tmp_path: Path) -> None:
     worker = early_worker(recorded)
     done = ss.replay(recorded, until_update=30, worker=worker, dump=tmp_path / "there.npz")
@@ -81,6 +82,7 @@ def _clip(run: Path) -> float:
     return float(json.loads((run / "parts.json").read_text())[0]["config"]["algo"]["max_gradient_norm"])
 
 
+@pytest.mark.trains
 def test_a_debugger_stops_in_the_loss(
     recorded: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -97,6 +99,7 @@ def test_a_debugger_stops_in_the_loss(
     assert "left the debugger" in capsys.readouterr().out
 
 
+@pytest.mark.trains
 def test_requests_that_cannot_be_met(recorded: Path) -> None:
     for options, words in (
         ({"dump": "x"}, "of which worker"),
@@ -142,6 +145,7 @@ def test_a_worker_without_a_saved_state_is_not_begun_with_a_checkpoint(
     assert ss.replay(run.directory).checkpoints > 1
 
 
+@pytest.mark.trains
 def test_parameters_that_differ_are_named(copied: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """As if another version of the optimizer had made them."""
     raw = bytearray((copied / "schedule.bin").read_bytes())
@@ -161,6 +165,7 @@ def test_parameters_that_differ_are_named(copied: Path, capsys: pytest.CaptureFi
     assert json.loads(capsys.readouterr().out)["difference"] == caught.value.event  # type: ignore[attr-defined]
 
 
+@pytest.mark.trains
 def test_two_runs_of_one_seed(recorded: Path, copied: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Order is timing; a result that differs from the same weights is not."""
     same = diff(recorded, copied)
@@ -196,6 +201,7 @@ def test_two_runs_of_one_seed(recorded: Path, copied: Path, capsys: pytest.Captu
     assert cli.run(["diff", str(recorded), str(recorded), "--json"]) == 0
 
 
+@pytest.mark.trains
 def test_runs_under_sync_are_the_same_event_by_event(tmp_path: Path) -> None:
     runs = [train(tmp_path / n, **{**SMALL, "total_steps": 600, "update": "sync"}) for n in "ab"]
     assert diff(*(r.directory for r in runs)).identical

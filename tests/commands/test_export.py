@@ -45,6 +45,7 @@ CASES: dict[str, tuple[str, Any, dict[str, Any], list[str]]] = {
 }
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("case", CASES)
 def test_exported_policies_do_what_the_original_does(case: str, tmp_path: Path) -> None:
@@ -101,6 +102,7 @@ def test_a_wrong_choice_is_found() -> None:
     assert measure_differences(head, one, {"action": np.array([[1, 0]])})["action"] == np.inf  # without its row
 
 
+@pytest.mark.heavy
 def test_numpy_says_what_it_cannot_take(tmp_path: Path) -> None:
     run = run_of(tmp_path / "run", "slipstream/Catch-v0")
     with pytest.raises(
@@ -148,6 +150,7 @@ def test_the_example_in_numpy_acts_as_the_policy_does(case: str, tmp_path: Path)
         np.testing.assert_allclose(act(dict(file), seen), [policy.act(one) for one in seen], atol=1e-4)
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(
     ("env", "settings", "kind", "files"),

@@ -46,6 +46,7 @@ int main(void) {
 """
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("case", CASES)
 def test_headers_do_what_the_original_does(case: str, tmp_path: Path) -> None:
     env, maker, settings = CASES[case]

@@ -45,6 +45,7 @@ class Noise(gym.Env):
         return self.observation_space.sample(), 0.0, False, False, {}
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("name", NETWORKS)
 def test_a_network_in_every_format(tmp_path: Path, name: str) -> None:

@@ -27,6 +27,8 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.store.running_stats import compute_moments, merge_each
 
+pytestmark = pytest.mark.heavy
+
 EXAMPLE = Path(__file__).parents[2] / "examples" / "federated"
 
 

@@ -29,6 +29,7 @@ def trials(directory: Path) -> list[Any]:
     return optuna.load_study(study_name="slipstream", storage=optuna.storages.JournalStorage(backend)).trials
 
 
+@pytest.mark.trains
 def test_a_search_finds_what_is_good_and_continues(tmp_path: Path) -> None:
     """Of learning rates of which only large ones learn anything in so short a time."""
     ranges = "{learning_rate: [1e-9, 0.003]}"
@@ -108,6 +109,7 @@ def test_the_trial_of_the_preset_is_run_again_after_a_kill(tmp_path: Path) -> No
     assert ["known" in t.user_attrs for t in trials(tmp_path) if "value" in t.user_attrs] == [False, True, False]
 
 
+@pytest.mark.trains
 def test_a_search_that_is_stopped(tmp_path: Path) -> None:
     """What ran is no trial; the same command goes on."""
     asked = ["search", "CartPole-v1", "--algo", "a3c", "--out", "s", "--trials", 2, "--check", 0]
@@ -135,6 +137,7 @@ def test_trials_that_were_cut_off_are_made_again(tmp_path: Path) -> None:
     assert "0.003" in str([t.params for t in trials(tmp_path / "s") if "value" in t.user_attrs]), "the preset's"
 
 
+@pytest.mark.trains
 def test_failures_are_kept_and_end_a_hopeless_search(tmp_path: Path) -> None:
     asked = ["search", "CartPole-v1", "--algo", "a3c", "--out", "s", "--trials", 20, *QUICK]
     done = command(*asked, "--", "--env-kwargs", "{nonsense: 1}", cwd=tmp_path)
@@ -145,6 +148,7 @@ def test_failures_are_kept_and_end_a_hopeless_search(tmp_path: Path) -> None:
     assert not (tmp_path / "best.yaml").exists()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("given", "said"),
     [

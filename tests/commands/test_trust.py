@@ -27,6 +27,7 @@ USES = {  # library: its variable, and code that imports it
 }
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("library", USES)
 def test_telemetry_is_off_before_the_library_is_imported(library: str, tmp_path: Path) -> None:

@@ -22,6 +22,7 @@ def environment(place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SLIPSTREAM_STANDBY", "0")  # it has a file there
 
 
+@pytest.mark.heavy
 def test_table_curve_and_recommendation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     environment(tmp_path, monkeypatch)
     done = command("tune-workers", "CartPole-v1", *SHORT, "--update", "sync", cwd=tmp_path)

@@ -145,6 +145,7 @@ def played(run: Path, video: ss.Video, make: Callable[[], Any]) -> list[tuple[fl
 # -- what a video holds --------------------------------------------------------------------------------
 
 
+@pytest.mark.trains
 def test_video_has_the_episodes(cartpole: Path) -> None:
     """One frame for each step and one before the first; the episodes are those of the same seeds unseen."""
     video = ss.record_video(cartpole)
@@ -175,6 +176,7 @@ def test_gif(cartpole: Path, tmp_path: Path) -> None:
     assert ss.record_video(cartpole, 1, out=tmp_path / "b.gif", fps=100).fps == 50  # browsers show no faster one
 
 
+@pytest.mark.trains
 def test_options_change_the_episodes(cartpole: Path, tmp_path: Path) -> None:
     def watch(**options: Any) -> ss.Video:
         return ss.record_video(cartpole, 2, out=tmp_path / "a.gif", max_steps=15, **options)
@@ -187,6 +189,7 @@ def test_options_change_the_episodes(cartpole: Path, tmp_path: Path) -> None:
     assert watch(deterministic=False).deterministic is False
 
 
+@pytest.mark.trains
 def test_the_hidden_state_is_used_as_in_acting(tmp_path: Path) -> None:
     """A recurrent policy on an environment of ours, from a checkpoint."""
     run = tiny(tmp_path / "r", "slipstream/CartPoleHidden-v1", 400, net={"core": "lstm", "core_size": 8})
@@ -198,6 +201,7 @@ def test_the_hidden_state_is_used_as_in_acting(tmp_path: Path) -> None:
     assert [*zip(video.returns, video.lengths, strict=True)] == expected
 
 
+@pytest.mark.trains
 def test_odd_sizes_are_not_stretched(odd: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     video = ss.record_video(odd, 1, env=Odd)
     about, frames = mp4(str(video.file))
@@ -213,6 +217,7 @@ def test_odd_sizes_are_not_stretched(odd: Path, tmp_path: Path, capfd: pytest.Ca
     assert capfd.readouterr() == ("", "")
 
 
+@pytest.mark.trains
 def test_factory_that_renders_as_it_is(odd: Path) -> None:
     assert ss.record_video(odd, 1, env=drawing).frames == 10
 
@@ -234,6 +239,7 @@ def test_atari_is_seen_in_colour(tmp_path: Path) -> None:
 # -- the command ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.trains
 @pytest.mark.skipif(find_library("EGL") is None, reason="MuJoCo draws by EGL where there is no display")
 def test_mujoco_is_rendered_without_a_display(tmp_path: Path) -> None:
     pytest.importorskip("mujoco")
@@ -246,6 +252,7 @@ def test_mujoco_is_rendered_without_a_display(tmp_path: Path) -> None:
     assert (frames[0] != frames[-1]).any()
 
 
+@pytest.mark.trains
 def test_command(cartpole: Path, tmp_path: Path) -> None:
     done = command("watch", cartpole, "--episodes", 2, "--out", "a.mp4", "--json", cwd=tmp_path)
     assert done.code == 0, done
@@ -256,6 +263,7 @@ def test_command(cartpole: Path, tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["a.mp4"]
 
 
+@pytest.mark.trains
 def test_plain_output(cartpole: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "a.gif"
     assert do("watch", cartpole, "--episodes", 2, "--out", file, "--max-steps", 3, "--stochastic") == 0
@@ -282,6 +290,7 @@ def test_interrupted_video_is_whole(cartpole: Path, tmp_path: Path) -> None:
     assert len(mp4(tmp_path / "a.mp4")[1]) == int(frames.replace(",", ""))
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("kind", [Growing, Breaks])
 @pytest.mark.parametrize("name", ["a.mp4", "a.gif"])
 def test_nothing_is_left_of_a_failure(kind: type[Odd], name: str, odd: Path, tmp_path: Path) -> None:
@@ -292,6 +301,7 @@ def test_nothing_is_left_of_a_failure(kind: type[Odd], name: str, odd: Path, tmp
     assert os.listdir(tmp_path) == [name]
 
 
+@pytest.mark.trains
 def test_encoder_that_fails(odd: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     program = tmp_path / "ffmpeg"
     program.write_text("#!/bin/sh\ncat >/dev/null\necho no room >&2\nexit 1\n")
@@ -305,6 +315,7 @@ def test_encoder_that_fails(odd: Path, tmp_path: Path, monkeypatch: pytest.Monke
 # -- windows -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.trains
 def test_window(cartpole: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DISPLAY", ":0")
     monkeypatch.setenv("SDL_VIDEODRIVER", "dummy")
@@ -313,6 +324,7 @@ def test_window(cartpole: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert video.lengths[0] <= 10
 
 
+@pytest.mark.trains
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere there is always a display")
 def test_no_window_without_a_display(cartpole: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("DISPLAY", "WAYLAND_DISPLAY"):
@@ -326,6 +338,7 @@ def test_no_window_without_a_display(cartpole: Path, monkeypatch: pytest.MonkeyP
 # -- refusals ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
@@ -360,6 +373,7 @@ def test_rejected(
     assert sorted(os.listdir()) == ["file", "here.mp4"]
 
 
+@pytest.mark.trains
 def test_environment_that_does_not_render(tmp_path: Path) -> None:
     run = tiny(tmp_path / "r", Dark)
     with pytest.raises(ss.ConfigError, match=r"Dark does not render images .*\['ansi'\]"):
@@ -367,11 +381,13 @@ def test_environment_that_does_not_render(tmp_path: Path) -> None:
     assert not (run / "videos").exists()
 
 
+@pytest.mark.trains
 def test_factory_without_render_mode(odd: Path) -> None:
     with pytest.raises(ss.ConfigError, match="render_mode"):
         ss.record_video(odd, env=Narrow)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("name", ["a.mp4", "a.gif"])
 def test_missing_extra(
     name: str, odd: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]

@@ -61,6 +61,7 @@ def all_presets() -> list[tuple[str, str]]:
     return found
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=6)
 @pytest.mark.parametrize("env", sorted({env for env, _ in all_presets()}))
 def test_every_preset_is_accepted_with_the_same_updates_on_any_cores(env: str) -> None:
@@ -79,6 +80,7 @@ def test_every_preset_is_accepted_with_the_same_updates_on_any_cores(env: str) -
             assert complete_run(resolve_again(made, {"workers": workers}).run).workers == workers
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=8)
 @pytest.mark.parametrize(
     "facts",

@@ -86,6 +86,7 @@ def test_a_configuration_is_replaced_whole(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [file]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("name", "value"), FIELDS, ids=[n for n, _ in FIELDS])
 def test_every_option_survives_yaml(tmp_path, name, value):
     run = run_from_dict(nest_options({name: value}))
@@ -444,6 +445,7 @@ def test_a_group_given_as_a_value_is_rejected_by_name():
         nest_options({"algo": 3, "algo.gamma": 1})
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("algorithm", [None, *list_built_in_names("algorithm")])
 def test_every_preset_is_valid_for_every_algorithm(algorithm):
     files = sorted((PACKAGE / "config" / "presets").glob("*.yaml"))

@@ -62,6 +62,7 @@ def draw_options(rng: random.Random) -> dict[str, object]:
     return {name: rng.choice(CHOICES[name]) for name in rng.sample(sorted(CHOICES), rng.randrange(5))}
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=4)
 @pytest.mark.parametrize("seed", range(3 * len(ENVIRONMENTS)))
 def test_stating_a_value_of_the_plan_changes_nothing(seed: int) -> None:
@@ -76,6 +77,7 @@ def test_stating_a_value_of_the_plan_changes_nothing(seed: int) -> None:
         assert complete_run(resolve_again(plan, {name: values[name] for name in stated}).run) == expected, stated
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("seed", range(6))
 def test_flag_file_keyword_and_alias_give_one_plan(seed: int, tmp_path: Path, capsys: pytest.CaptureFixture) -> None:

@@ -17,6 +17,8 @@ import slipstream as ss
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
 
+pytestmark = pytest.mark.trains
+
 LEARNER = 2  # its seat, after two actors
 ROLLOUT = 5 * 2  # rows
 SPLIT: dict[str, Any] = {**BAD, "workers": 2, "algorithm": "impala"}

@@ -17,6 +17,8 @@ import slipstream as ss
 from slipstream.store.checkpoint import load_newest
 from slipstream.store.recording import ENTRY, HEADER, read
 
+pytestmark = pytest.mark.trains
+
 SMALL: dict[str, Any] = {
     "copies": 4,
     "total_steps": 6000,

@@ -50,6 +50,7 @@ print("done", run.steps, doubled / plain)
 """
 
 
+@pytest.mark.trains
 def test_script_without_a_guard(tmp_path: Path) -> None:
     """The main module is not imported again: no storm of processes, and a lambda will do for an environment."""
     (tmp_path / "script.py").write_text(NO_GUARD)
@@ -111,6 +112,7 @@ def test_after_a_backward_pass_and_again(tmp_path: Path) -> None:
         torch.set_num_threads(1)
 
 
+@pytest.mark.trains
 def test_a_policy_is_used_with_one_thread(tmp_path: Path) -> None:
     """Several wait for each other at each small layer; the user's own come back."""
     pytest.importorskip("imageio_ffmpeg")

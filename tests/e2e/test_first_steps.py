@@ -84,6 +84,7 @@ def test_outdated_ids_get_the_current_one(old: str, today: str, capsys: pytest.C
     assert today in found.partition(old)[2]
 
 
+@pytest.mark.trains
 def test_an_option_without_effect_is_a_warning(tmp_path: Path) -> None:
     ss.train("CartPole-v1", run=tmp_path / "r", net={"window": 9, "fast_lstm": False, "sparse": False}, **TINY)
     log = (tmp_path / "r" / "log.jsonl").read_text()
@@ -93,6 +94,7 @@ def test_an_option_without_effect_is_a_warning(tmp_path: Path) -> None:
     assert log.count("changes nothing") == 3
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(("kind", "why"), [("none", "replay.hindsight"), ("auto", "the environment has no goals")])
 def test_her_options_without_her_are_a_warning(kind: str, why: str, tmp_path: Path) -> None:
     ss.train("CartPole-v1", run=tmp_path / "r", algorithm="dqn", replay={"filtered": True, "hindsight": kind}, **TINY)
@@ -110,6 +112,7 @@ def test_commands_for_a_path_with_a_space_can_be_pasted(tmp_path: Path) -> None:
     assert f"slipstream resume '{run}'" in done.err
 
 
+@pytest.mark.trains
 def test_a_run_without_a_checkpoint_says_so(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     process = start("train", "CartPole-v1", "--run", tmp_path / "r", "--total-steps", 10**9)
     until(lambda: (tmp_path / "r" / "parts.json").exists(), 60, what="a run that has begun")
@@ -173,6 +176,7 @@ ACTIONS = {
 }
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("name", ACTIONS)
 def test_spaces_of_actions(name: str, tmp_path: Path) -> None:
     run = ss.train(lambda: Told(ACTIONS[name]), run=tmp_path / "r", **TINY)
@@ -181,6 +185,7 @@ def test_spaces_of_actions(name: str, tmp_path: Path) -> None:
     assert ACTIONS[name].contains(policy.act(np.zeros(3, np.float32)))
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("how", ["info", "method", "observation"])
 def test_masks_wherever_they_are(how: str, tmp_path: Path) -> None:
     """No action that is forbidden is ever taken, in training and in evaluation: that would raise."""
@@ -190,6 +195,7 @@ def test_masks_wherever_they_are(how: str, tmp_path: Path) -> None:
     assert ss.evaluate(run, 3, env=make).mean == 5
 
 
+@pytest.mark.trains
 def test_a_solved_run_is_resumed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """It says at which step it was solved, though the seconds until then were those of an earlier stretch."""
     run = str(tmp_path / "r")

@@ -30,6 +30,7 @@ def may_mount() -> bool:
 pytestmark = pytest.mark.skipif(not may_mount(), reason="needs mount namespaces and the right to mount")
 
 
+@pytest.mark.trains
 def test_small_shared_memory(tmp_path: Path) -> None:
     """64 KiB, as in a container with --shm-size: a file elsewhere is used, and the log says so."""
     script = 'mount -t tmpfs -o size=64k tmpfs /dev/shm && exec "$@"'
@@ -81,6 +82,7 @@ def disk(tmp_path: Path) -> SmallDisk:  # type: ignore[misc]
     made.close()
 
 
+@pytest.mark.trains
 @pytest.mark.quiet
 def test_disk_full(disk: SmallDisk, tmp_path: Path) -> None:
     place = tmp_path / "disk" / "r"
@@ -146,6 +148,7 @@ def test_disk_full(disk: SmallDisk, tmp_path: Path) -> None:
     assert ss.replay(seen).identical
 
 
+@pytest.mark.heavy
 def test_no_room_at_all(disk: SmallDisk, tmp_path: Path) -> None:
     """The disk is full from the start: one sentence."""
     disk.fill()

@@ -34,6 +34,7 @@ def best_move(policy: ss.Policy, count: int) -> int:
     return int(policy.act({agent: obs})[agent])
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(
     ("game", "options"),
@@ -52,6 +53,7 @@ def test_it_learns_to_move_twice_and_win(game: type, options: dict[str, Any], tm
     assert arena([policy, "random"], 40).score(0, 1) > 0.75
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("game", [Race, DeclaredRace])
 def test_a_pool_arena_play_and_watch(game: type, tmp_path: Path) -> None:

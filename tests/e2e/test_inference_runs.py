@@ -104,6 +104,7 @@ def test_the_named_gpu_is_current_before_memory_is_pinned(monkeypatch: pytest.Mo
     assert calls == ["cuda:1", "pin", "pin"] * 2  # weights and gradients of the online and the target network
 
 
+@pytest.mark.trains
 def test_without_a_gpu_one_line_says_so(tmp_path: Path) -> None:
     if torch.cuda.is_available():
         pytest.skip("there is a GPU")

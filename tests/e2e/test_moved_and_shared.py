@@ -26,6 +26,7 @@ DIAL = "from plants import Match\nclass Dial(Match):\n    def pay(self, action):
 SHORT = {"total_steps": 400, "workers": 1, "show": "none"}
 
 
+@pytest.mark.trains
 def test_a_copied_project_uses_its_own_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (first := tmp_path / "first").mkdir()
     (first / "dial.py").write_text(DIAL.format(1))
@@ -45,6 +46,7 @@ def test_a_module_that_pytest_has_rewritten_is_not_edited(monkeypatch: pytest.Mo
     assert not is_edited(sys.modules[__name__])
 
 
+@pytest.mark.trains
 def test_a_module_that_is_edited_after_its_import_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(tmp_path)
     (file := tmp_path / "edited_dial.py").write_text(DIAL.format(1))
@@ -75,6 +77,7 @@ def test_slurm_limits_the_cores(monkeypatch: pytest.MonkeyPatch) -> None:
     assert count_usable_cores() == 1
 
 
+@pytest.mark.trains
 def test_a_short_program_that_is_terminated_trains_at_its_next_start(tmp_path: Path) -> None:
     def simulate_a_day() -> None:
         with ss.Agent(Match.observation_space, Match.action_space, run=tmp_path, show="none", wait=True) as agent:
@@ -92,6 +95,7 @@ def test_a_short_program_that_is_terminated_trains_at_its_next_start(tmp_path: P
         signal.signal(signal.SIGTERM, before)
 
 
+@pytest.mark.heavy
 def test_the_prompt_of_a_waiting_environment_is_shown(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     source = "import time\ndef connect():\n    print('start the game')\n    time.sleep(2.5)\n    raise TimeoutError\n"
     (tmp_path / "game.py").write_text(source)

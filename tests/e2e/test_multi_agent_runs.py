@@ -15,6 +15,8 @@ from export_formats import TORCH_FORMAT
 import slipstream as ss
 from slipstream.commands import cli
 
+pytestmark = pytest.mark.trains
+
 
 class Band:
     """Three that differ in what they see and do, and leave one after the other; each is paid its own number."""

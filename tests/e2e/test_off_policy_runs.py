@@ -18,6 +18,8 @@ from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter
 
+pytestmark = pytest.mark.trains
+
 LEARNER = 2  # its seat, after two actors
 SMALL: dict[str, Any] = {
     **BAD,

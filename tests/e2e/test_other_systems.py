@@ -35,6 +35,7 @@ def like_macos(directory: Path, *arguments: object) -> subprocess.Popen[str]:
     )
 
 
+@pytest.mark.trains
 @pytest.mark.quiet
 def test_a_killed_run_leaves_no_process_and_its_resumption_removes_its_segment(tmp_path: Path) -> None:
     options = ["--workers", 2, "--update", "sync", "--trace", "--target-return", None, "--watch.checkpoint-every", 0.5]
@@ -57,6 +58,7 @@ def test_a_killed_run_leaves_no_process_and_its_resumption_removes_its_segment(t
     assert not list(tmp_path.glob("tmp/*.segment"))
 
 
+@pytest.mark.trains
 def test_actors_a_learner_and_a_replay_buffer(tmp_path: Path) -> None:
     options = ["--algorithm", "dqn", "--workers", 1, "--replay.learners", 1, "--replay.start", 200, "--json"]
     done = finish(like_macos(tmp_path, "train", "CartPole-v1", "--run", "r", "--total-steps", 1_000, *options), 180)
@@ -78,6 +80,7 @@ def test_storage_is_allocated_where_the_file_system_cannot_preallocate(
     assert (tmp_path / "file").read_bytes() == bytes(5_000_001)
 
 
+@pytest.mark.trains
 def test_without_proc_a_program_that_trains_in_a_thread_gets_no_sigterm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -44,6 +44,7 @@ def log_of(run: Any) -> str:
     return "\n".join(json.loads(line)["message"] for line in Path(run, "log.jsonl").read_text().splitlines())
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("name", NAMES, ids=["module:Id", "module:Class", "file:Class", "file:Id"])
 def test_every_command_takes_every_name(name: str, capsys: pytest.CaptureFixture[str]) -> None:
@@ -64,6 +65,7 @@ def test_every_command_takes_every_name(name: str, capsys: pytest.CaptureFixture
     assert "has changed" not in log_of("r")
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("way", OBJECTS)
 def test_every_function_takes_every_object(way: str) -> None:
@@ -83,6 +85,7 @@ def test_every_function_takes_every_object(way: str) -> None:
         assert ss.record_video("r", 1, env=env).returns == [10]
 
 
+@pytest.mark.trains
 def test_a_factory_that_returns_one_object_gets_copies() -> None:
     held = {"env": Corridor()}
     assert ss.train(lambda: held["env"], backend="thread", **SHORT).mean_return == 10
@@ -95,6 +98,7 @@ def test_a_copy_keeps_what_was_changed_after_construction() -> None:
     assert instances.Instance(env)().unwrapped.model.opt.gravity[2] == -1.6
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [{}, {"algorithm": "dqn"}, {"env_kwargs": {"goals": True}}], ids=str)
 def test_an_environment_that_exists_once_is_never_open_twice(options: dict[str, Any], tmp_path: Path) -> None:
@@ -186,6 +190,7 @@ def test_nothing_of_the_old_environment_continues_in_a_changed_one(env: str, alg
     assert ss.replay(run).identical
 
 
+@pytest.mark.trains
 def test_a_change_is_found_after_a_kill_before_the_next_checkpoint() -> None:
     """Then config.yaml has the new arguments already, and the checkpoint the old environment."""
     run = ss.train("own_envs:Own/Corridors-v0", run="r", workers=1, env_kwargs={"prize": 1}, **SHORT)
@@ -194,6 +199,7 @@ def test_a_change_is_found_after_a_kill_before_the_next_checkpoint() -> None:
     assert ss.resume("r", total_steps=run.steps + 200, show="none").mean_return == 20
 
 
+@pytest.mark.trains
 def test_an_edited_vectorized_environment_keeps_its_new_attributes(monkeypatch: pytest.MonkeyPatch) -> None:
     class Before(own_envs.Corridors):
         def __init__(self, num_envs: int) -> None:
@@ -226,6 +232,7 @@ def test_edited_code_is_a_changed_environment_and_a_comment_is_not() -> None:
         assert ("changed: env" in log_of("r")) == changed
 
 
+@pytest.mark.trains
 def test_a_resume_that_is_rejected_changes_nothing() -> None:
     ss.train(Corridor, run="r", **SHORT)
     before = Path("r/config.yaml").read_text()
@@ -237,6 +244,7 @@ def test_a_resume_that_is_rejected_changes_nothing() -> None:
     assert ss.evaluate("r", 2).mean == 10
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("options", [{}, {"options": ss.Run()}], ids=["derived", "given"])
 def test_a_run_that_fails_before_its_first_step_leaves_no_directory(options: dict[str, Any]) -> None:
     with pytest.raises(ss.ConfigError, match="a reward is one number"):
@@ -257,6 +265,7 @@ class Dropping(nn.Sequential):
         return super().forward(x)
 
 
+@pytest.mark.trains
 def test_dropout_is_on_for_gradients_only_and_replays() -> None:
     run = ss.train("Pendulum-v1", algorithm="a3c", torso=Dropping, total_steps=500, backend="thread", show="none")
     policy = ss.load(run)

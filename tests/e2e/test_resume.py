@@ -45,6 +45,7 @@ def points(directory: Path) -> dict[str, list[int]]:
 NORMALIZED = {"normalize_observations": True, "normalize_rewards": True}
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("rule", "env", "settings", "backends"),
     [
@@ -94,6 +95,7 @@ def test_equals_not_having_stopped(
     assert replayed.final_checksum == straight.state["weights_checksum"]
 
 
+@pytest.mark.trains
 @pytest.mark.timeout(60)
 def test_without_a_lock_it_continues(tmp_path: Path) -> None:
     """There is no order to repeat; histograms of the weights are drawn from the first second on."""
@@ -105,6 +107,7 @@ def test_without_a_lock_it_continues(tmp_path: Path) -> None:
     assert max(points(tmp_path / "r")["asynchrony/staleness"]) > STEPS
 
 
+@pytest.mark.trains
 def test_changed_settings_are_shown_and_used(tmp_path: Path) -> None:
     """The learning rate and the end change; the schedule goes on over global steps; replay knows both parts."""
     run = tmp_path / "r"
@@ -136,6 +139,7 @@ def test_changed_settings_are_shown_and_used(tmp_path: Path) -> None:
             ss.resume(run, total_steps=10_000, **wrong)
 
 
+@pytest.mark.trains
 def test_killed_outright(tmp_path: Path) -> None:
     """kill -9 of the whole run: it goes on from its last checkpoint, and record and curves are cut back to that."""
     run = tmp_path / "r"
@@ -189,6 +193,7 @@ def test_killed_outright(tmp_path: Path) -> None:
     assert replayed.steps == resumed.state["steps"]
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("damage", ["weights", "state", "worker", "cut"])
 def test_damaged_checkpoint_is_skipped(damage: str, tmp_path: Path, whole: Path) -> None:
@@ -242,6 +247,7 @@ def whole(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
+@pytest.mark.trains
 def test_every_checkpoint_damaged(tmp_path: Path, whole: Path) -> None:
     run = tmp_path / "r"
     shutil.copytree(whole, run)
@@ -262,6 +268,7 @@ def test_no_such_run(tmp_path: Path) -> None:
     assert "no whole checkpoint" in done.err
 
 
+@pytest.mark.trains
 def test_run_in_use(tmp_path: Path) -> None:
     """Two processes never train in one directory."""
     run = tmp_path / "r"

@@ -27,6 +27,7 @@ def weights(run: Path) -> bytes:
     return checkpoint.load_newest(run).arrays["weights"].tobytes()
 
 
+@pytest.mark.trains
 def test_rounds_give_the_same_run_whatever_the_timing_and_the_checkpoints(tmp_path: Path) -> None:
     options = SHORT | {"workers": 3, "total_steps": 5000, "waits": False}
     first = ss.train(Drift, run=tmp_path / "a", **options)
@@ -40,6 +41,7 @@ def test_rounds_give_the_same_run_whatever_the_timing_and_the_checkpoints(tmp_pa
     assert (again.begun, again.checkpoints > 1) == (0, True)
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("waits", [False, True], ids=["rounds", "independent"])
 def test_killed_actors_and_learners_are_replaced_and_the_run_is_resumed_and_replayed(
@@ -96,6 +98,7 @@ def test_neither_learning_nor_a_checkpoint_nor_the_end_waits_for_a_slow_simulato
     assert "did not" not in (tmp_path / "r" / "log.jsonl").read_text()
 
 
+@pytest.mark.trains
 @pytest.mark.quiet
 def test_fast_simulators_are_not_overweighted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def chance_of_the_better_action(name: str) -> float:

@@ -32,6 +32,7 @@ def last_line(directory: Path) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.trains
 def test_a_run_against_a_pool_is_replayed_bit_for_bit(tmp_path: Path) -> None:
     run = train(tmp_path / "r", **SMALL, update="server", total_steps=6_000, pool={"every": 500, "share": 0.7})
     assert run.error is None

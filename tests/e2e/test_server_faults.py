@@ -87,6 +87,7 @@ def test_a_server_that_always_dies_ends_the_run_and_keeps_it(tmp_path: Path) -> 
     assert ss.load(run.directory) is not None
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     "options",
     [("--update", "server"), pytest.param(("--algo", "impala"), marks=pytest.mark.slow)],
@@ -122,6 +123,7 @@ WAYS: list[dict[str, Any]] = [  # each option once
 ]
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("way", WAYS, ids=lambda w: "-".join(f"{v}" for v in w.values())[:40])
 def test_replay_and_resume(way: dict[str, Any], tmp_path: Path) -> None:

@@ -68,6 +68,7 @@ def assert_goes_on(directory: Path) -> None:
     policy.act(np.zeros(4 if policy.run.env == "CartPole-v1" else 2, np.float32))
 
 
+@pytest.mark.heavy
 def test_while_starting(tmp_path: Path) -> None:
     def one(n: int, delay: float, number: signal.Signals, times: int, group: bool) -> None:
         process = begin(tmp_path / str(n))
@@ -79,6 +80,7 @@ def test_while_starting(tmp_path: Path) -> None:
     at_once(one, [(n, delay, *KINDS[n % 4]) for n, delay in enumerate(delays)])
 
 
+@pytest.mark.trains
 def test_a_run_that_is_removed_does_not_advise_to_resume(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def interrupt_instead(*_: object) -> None:
         signal.raise_signal(signal.SIGINT)
@@ -97,6 +99,7 @@ KINDS = [
 ]
 
 
+@pytest.mark.trains
 def test_while_training(tmp_path: Path) -> None:
     def one(n: int, number: signal.Signals, times: int, group: bool) -> None:
         directory = tmp_path / str(n)
@@ -126,6 +129,7 @@ def test_while_saving(tmp_path: Path) -> None:
     at_once(one, [(n, *kind) for n, kind in enumerate(KINDS[1:3])])
 
 
+@pytest.mark.trains
 @pytest.mark.quiet
 def test_while_a_step_takes_long(tmp_path: Path) -> None:
     """A rollout would last a minute: it is not waited for, but what was trained is kept."""
@@ -146,6 +150,7 @@ def test_while_a_step_takes_long(tmp_path: Path) -> None:
     at_once(one, [(1, signal.SIGTERM, 1, 0.2)])  # while the run waits for its workers to write a checkpoint
 
 
+@pytest.mark.trains
 def test_parent_killed(tmp_path: Path) -> None:
     process = begin(tmp_path / "r", "--update", "sync")
     Live(process.pid, tmp_path / "r").steps_reach(1000)

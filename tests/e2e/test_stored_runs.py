@@ -65,6 +65,7 @@ def checkout(commit: str, place: Path) -> Path:
     return place / "src"
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("commit", RELEASED)
 def test_they_evaluate_and_replay_as_with_the_commit_that_stored_them(commit: str, tmp_path: Path) -> None:
@@ -90,6 +91,7 @@ def test_they_evaluate_and_replay_as_with_the_commit_that_stored_them(commit: st
         assert (again.identical, again.compared_with_checkpoint, again.checkpoints >= 2) == (True, True, True), name
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=5)
 @pytest.mark.parametrize("run", RUNS, ids=lambda run: f"{run.parent.name}-{run.name}")
 def test_it_is_resumed_exported_and_reported(run: Path, tmp_path: Path) -> None:
@@ -110,12 +112,14 @@ def test_it_is_resumed_exported_and_reported(run: Path, tmp_path: Path) -> None:
     assert stored.name in report([stored]).read_text()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("file", sorted(DATA.glob("runs-*/*.safetensors")), ids=lambda file: file.stem)
 def test_a_stored_policy_file_acts_as_its_run(file: Path, tmp_path: Path) -> None:
     stored = copied(file.with_suffix(""), tmp_path)
     assert ss.evaluate(file, episodes=3).returns == ss.evaluate(stored, episodes=3).returns
 
 
+@pytest.mark.heavy
 @pytest.mark.skipif(get_library() is None, reason="only the kernels give the same bits on every CPU")
 @pytest.mark.parametrize("name", ["car-counts", "pendulum-rounds"])
 def test_a_stored_run_of_the_kernels_replays(name: str, tmp_path: Path) -> None:
@@ -161,6 +165,7 @@ def test_a_run_of_a_newer_format_is_rejected_in_one_line(tmp_path: Path) -> None
         assert len(str(e.value).splitlines()) == 1
 
 
+@pytest.mark.trains
 def test_a_replay_that_differs_names_the_other_machine_first(tmp_path: Path) -> None:
     run = ss.train("CartPole-v1", total_steps=300, workers=1, run=tmp_path / "run", show="none").directory
     (part,) = json.loads((run / "parts.json").read_text())

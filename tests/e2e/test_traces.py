@@ -117,6 +117,7 @@ KINDS: list[tuple[dict[str, Any], set[str], set[str]]] = [  # options, and what 
 ]
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(("options", "workers", "hub"), KINDS, ids=[next(iter(k[0].values())) for k in KINDS])
 def test_every_rule_and_topology_can_be_seen(tmp_path: Path, options: Any, workers: set[str], hub: set[str]) -> None:
     run = train(

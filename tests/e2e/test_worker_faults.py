@@ -106,6 +106,7 @@ def stop_where(live: Live, pid: int, there: Callable[[], bool], what: str) -> No
     until(stopped, 60, every=0, what=what)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("rule", ["lock", pytest.param("sync", marks=pytest.mark.slow)])
 @pytest.mark.quiet
 def test_killed_and_stopped_workers_are_replaced_and_nothing_is_lost(rule: str, slow: Path) -> None:
@@ -193,6 +194,7 @@ def test_whole_run_stopped_and_continued_loses_no_worker(slow: Path) -> None:
 # -- environments that hang, raise or end the process ------------------------------------------------
 
 
+@pytest.mark.trains
 @pytest.mark.quiet
 def test_hanging_environment(tmp_path: Path) -> None:
     run = train(
@@ -226,6 +228,7 @@ def test_hanging_construction(tmp_path: Path) -> None:
     assert "bad_envs.py" in str(run.error)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("fault", "words"),
     [
@@ -270,6 +273,7 @@ def test_exception_reaches_the_terminal(tmp_path: Path) -> None:
     assert not (tmp_path / "r").exists()  # no step was learned from
 
 
+@pytest.mark.trains
 def test_ends_of_the_process_are_named(tmp_path: Path) -> None:
     """A library calls exit(3), then exit(0), then crashes: each is an end that was not asked for."""
     run = train(
@@ -290,6 +294,7 @@ def test_ends_of_the_process_are_named(tmp_path: Path) -> None:
         assert word in text
 
 
+@pytest.mark.trains
 def test_environment_that_raises_once_is_recreated(tmp_path: Path) -> None:
     kwargs = {"fault": "raise", "marker": str(tmp_path / "once")}
     run = train(tmp_path / "r", **BAD, env_kwargs=kwargs, total_steps=400, backend="thread", **WHOLE)
@@ -302,6 +307,7 @@ def test_environment_that_raises_once_is_recreated(tmp_path: Path) -> None:
     assert "boom at step 7" in line["message"]
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(("fault", "said"), [("raise", "boom"), ("segfault", "did not finish"), ("nan reward", "NaN")])
 def test_a_fault_in_random_play_is_a_warning(fault: str, said: str, tmp_path: Path) -> None:
     run = train(tmp_path / "r", **BAD, env_kwargs={"fault": fault, "marker": str(tmp_path / "m")}, total_steps=400)
@@ -313,6 +319,7 @@ def test_a_fault_in_random_play_is_a_warning(fault: str, said: str, tmp_path: Pa
 # -- numbers that are none ---------------------------------------------------------------------------
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("fault", ["nan reward", "inf reward", "nan observation"])
 def test_not_finite_once(fault: str, tmp_path: Path) -> None:
     kwargs = {"fault": fault, "at": 20, "marker": str(tmp_path / "once")}  # at the end of an episode
@@ -341,6 +348,7 @@ def test_not_finite_once(fault: str, tmp_path: Path) -> None:
     assert all(np.isfinite(a).all() for a in load_file(weights).values())
 
 
+@pytest.mark.trains
 def test_not_finite_for_ever(tmp_path: Path) -> None:
     run = train(
         tmp_path / "r",

@@ -47,6 +47,7 @@ def scripted(step: Any, init: Any = lambda self: None, close: Any = lambda self:
     return Scripted
 
 
+@pytest.mark.trains
 def test_no_two_environments_sample_the_same_numbers(tmp_path: Path) -> None:
     def sample(env: Any) -> dict[str, float]:
         return {"numpy": np.random.rand(), "python": random.random(), "own": env.own["rng"].random()}  # noqa: NPY002
@@ -88,6 +89,7 @@ class Shop(gym.Env):
 """
 
 
+@pytest.mark.trains
 def test_the_workers_have_the_settings_of_the_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "my_shop.py").write_text(SHOP)
     (tmp_path / "shop_settings.py").write_text("tax = 0")
@@ -116,6 +118,7 @@ def test_failures_are_limited_as_a_rate_and_retries_wait(monkeypatch: pytest.Mon
     assert 30 < sum(slept) < 60
 
 
+@pytest.mark.trains
 def test_subprocesses_end_with_a_crashed_worker_and_a_stop_closes_within_a_step(tmp_path: Path) -> None:
     def start(env: Any) -> Any:
         program = subprocess.Popen(["sleep", "100"])
@@ -151,6 +154,7 @@ def test_only_a_single_step_can_hang(tmp_path: Path) -> None:
     assert ss.train(env, run=tmp_path, limits=limits, **options).steps == 12
 
 
+@pytest.mark.trains
 def test_errors_name_the_way_to_a_debugger_and_to_the_right_thread(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -180,6 +184,7 @@ ss.train(make, total_steps=400, backend="thread", workers=1, limits={"hang_secon
     assert (done.returncode, "12345" in done.stdout) == (0, True), done.stderr
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("kind", ["factory", "sync", "async"])
 def test_a_vectorized_environment_trains(kind: str, tmp_path: Path) -> None:

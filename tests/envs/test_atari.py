@@ -72,6 +72,7 @@ def _closed(monkeypatch):
 # -- observations ----------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("form", FORMS)
 def test_an_observation_is_the_last_one_and_a_frame(form):
     env = rows(max_frames=80, **FORMS[form])
@@ -82,6 +83,7 @@ def test_an_observation_is_the_last_one_and_a_frame(form):
     assert steps[-1].obs.max() > 200
 
 
+@pytest.mark.heavy
 @BOTH
 @pytest.mark.parametrize(
     ("options", "shape", "channels"),
@@ -101,6 +103,7 @@ def test_other_shapes(form, options, shape, channels):
         assert not np.array_equal(frame[0], frame[1])
 
 
+@pytest.mark.heavy
 def test_the_stack_when_rows_start_at_any_time():
     rng = np.random.default_rng(0)
     for frames in (1, 4, 20):
@@ -115,6 +118,7 @@ def test_the_stack_when_rows_start_at_any_time():
             np.testing.assert_array_equal(got, expected)
 
 
+@pytest.mark.heavy
 @BOTH
 def test_observations_are_the_callers_own(form):
     plain, spoilt = rows(**FORMS[form]), rows(**FORMS[form])
@@ -126,6 +130,7 @@ def test_observations_are_the_callers_own(form):
         b[:] = 9
 
 
+@pytest.mark.heavy
 def test_native_and_wrapped_atari_give_the_same_observations():
     """Without no-ops and sticky actions nothing is random, and all frames are equal."""
     native, wrapped = (rows(noop_max=0, **options) for options in FORMS.values())
@@ -147,6 +152,7 @@ def test_native_and_wrapped_atari_give_the_same_observations():
 # -- ends ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 @BOTH
 def test_a_time_limit_is_a_truncation(form):
     env = rows(max_frames=40, noop_max=0, **FORMS[form])
@@ -161,11 +167,13 @@ def test_a_time_limit_is_a_truncation(form):
     assert not np.array_equal(steps[9].obs, obs)
 
 
+@pytest.mark.heavy
 def test_the_limit_need_not_be_a_multiple_of_the_skip():
     _, steps = play(rows(max_frames=42), 12)
     assert [bool(s.truncated.all()) for s in steps] == [t == 10 for t in range(12)]
 
 
+@pytest.mark.heavy
 @BOTH
 def test_a_finished_game_is_a_termination(form):
     env = rows(BREAKOUT, noop_max=0, **FORMS[form])
@@ -181,6 +189,7 @@ def test_a_finished_game_is_a_termination(form):
         assert after.reward[b] == 0
 
 
+@pytest.mark.heavy
 def test_collected_rollouts_count_steps_and_episodes():
     c = collector(rows(max_frames=40), 33)
     rollout = c.collect(0, lambda: False)
@@ -190,6 +199,7 @@ def test_collected_rollouts_count_steps_and_episodes():
     assert not rollout.has_bootstrap.any()  # the final observation is the next row's
 
 
+@pytest.mark.heavy
 def test_rewards_are_the_score():
     _, steps = play(rows("ALE/MsPacman-v5"), 100)
     rewards = {float(r) for s in steps for r in s.reward}
@@ -200,6 +210,7 @@ def test_rewards_are_the_score():
 # -- lives -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 def test_a_lost_life_is_terminal_while_the_game_continues():
     whole, lives = rows(BREAKOUT, seed=3), rows(BREAKOUT, seed=3, episodic_life=True)
     obs, games = play(whole, 300, fire=True)
@@ -246,6 +257,7 @@ def test_a_seed_gives_the_same_games(options):
     assert not np.array_equal(first[:, 0], first[:, 1])
 
 
+@pytest.mark.heavy
 def test_sticky_actions_are_those_of_the_id():
     assert rows("ALE/Pong-v5").options.sticky == 0.25
     assert rows(PONG).options.sticky == 0.0
@@ -257,6 +269,7 @@ def test_sticky_actions_are_those_of_the_id():
 # -- sending and receiving -------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 def test_sending_and_receiving_is_a_step():
     one, two = rows(max_frames=40), rows(max_frames=40)
     one.reset()
@@ -272,6 +285,7 @@ def test_sending_and_receiving_is_a_step():
         two.recv()
 
 
+@pytest.mark.heavy
 def test_an_action_is_sent_once():
     env = rows()
     env.reset()
@@ -291,6 +305,7 @@ def test_an_action_is_sent_once():
 # -- replacing, failures, state --------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 @BOTH
 def test_one_row_restarts(form):
     env, other = rows(copies=3, **FORMS[form]), rows(copies=3, **FORMS[form])
@@ -309,6 +324,7 @@ def test_one_row_restarts(form):
         np.testing.assert_array_equal(step.obs[[0, 2]], other.step(action).obs[[0, 2]])
 
 
+@pytest.mark.heavy
 def test_a_replaced_row_that_ends_in_that_step():
     env = rows(max_frames=12)
     obs, steps = play(env, 2)
@@ -319,6 +335,7 @@ def test_a_replaced_row_that_ends_in_that_step():
     assert [s.valid.tolist() for s in steps[2:5]] == [[False, True], [True, False], [True, True]]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("where", ["an action", pytest.param("send", marks=pytest.mark.slow), "recv"])
 def test_all_rows_are_recreated_where_one_raises(where):
     env = rows(failures=1)
@@ -345,6 +362,7 @@ def test_all_rows_are_recreated_where_one_raises(where):
         broken_step()
 
 
+@pytest.mark.heavy
 def test_wrappers_continue_from_a_saved_state_and_the_native_form_does_not():
     native = rows()
     native.reset()
@@ -364,6 +382,7 @@ def test_wrappers_continue_from_a_saved_state_and_the_native_form_does_not():
 # -- options and names -----------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("options", "said"),
     [
@@ -390,12 +409,14 @@ def test_invalid_options(options, said):
     assert said in str(e.value)
 
 
+@pytest.mark.heavy
 def test_wrappers_need_opencv(monkeypatch):
     monkeypatch.setitem(sys.modules, "cv2", None)
     with pytest.raises(ConfigError, match="pip install opencv-python-headless"):
         rows(wrappers=True)
 
 
+@pytest.mark.heavy
 def test_what_only_one_form_can_do():
     assert rows(full_action_space=True).head.sizes == rows(full_action_space=True, wrappers=True).head.sizes == (18,)
     plain, fired = (rows(BREAKOUT, 1, noop_max=0, fire_reset=f) for f in (False, True))
@@ -411,6 +432,7 @@ def test_what_only_one_form_can_do():
     assert pictured.envs[0].render().shape == (210, 160, 3)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", ["ALE/Pong-v5", PONG, "ale_py:ALE/Pong-v5"])
 def test_names_that_are_ours(name):
     assert atari.owns(name)
@@ -422,11 +444,13 @@ def test_names_that_are_ours(name):
     env.close()  # no harm
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", ["CartPole-v1", "Pong-v4", "PongNoFrameskip-v0", "other:ALE/Pong-v5", object])
 def test_names_that_are_not(name):
     assert not atari.owns(name)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("name", "near"),
     [
@@ -446,6 +470,7 @@ def test_an_unknown_game_names_near_ones(name, near, capsys, tmp_path, monkeypat
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", ["ALE/Pong-v5", PONG, "ale_py:ALE/Pong-v5"])
 def test_without_ale_py_one_line_says_what_to_install(name, monkeypatch, capsys, tmp_path):
     import gymnasium
@@ -473,6 +498,7 @@ def test_without_ale_py_one_line_says_what_to_install(name, monkeypatch, capsys,
     assert "slipstream-rl[atari]" in capsys.readouterr().out
 
 
+@pytest.mark.heavy
 def test_games_are_listed():
     found = {e["id"]: e for e in catalogue.list_environments()}
     for name in ("ALE/Pong-v5", PONG):
@@ -482,12 +508,14 @@ def test_games_are_listed():
     assert [c["ok"] for c in doctor.examine() if c["name"] == "extra atari"] == [True]
 
 
+@pytest.mark.trains
 def test_a_run(tmp_path, capsys):
     arguments = ["ALE/Pong-v5", "--backend", "thread", "--workers", "1", "--copies", "2", "--total-steps", "100"]
     assert cli.run(["train", *arguments, "--run", str(tmp_path / "r"), "--env-kwargs", "{size: 42}"]) == 0
     assert capsys.readouterr().out
 
 
+@pytest.mark.heavy
 def test_returns_are_of_the_game_and_rewards_learned_from_are_clipped():
     """Scores of all lives together are reported, raw; what is learned from is clipped, and ends with each life."""
     from functools import partial

@@ -258,6 +258,7 @@ def test_what_was_seen_is_not_changed_by_the_next_step():
 # -- what is allowed -------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("name", "steps"), [(TTT, 220), (FOUR, 160), (DOTS, 100), ("openspiel:backgammon", 40)])
 def test_masks_are_the_allowed_actions_over_100_000_moves(name, steps):
     """256 games at random: 520 steps of the four together, of which a tenth are resets."""
@@ -367,6 +368,7 @@ def test_openings_are_sampled_at_random():
 # -- saving, restoring, replacing ------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", SOME)
 def test_restored_games_continue_bit_for_bit(tmp_path, name):
     need(name)

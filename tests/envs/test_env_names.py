@@ -85,6 +85,7 @@ def test_ids_of_a_family_are_known_whatever_their_case() -> None:
     assert families.find_package("CartPole-v1") == ""
 
 
+@pytest.mark.heavy
 def test_robotics_says_nothing_of_its_adroit_hands_to_others() -> None:
     pytest.importorskip("gymnasium_robotics")
     ours = "from slipstream.envs.gym import find; find('{}')"

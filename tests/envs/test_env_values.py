@@ -40,6 +40,7 @@ VALUES = st.recursive(
 IMAGE = spaces.Box(0, 255, (8, 6, 3), np.uint8)
 
 
+@pytest.mark.heavy
 @given(VALUES)
 def test_an_argument_comes_back_with_its_type_from_yaml_and_json(value: Any) -> None:
     plain = {"value": arguments.encode(value)}
@@ -139,6 +140,7 @@ def test_the_outermost_compute_reward_gets_goals_as_they_were_observed(goal: Any
     assert goals.compute_rewards(goals.get_achieved(rows), goals.get_desired(rows)).tolist() == expected
 
 
+@pytest.mark.trains
 def test_relabelled_rewards_use_the_info_of_their_own_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     from slipstream.training.features.hindsight.relabelling import Hindsight
 

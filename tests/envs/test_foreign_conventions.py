@@ -34,6 +34,7 @@ class Doors(gym.vector.VectorEnv):
         return self.time[:, None] + 0, reward, last < 0, last == 3, info
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(("key", "tensors"), [("final_obs", False), ("final_observation", True)])
 def test_a_vector_env_keeps_the_first_step_of_its_episodes(tmp_path: Path, key: str, tensors: bool) -> None:
     options = {"env_kwargs": {"key": key, "tensors": tensors}, "total_steps": 500, "workers": 1, "backend": "thread"}
@@ -58,6 +59,7 @@ def test_the_mask_of_a_wrapper_wins() -> None:
     assert masks == [[False, True]] * 10
 
 
+@pytest.mark.trains
 def test_the_plain_eval_callback_asks_for_no_mask_and_returns_are_raw() -> None:
     pytest.importorskip("stable_baselines3")
     envs = sb3.VecNormalize(sb3.make_vec_env(lambda: gym.wrappers.TransformReward(Remasked(Match()), lambda _: 500)))

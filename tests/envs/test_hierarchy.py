@@ -80,6 +80,7 @@ class Finger(gym.ObservationWrapper[Any, Any, Any]):
         return {"observation": observation[:2], "achieved_goal": tip, "desired_goal": observation[4:6]}
 
 
+@pytest.mark.heavy
 @pytest.mark.skipif(find_library("EGL") is None, reason="MuJoCo draws by EGL where there is no display")
 def test_the_subgoal_is_in_the_image() -> None:
     """In a process of its own: MuJoCo reads once how it is to draw."""
@@ -150,6 +151,7 @@ def test_steps_of_a_waiting_agent_are_not_counted() -> None:
     assert [episode[:2] for episode in steps[4].over if episode[2] == 0] == [(0.0, 5)] * 2
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("algorithm", ["a3c", "appo", "td3"])
 def test_a_run_is_replayed_and_resumed(algorithm: str, tmp_path: Path) -> None:
@@ -223,6 +225,7 @@ def test_the_low_level_of_the_best_policy_learns_on(tmp_path: Path) -> None:
     assert not np.array_equal(before, after)
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize(
     ("options", "words"),
@@ -306,6 +309,7 @@ def test_a_run_learns_on_both_levels(tmp_path: Path) -> None:
     assert found.success_rate == pytest.approx(found.mean)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("options", "words"),
     [

@@ -47,6 +47,7 @@ def test_nested_numbers_and_last_infos_in_every_autoreset_mode(kind: str) -> Non
     assert last.last_infos == {i: {"terms": {"fuel": {"left": -2}}, "total": 3 * i, "why": "done"} for i in (0, 1)}
 
 
+@pytest.mark.trains
 def test_episodes_carry_their_info_and_too_many_names_are_reported(tmp_path: Path) -> None:
     seen: list[ss.Episode] = []
     options: dict[str, Any] = {"env_kwargs": {"names": 1_000}, "workers": 1, "show": "none"}

@@ -171,6 +171,7 @@ def test_a_teleported_agent_stays_the_agent() -> None:
         env.close()
 
 
+@pytest.mark.trains
 def test_an_episode_without_agents_is_rejected(tmp_path: Path) -> None:
     env = rows("sumo:grid", **{**SMALL, "controlled": 0})
     try:
@@ -309,6 +310,7 @@ def test_files_of_the_user(files: dict[str, Path], tmp_path: Path) -> None:
         rows(f"sumo:{net}", routes=str(strange))
 
 
+@pytest.mark.trains
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("algorithm", ["dqn", pytest.param("ppo", marks=pytest.mark.slow)])
 def test_a_run_is_replayed_resumed_and_evaluated(algorithm: str, tmp_path: Path) -> None:

@@ -63,6 +63,7 @@ def test_a_wrapper_that_adds_the_rewards_up_makes_one_agent(exclusive: bool) -> 
         assert isinstance(made, Agents) == several
 
 
+@pytest.mark.trains
 def test_they_learn(tmp_path: Path) -> None:
     run = ss.train(Echo, total_steps=6_000, workers=1, backend="thread", run=tmp_path / "r", show="none")
     assert ss.evaluate(run, 10).agents == {"agent_0": 4, "agent_1": 8}

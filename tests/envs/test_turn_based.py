@@ -177,6 +177,7 @@ def test_every_sequential_game_of_openspiel_is_played() -> None:
     assert isinstance(rows(str(e.value).split()[-1]), Turns)
 
 
+@pytest.mark.heavy
 def test_the_seed_decides_every_kind_of_chance() -> None:
     pyspiel = pytest.importorskip("pyspiel")
     from slipstream.envs.turn_based import spiel

@@ -337,6 +337,7 @@ def test_the_ratio_by_hand(table):
     assert (limiter.count_allowed_updates(), limiter.must_actors_wait()) == (1, False)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("faster", ["actors", "learner"])
 def test_the_faster_side_waits(table, faster):
     t = table(actors=2, start=20, ratio=8.0, rows=100, total=10**6)
@@ -448,6 +449,7 @@ def at_work(pool, table, *bodies):
         f.result(60)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("width", "rows", "wanted"), [pytest.param(1, 512, 400, marks=pytest.mark.slow), (500, 256, 200)]
 )
@@ -536,6 +538,7 @@ def kill_writers(path, T, B, width, kills, longest):
     return found
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("width", "T", "rows", "kills"), [pytest.param(1, 4, 200, 60, marks=pytest.mark.slow), (2000, 16, 100, 40)]
 )

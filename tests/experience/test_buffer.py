@@ -419,6 +419,7 @@ def test_a_buffer_of_another_layout_is_rejected(memory):
     assert not refill(m.store, describe(m.row, 1), {})
 
 
+@pytest.mark.heavy
 @given(
     seed=st.integers(0, 2**31),
     before=st.integers(1, 4),

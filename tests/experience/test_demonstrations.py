@@ -67,6 +67,7 @@ def test_actions_are_encoded_as_they_are_decoded(space: Any) -> None:
     np.testing.assert_allclose(kind.decode(kind.encode(taken)), taken, atol=1e-5)
 
 
+@pytest.mark.trains
 def test_a_run_learns_from_another_and_is_replayed(tmp_path: Path) -> None:
     options: dict[str, Any] = {"workers": 1, "show": "none", "net": {"hidden": (32, 32)}}
     recall: dict[str, Any] = {"start": 100, "batch": 32, "updates_per_step": 0.5}

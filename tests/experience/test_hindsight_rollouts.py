@@ -100,6 +100,7 @@ def trained(algorithm: str, steps: int, place: Path, normalized: bool = False) -
     return ss.train(ENV, algorithm=algorithm, run=place / "r", total_steps=steps, algo=algo, **more)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("algorithm", ["impala", pytest.param("a3c", marks=pytest.mark.slow)])
 def test_steps_are_counted_once_and_the_run_is_replayed(algorithm: str, tmp_path: Path) -> None:
     run = trained(algorithm, 2_000, tmp_path, normalized=True)
@@ -113,6 +114,7 @@ def test_bits_are_flipped(algorithm: str, tmp_path: Path) -> None:
     assert (ss.evaluate(trained(algorithm, 50_000, tmp_path), episodes=50).success_rate or 0) > 0.7
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("env", "options", "said"),
     [
@@ -128,6 +130,7 @@ def test_incompatible_options(env: str, options: dict[str, Any], said: str, tmp_
         ss.train(env, run=tmp_path / "r", algorithm="a3c", total_steps=100, **settings)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(("env", "option"), [(ENV, "bits"), ("slipstream/Catch-v0", "games")])
 def test_sizes_that_cannot_be_are_rejected(env: str, option: str, tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=f"env_kwargs.{option}: 0 is too small; the minimum is 1"):

@@ -273,6 +273,7 @@ def test_the_wrong_rollout_is_never_sent_or_taken(table):
         t.rings[0].receive(2)
 
 
+@pytest.mark.heavy
 @settings(max_examples=60)
 @given(
     st.integers(1, 4),

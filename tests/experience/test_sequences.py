@@ -40,6 +40,7 @@ def learned(world: World, t: int, b: int, chain: Chain, n: int, end: int) -> lis
     return found[chain.burn_in :]
 
 
+@pytest.mark.heavy
 @given(
     T=st.sampled_from([1, 3, 8]),
     seed=st.integers(0, 2**31),

@@ -46,6 +46,7 @@ def test_it_changes_a_run_and_survives_a_resume(tmp_path: Path) -> None:
     assert ss.replay(whole).identical
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("fraction", [-0.1, 1.0, float("nan")])
 def test_other_values_than_fractions_are_refused(fraction: float, tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match="correlated_noise"):

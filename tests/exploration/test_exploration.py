@@ -160,6 +160,7 @@ def test_a_restored_collector_keeps_its_episodic_visits() -> None:
     assert (then.reward == 0).any(), "somebody has come back"
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("update", ["lock", *(pytest.param(r, marks=pytest.mark.slow) for r in ("server", "hogwild"))])
 def test_a_treasure_is_found_that_chance_does_not_find(update: str, tmp_path: Path) -> None:
     """In 2,500 episodes, where chance takes 4,096 on average for each time; and the run can be executed again."""
@@ -187,6 +188,7 @@ def of_one_hot(places: NDArray[np.int64], width: int) -> Any:
     return np.eye(width, dtype=np.float32)[places]
 
 
+@pytest.mark.heavy
 def test_trained_states_lose_their_novelty() -> None:
     """Errors fall where the network has learned to foretell, and stay where it has not."""
     torch.manual_seed(0)
@@ -260,6 +262,7 @@ def test_a_state_revisited_in_the_episode_earns_no_bonus() -> None:
     assert 0 < moments[1] < 0.01, "six observations move the mean of thousands only a little"
 
 
+@pytest.mark.heavy
 def test_an_ensemble_agrees_on_what_it_has_seen() -> None:
     """Members begin a deviation of about 1 apart everywhere; learning the same target brings them together."""
     torch.manual_seed(0)
@@ -302,6 +305,7 @@ def test_ucb_selects_optimistic_actions() -> None:
     assert (selector.bonus, selector.taken) == (pytest.approx(1.0), 3)
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(
     ("algorithm", "explore"),

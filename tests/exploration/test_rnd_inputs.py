@@ -76,6 +76,7 @@ class Noise(gym.Env[Any, Any]):
         return np.float32(self.unit * (3 + self.np_random.normal(size=3))), 0.0, False, False, {}
 
 
+@pytest.mark.trains
 def test_the_prediction_error_does_not_depend_on_units(tmp_path: Path) -> None:
     small, large = (first_error(Noise, tmp_path / str(unit), env_kwargs={"unit": unit}) for unit in (1e-3, 1e3))
     assert small == pytest.approx(large, rel=1e-3)

@@ -89,6 +89,7 @@ def configured(env: Any, **options: Any) -> Run:
     return plan_for("mine", options, found).run
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_an_lstm_is_chosen_where_history_predicts_more(seed: int) -> None:
@@ -99,6 +100,7 @@ def test_an_lstm_is_chosen_where_history_predicts_more(seed: int) -> None:
     assert [configured(lambda: Recall(3), **o).net.core for o in ({}, {"net": {"core": "none"}})] == ["lstm", "none"]
 
 
+@pytest.mark.heavy
 def test_only_the_class_of_a_steps_cost_is_taken_from_the_clock() -> None:
     quick, slower, slow = (facts(lambda p=p: Recall(2, p), total_steps=6_000) for p in (0, 3e-4, 0.02))
     assert (quick.hidden, quick.returns, quick.expensive) == (slower.hidden, slower.returns, False)
@@ -128,6 +130,7 @@ def test_a_bonus_that_no_episode_ends_falls_to_0_within_the_budget() -> None:
     assert bonuses == [2, 2, 1, 0, 0]
 
 
+@pytest.mark.heavy
 def test_a_few_fixed_costs_in_repeating_states_bring_a_bonus_until_the_goal_is_found() -> None:
     def cliff() -> gym.Env:
         return gym.make("CliffWalking-v1", max_episode_steps=100)
@@ -164,6 +167,7 @@ def test_mountain_car_is_solved() -> None:
     assert ss.evaluate(ss.train("MountainCar-v0", total_steps=120_000, show="none"), 20).mean > -140
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [{"workers": 1}, {"workers": 2}, {"workers": 2, "update": "server"}], ids=str)
 def test_the_learning_rate_follows_the_kl_divergence_and_is_replayed(options: dict[str, Any]) -> None:
@@ -176,6 +180,7 @@ def test_the_learning_rate_follows_the_kl_divergence_and_is_replayed(options: di
         assert checkpoint.load_newest(run.directory).arrays["optimizer.rate_factor"][0] == 1
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [{"workers": 1}, {"workers": 2}, {"workers": 2, "update": "server"}], ids=str)
 def test_a_longer_schedule_raises_the_learning_rate_gradually_and_is_replayed(options: dict[str, Any]) -> None:
@@ -233,6 +238,7 @@ def test_a_grid_of_few_distinct_bytes_holds_categories(values: Any, torso: str) 
     assert configured(make, net={"torso": "small"}).net.torso == "small"
 
 
+@pytest.mark.heavy
 def test_a_wrapper_with_statistics_of_its_own_is_named() -> None:
     def make() -> gym.Env:
         return gym.wrappers.NormalizeObservation(Valve())
@@ -274,6 +280,7 @@ class Alternate(gym.Env):
         return 0, reward, False, self.time == 30, {}
 
 
+@pytest.mark.trains
 def test_a_deterministic_policy_in_a_loop_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
     options = {"total_steps": 2_000, "workers": 1, "net.core": "none", "evaluate_every": 2_000}
     run = ss.train(Alternate, show="none", **options)

@@ -23,6 +23,7 @@ DISCRETE = ["", "dqn", "nstep_q"]
 STEPS = {"sac": 1_800, "td3": 1_800, "tqc": 1_800, "dqn": 4_000, "": 4_000, "appo": 4_000}
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(
     ("algorithm", "discrete"), [*((a, False) for a in CONTINUOUS), *((a, True) for a in DISCRETE)], ids=str
@@ -123,6 +124,7 @@ def test_presets_can_be_ignored_and_are_for_ids_only() -> None:
     assert ss.check_env(fetcher, seed=np.int64(1)).config["algorithm"] == "ppo"
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("level", [None, 1])
 def test_a_run_that_stays_at_random_play_says_so(level: int | None, capsys: pytest.CaptureFixture[str]) -> None:

@@ -98,6 +98,7 @@ class Calls(Signal):
         )
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("agent_id", [True, False])
 def test_one_network_can_tell_its_agents_apart_by_their_number(agent_id: bool, tmp_path: Path) -> None:

@@ -52,6 +52,7 @@ def case(kind: str, T: int, B: int, seed: int, rate: float) -> tuple[LSTM | Atte
     return core, torch.randn(T, B, 5), state.detach(), torch.rand(T, B) < rate
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=3)
 @pytest.mark.parametrize("kind", CORES)
 @given(

@@ -177,6 +177,7 @@ def test_parameters_and_gradients_stay_in_the_flat_vector(name: str) -> None:
 # -- bfloat16 ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("core", ["none", "lstm", "attention"])
 @pytest.mark.parametrize("torso", ["nature", "impala", "mlp"])
 def test_bfloat16_learns_nearly_the_same(torso: str, core: str) -> None:

@@ -166,6 +166,7 @@ def assert_acting_is_learning(policy, path, obs, state=None, starts=None, chunk=
     np.testing.assert_allclose(acted[2], state, atol=1e-5)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("path", PATHS.values(), ids=PATHS)
 def test_recurrent_acting_equals_learning_over_1000_steps(path):
     """Random starts, runs of starts (episodes of length 1), and rollouts that begin in mid-episode."""

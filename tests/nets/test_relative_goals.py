@@ -67,6 +67,7 @@ def test_the_normalized_offset_is_zero_at_the_goal_also_without_her() -> None:
     assert ways[1] < -1
 
 
+@pytest.mark.trains
 def test_a_run_is_replayed_and_exported(tmp_path: Path) -> None:
     net = {"hidden": (16, 16), "activation": "silu", "relative_goals": True}
     replay = {"batch": 16, "start": 100, "learners": 1}
@@ -76,6 +77,7 @@ def test_a_run_is_replayed_and_exported(tmp_path: Path) -> None:
     assert ss.export(run, TORCH_FORMAT, env=Reach).difference <= 1e-5
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(("env", "options"), [("Pendulum-v1", {}), (Reach, {"hierarchy": {"every": 5}})])
 def test_relative_goals_need_exactly_one_goal(env: Any, options: dict[str, Any], tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=r"net\.relative_goals: true is for a single agent with one MLP"):

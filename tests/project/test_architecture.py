@@ -78,6 +78,7 @@ CORE = ("experience", "rules", "training/assembly", "training/workers", "trainin
 OUTSIDE_THE_CORE = ("training/assembly/fine_tuning",)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("feature", list_feature_names())
 def test_the_core_names_no_optional_feature(feature: str) -> None:
     """The names are the feature's folder, and the options by which it is asked for."""
@@ -126,6 +127,7 @@ def imports(tree: ast.Module) -> Iterator[str]:
             yield from (f"{node.module}.{a.name}" for a in node.names)
 
 
+@pytest.mark.trains
 def test_training_never_imports_torch_in_the_parent(tmp_path: Path) -> None:
     """It would cost seconds and 150 MB, and a process with torch's threads must not be forked."""
     code = (
@@ -143,6 +145,7 @@ def test_training_never_imports_torch_in_the_parent(tmp_path: Path) -> None:
 # -- shape and documentation -------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 def test_classes_are_shallow() -> None:
     """A class of ours has at most one class of ours above it: axes are arguments, not a tree of classes."""
     seen = 0

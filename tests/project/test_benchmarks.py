@@ -63,6 +63,7 @@ def test_every_benchmark_imports(name: str, monkeypatch: pytest.MonkeyPatch) -> 
         monkeypatch.undo()
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=4)
 @pytest.mark.parametrize("name", scoring.TASKS)
 def test_the_classical_method_of_a_demanding_task_beats_its_naive_rule(name: str) -> None:

@@ -164,6 +164,7 @@ def desk(tmp_path: Path, old: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 # -- what runs ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=4)
 @pytest.mark.parametrize("page", [p for p in PAGES if commands(p) and not p.endswith(WORKED_EXAMPLES)])
 def test_commands_run(page: str, desk: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -172,6 +173,7 @@ def test_commands_run(page: str, desk: Path, capsys: pytest.CaptureFixture[str])
         assert capsys.readouterr().out.strip(), f"{command} said nothing"
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=8)
 @pytest.mark.parametrize("page", [p for p in PAGES if blocks(p, "python") and not p.endswith(WORKED_EXAMPLES)])
 def test_python_runs(page: str, desk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -189,6 +191,7 @@ def test_python_runs(page: str, desk: Path, monkeypatch: pytest.MonkeyPatch) -> 
         exec(compile(block, page, "exec"), space)
 
 
+@pytest.mark.trains
 def test_the_algorithms_of_the_worked_examples(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -210,6 +213,7 @@ def test_the_algorithms_of_the_worked_examples(
     assert listed == {f.name for f in fields(Algorithm)} - {"name"}
 
 
+@pytest.mark.trains
 def test_the_modified_ppo_minimizes_its_new_term(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     page, file = "docs/guides/modify-an-algorithm.md", tmp_path / "my_ppo.py"
     monkeypatch.chdir(tmp_path)
@@ -241,6 +245,7 @@ def test_the_guide_to_controllers_runs(tmp_path: Path, monkeypatch: pytest.Monke
     assert 60 < hottest.info_ranges["temperature"]["max"] < 65
 
 
+@pytest.mark.trains
 def test_the_tutorial_runs_and_prints_such_lines(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -271,6 +276,7 @@ def test_the_figures_of_the_readme_are_the_headlines() -> None:
     assert [row[:3] for row in rows] == [row[:3] for row in table("benchmarks/RESULTS.md", "Headlines")]
 
 
+@pytest.mark.trains
 def test_faults_are_found_as_the_page_says(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -325,6 +331,7 @@ def test_links_lead_somewhere(page: str) -> None:
             assert anchor in slugs, f"{page}: {target}"
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("page", PAGES)
 def test_files_named_exist(page: str, old: Path) -> None:
     places = (ROOT, PACKAGE, ROOT / "docs", old)
@@ -389,6 +396,7 @@ def methods() -> dict[str, set[str]]:
     return classes
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("page", PAGES)
 def test_names_of_code_exist(page: str) -> None:
     text = (ROOT / page).read_text()
@@ -408,6 +416,7 @@ def table(page: str, heading: str) -> list[list[str]]:
     return [[cell.strip().strip("`") for cell in row.strip().removeprefix("|").split("|")] for row in rows]
 
 
+@pytest.mark.trains
 def test_metrics_are_those_of_the_code(tmp_path: Path, old: Path) -> None:
     rows = table("docs/guides/logging.md", "Metrics")
     described = [row[0] for row in rows]
@@ -446,6 +455,7 @@ def test_metrics_are_those_of_the_code(tmp_path: Path, old: Path) -> None:
     assert tags == TAGS
 
 
+@pytest.mark.trains
 def test_the_run_directory_is_as_described(old: Path) -> None:
     described = [row[0] for row in table("docs/guides/runs.md", "The run directory")]
     there = {p.name + ("/" if p.is_dir() else "") for p in old.iterdir() if not p.name.startswith(".")}

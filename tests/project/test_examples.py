@@ -55,6 +55,7 @@ def test_every_example_is_run_by_a_test() -> None:
         assert f"Run it with: python examples/{name}" in module.split('"""')[1], f"{name} does not say how to run it"
 
 
+@pytest.mark.trains
 def test_train_and_use(tmp_path: Path) -> None:
     said = script("train_and_use.py", tmp_path, "--total-steps", "8000", "--run", "one")
     steps = int(re.search(r"trained for (\d+) steps", said)[1])
@@ -183,6 +184,7 @@ def test_oracle_settings_are_the_preset() -> None:
             assert getattr(theirs, name) == getattr(ours.algo, name), name
 
 
+@pytest.mark.heavy
 def test_one_worker_matches_the_oracle_action_by_action(tmp_path: Path, oracle: Any) -> None:
     updates, model = oracle
     base = run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")})

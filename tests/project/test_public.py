@@ -164,6 +164,7 @@ def test_fields_keep_their_positions(name: str, before: list[str]) -> None:
     assert positions()[name][: len(before)] == before
 
 
+@pytest.mark.heavy
 @offered_in("flags")
 def test_flags(name: str, before: list[str]) -> None:
     """The help of `train` leaves out some of its flags, so its parser is asked."""

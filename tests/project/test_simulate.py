@@ -103,6 +103,7 @@ def test_sync_pays_for_every_gradient_of_the_mean() -> None:
     assert o.steps_per_second == pytest.approx(11 * 100 / (6.3 * MS), rel=0.01)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("cores", [1, 2, 8, 64])
 def test_hogwild_is_linear_up_to_the_cores(cores: int) -> None:
     for workers in (1, cores // 2 or 1, cores, 2 * cores, 5 * cores):
@@ -168,6 +169,7 @@ def test_a_free_core_takes_over_late(settle: float) -> None:
     assert ends == {0: pytest.approx(4, abs=0.01), 1: pytest.approx(1), 2: pytest.approx(3 + settle, abs=0.01)}
 
 
+@pytest.mark.heavy
 def test_server_is_bound_by_its_own_work_and_by_its_link() -> None:
     costs = replace(COSTS, poll=0.01 * MS)
     o = run("server", 100, costs=costs)

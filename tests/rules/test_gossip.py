@@ -72,6 +72,7 @@ def test_a_run_continues_with_other_workers_and_is_replayed(tmp_path: Path) -> N
     assert replay(tmp_path / "r").identical
 
 
+@pytest.mark.trains
 def test_one_worker_is_as_under_lock(tmp_path: Path) -> None:
     options: dict[str, Any] = {"workers": 1, "copies": 2, "total_steps": 1000, "show": "none"}
     runs = [ss.train("CartPole-v1", update=rule, run=tmp_path / rule, **options) for rule in ("lock", "gossip")]

@@ -353,6 +353,7 @@ def test_the_learning_rate_is_that_of_the_global_steps(table):
 # -- many processes ------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("name", RULES)
 def test_workers_in_processes(name, shared, family):
@@ -414,6 +415,7 @@ def test_workers_in_threads(name, shared):
         assert (store.current.weights == -RATE * version).all()
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(("name", "kills", "alone"), [("lock", 30, True), ("lock", 6, False), ("sync", 6, False)])
 def test_workers_killed_in_their_push(name, kills, alone, shared, family):

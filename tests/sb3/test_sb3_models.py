@@ -50,6 +50,7 @@ def test_the_arguments_and_defaults_are_those_of_the_library(name: str) -> None:
     assert positional == list(theirs)[: len(positional)]
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("name", NAMES)
 def test_learn_save_load_and_learn_again(name: str) -> None:
@@ -68,6 +69,7 @@ def test_learn_save_load_and_learn_again(name: str) -> None:
     assert (options(loaded).algo.gamma, options(loaded).net.hidden) == (0.9, (16,))
 
 
+@pytest.mark.trains
 def test_learn_continues_one_run() -> None:
     model = small("PPO", learning_rate=lambda left: 1e-3 * left**2, tensorboard_log="logs").learn(256)
     assert learning_rate(options(model).algo, 128, 256) == pytest.approx(2.5e-4)
@@ -80,6 +82,7 @@ def test_learn_continues_one_run() -> None:
     assert list(Path("logs/PPO_1").rglob("*tfevents*"))
 
 
+@pytest.mark.trains
 def test_ppo_learns_and_both_evaluations_agree() -> None:
     evaluation = pytest.importorskip("stable_baselines3.common.evaluation")
     model = sb3.PPO("MlpPolicy", sb3.make_vec_env("CartPole-v1", 2, seed=0), n_steps=256, seed=0).learn(15_000)
@@ -92,6 +95,7 @@ def test_ppo_learns_and_both_evaluations_agree() -> None:
     assert found[0][0] > 100  # an untrained policy: about 10
 
 
+@pytest.mark.trains
 def test_callbacks_evaluate_save_and_stop() -> None:
     stop = sb3.StopTrainingOnRewardThreshold(100)
     evaluation = sb3.EvalCallback(gym.make("CartPole-v1"), stop, eval_freq=1000, best_model_save_path="b", log_path="b")
@@ -103,6 +107,7 @@ def test_callbacks_evaluate_save_and_stop() -> None:
     assert ss.load(next(Path("saved").glob("rl_model_*_steps.safetensors"))).steps >= 500
 
 
+@pytest.mark.trains
 def test_hindsight_by_the_class_of_the_replay_buffer() -> None:
     kwargs = {"n_sampled_goal": 3, "goal_selection_strategy": "final"}
     model = sb3.SAC(
@@ -123,6 +128,7 @@ class Extractor(sb3.BaseFeaturesExtractor):
         return self.convolution(x).mean((2, 3))
 
 
+@pytest.mark.trains
 def test_a_feature_extractor_is_trained_and_asked_for() -> None:
     kwargs = {"features_extractor_class": Extractor, "features_extractor_kwargs": {"features_dim": 6}}
     model = sb3.PPO("CnnPolicy", "slipstream/Catch-v0", n_steps=64, policy_kwargs=kwargs, seed=0)

@@ -47,6 +47,7 @@ class Copy(gym.Env):
         return [True, False, True, False]
 
 
+@pytest.mark.trains
 def test_factories_are_called_at_once_and_changes_between_calls_arrive() -> None:
     level = "train"
     env = sb3.DummyVecEnv([lambda: Copy(level)])
@@ -61,6 +62,7 @@ def test_factories_are_called_at_once_and_changes_between_calls_arrive() -> None
     assert np.allclose(model.trained._flat.weights, before, atol=1e-8)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("name", ["A2C", "DQN"])
 def test_a_callback_sees_each_step_logs_and_stops(name: str) -> None:
     times = []
@@ -78,6 +80,7 @@ def test_a_callback_sees_each_step_logs_and_stops(name: str) -> None:
     assert "40" in [row["mine/steps"] for row in csv.DictReader(Path("logs/progress.csv").read_text().splitlines())]
 
 
+@pytest.mark.trains
 def test_the_wrappers_of_the_library_see_the_training() -> None:
     env = sb3.VecNormalize(sb3.VecFrameStack(sb3.make_vec_env("Pendulum-v1", 2, monitor_dir="logs"), 2))
     model = sb3.PPO("MlpPolicy", env, n_steps=200, **SMALL).learn(800)
@@ -87,6 +90,7 @@ def test_the_wrappers_of_the_library_see_the_training() -> None:
     assert sb3.evaluate_policy(model, env, 2)[0] < -500  # the rewards of Monitor, not the normalized ones
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("in_workers", [True, False])
 def test_ctrl_c_is_a_keyboard_interrupt_and_keeps_the_training(in_workers: bool) -> None:
     class CtrlC:
@@ -106,11 +110,13 @@ def test_ctrl_c_is_a_keyboard_interrupt_and_keeps_the_training(in_workers: bool)
     assert not np.array_equal(loaded.trained._flat.weights, before)
 
 
+@pytest.mark.trains
 def test_dqn_learns_from_the_first_step() -> None:
     model = sb3.DQN("MlpPolicy", Copy(), gamma=0.4, learning_rate=0.002, learning_starts=0, seed=0).learn(3000)
     assert model.predict(np.arange(4), deterministic=True)[0].tolist() == [0, 1, 2, 3]
 
 
+@pytest.mark.trains
 def test_action_noise_is_added_in_training_only() -> None:
     taken = []
     noise = sb3.OrnsteinUhlenbeckActionNoise(np.full(1, 9.0), np.full(1, 0.1), initial_noise=np.full(1, 9.0))
@@ -120,12 +126,14 @@ def test_action_noise_is_added_in_training_only() -> None:
     assert np.ptp(model.predict(np.zeros((20, 3), np.float32))[0]) < 1e-6
 
 
+@pytest.mark.trains
 def test_maskable_ppo_takes_only_valid_actions() -> None:
     model = sb3.MaskablePPO("MlpPolicy", env := Copy(), n_steps=64, **SMALL).learn(128)
     assert set(env.actions) == {0, 2}
     assert model.predict(0, action_masks=np.array([False, False, False, True]))[0] == 3
 
 
+@pytest.mark.trains
 def test_recurrent_ppo_carries_its_state() -> None:
     model = sb3.RecurrentPPO("MlpLstmPolicy", "Pendulum-v1", n_steps=64, policy_kwargs={"lstm_hidden_size": 8})
     obs = np.ones((1, 3), np.float32)

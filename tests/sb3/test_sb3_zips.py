@@ -18,6 +18,7 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.trains
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize(
     "title",

@@ -51,6 +51,7 @@ def test_the_scale_of_a_rare_event_stays_while_it_is_absent() -> None:
         assert merge_returns(moments, np.zeros(100)) == pytest.approx(first)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("env", "options"),
     [
@@ -93,6 +94,7 @@ def test_a_change_of_the_statistics_leaves_the_outputs(env: Callable[[], gym.Env
     np.testing.assert_allclose(new_values, values, atol=1e-3)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     "options",
     [
@@ -121,6 +123,7 @@ def test_a_clipped_observation_is_learned_from_as_the_policy_saw_it() -> None:
     assert seen.tolist() == [[15, 1], [7, 3], [-5, 1]]
 
 
+@pytest.mark.trains
 def test_a_run_that_is_resumed_under_another_rule_replays(tmp_path: Path) -> None:
     result = ss.train(Valve, run=tmp_path / "run", workers=2, update="sync", **QUICK)
     ss.resume(result.directory, total_steps=8_000, update="server", show="none")
@@ -128,6 +131,7 @@ def test_a_run_that_is_resumed_under_another_rule_replays(tmp_path: Path) -> Non
     assert ss.replay(result.directory).identical
 
 
+@pytest.mark.trains
 def test_the_horizon_says_why_it_has_no_effect(tmp_path: Path) -> None:
     result = ss.train(Valve, run=tmp_path / "run", workers=1, update="hogwild", **QUICK)
     assert (

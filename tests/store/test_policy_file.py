@@ -54,6 +54,7 @@ def test_a_file_acts_as_its_run_does(kind: str, tmp_path: Path) -> None:
     assert loaded.save(tmp_path / "b.safetensors").read_bytes() == file.read_bytes()
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("kind", ["team", "hierarchy"])
 def test_policies_of_several_networks_evaluate_as_their_run_does(kind: str, tmp_path: Path) -> None:
     if kind == "team":
@@ -73,6 +74,7 @@ def test_commands_take_a_file(pole: Path, tmp_path: Path) -> None:
     assert Path(ss.record_video(pole, out=tmp_path / "p.mp4").file).stat().st_size
 
 
+@pytest.mark.trains
 def test_the_arena_takes_a_file(tmp_path: Path) -> None:
     pytest.importorskip("pyspiel", reason="needs the extra openspiel")
     run = ss.train("openspiel:tic_tac_toe", run=tmp_path / "r", **SMALL)
@@ -80,6 +82,7 @@ def test_the_arena_takes_a_file(tmp_path: Path) -> None:
     assert done.code == 0, done.err
 
 
+@pytest.mark.trains
 def test_a_custom_torso_and_environment_are_asked_for(tmp_path: Path) -> None:
     run = ss.train(Arm, torso=Normed, run=tmp_path / "r", **SMALL)
     file = ss.load(run).save(tmp_path / "p.safetensors")

@@ -51,6 +51,7 @@ def push_on(path, worker, how):
         once()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("how", FOLLOW)
 def test_weights_and_target_are_read_of_one_version(pool, how):
     """5,000 reads against two writers; a target that has not changed is not copied again."""

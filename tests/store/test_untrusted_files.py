@@ -39,6 +39,7 @@ def refused(read: Callable[[], object], match: str) -> None:
         tracemalloc.stop()
 
 
+@pytest.mark.trains
 def test_no_folder_lets_a_file_import(run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "planted.py").write_text(f"open({str(tmp_path / 'imported')!r}, 'w').close()")
     monkeypatch.syspath_prepend(tmp_path)
@@ -126,6 +127,7 @@ def test_archives_do_not_expand(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("reader", fuzz.READERS)
 def test_a_mutated_input_is_read_or_gets_one_line(reader: str, tmp_path: Path) -> None:
     case = fuzz.READERS[reader](tmp_path)

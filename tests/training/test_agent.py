@@ -71,6 +71,7 @@ def test_a_stream_puts_each_message_in_its_place() -> None:
     assert ([e[1] for e in r.episodes], r.last_infos) == ([10, 30], {1: {"a": 1}})
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [{}, {"algorithm": "dqn"}, {"algorithm": "impala"}, {"net": {"core": "lstm"}}])
 def test_threads_train_a_normal_run(options: dict[str, Any], tmp_path: Path) -> None:
@@ -84,6 +85,7 @@ def test_threads_train_a_normal_run(options: dict[str, Any], tmp_path: Path) -> 
             command(agent.result)
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("algorithm", ["ppo", "dqn"])
 def test_the_same_program_continues_and_each_step_counts_once(algorithm: str, tmp_path: Path) -> None:
@@ -103,6 +105,7 @@ def test_the_same_program_continues_and_each_step_counts_once(algorithm: str, tm
         agent_of(tmp_path, gym.make("CartPole-v1"), total_steps=9_000)
 
 
+@pytest.mark.trains
 def test_act_waits_for_no_learner_and_silence_is_no_hang(tmp_path: Path) -> None:
     with agent_of(tmp_path, total_steps=4_000, wait=False, limits={"hang_seconds": 3, "lock_seconds": 99}) as agent:
         for _ in range(50):
@@ -118,6 +121,7 @@ def test_act_waits_for_no_learner_and_silence_is_no_hang(tmp_path: Path) -> None
     assert "wait=True" in (tmp_path / "log.jsonl").read_text()
 
 
+@pytest.mark.trains
 def test_a_bad_call_changes_nothing(tmp_path: Path) -> None:
     with agent_of(tmp_path) as agent:
         episode = agent.episode()
@@ -145,6 +149,7 @@ def test_what_cannot_work_is_refused_before_the_first_step(options: dict[str, An
         agent_of(tmp_path, **options)
 
 
+@pytest.mark.trains
 def test_the_configuration_comes_from_the_first_episodes(tmp_path: Path) -> None:
     env = gym.make("slipstream/CartPoleHidden-v1")
     with agent_of(tmp_path / "a", env, total_steps=40_000) as agent:
@@ -159,6 +164,7 @@ def test_the_configuration_comes_from_the_first_episodes(tmp_path: Path) -> None
     assert agent.result.summary["algorithm"] == "xqc"
 
 
+@pytest.mark.trains
 def test_a_failure_of_the_run_reaches_the_program(tmp_path: Path) -> None:
     with pytest.raises(ZeroDivisionError), agent_of(tmp_path, total_steps=2_000, on_episode=lambda *_: 1 / 0) as agent:
         drive(agent, Cue())

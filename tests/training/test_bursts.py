@@ -41,6 +41,7 @@ def made(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return lengths
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("env", "algo"),
     [
@@ -66,6 +67,7 @@ def test_one_worker_gives_the_same_record_and_metrics(
         assert means[0][key] == pytest.approx(means[1][key], rel=1e-6)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("algo", [{}, {"normalize_over": "rollout"}, {"max_gradient_norm": 0.0}], ids=str)
 def test_synchronous_workers_give_the_same_record_and_metrics(
     algo: dict[str, Any], made: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -83,6 +85,7 @@ def test_synchronous_workers_give_the_same_record_and_metrics(
         assert means[0][key] == pytest.approx(means[1][key], rel=1e-6)
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize(
     "options",
@@ -103,6 +106,7 @@ def test_asynchronous_bursts_replay_on_the_python_path(
     assert ss.replay(tmp_path / "r").updates == result.updates
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("stall", [0.0, 0.3])
 def test_sac_keeps_its_replay_ratio(
     stall: float, made: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -121,6 +125,7 @@ def test_sac_keeps_its_replay_ratio(
     assert 2 * (result.steps - 100) - 100 <= result.updates <= 2 * (result.steps - 100) + 2
 
 
+@pytest.mark.trains
 def test_a_gradient_that_is_not_finite_is_left_to_python(made: list[int], tmp_path: Path) -> None:
     algo = EPOCHS | {"learning_rate": 1e18, "max_gradient_norm": 0.0}
     with pytest.raises(ss.RunFailed, match="gradients in a row were not finite"):

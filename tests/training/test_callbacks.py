@@ -38,6 +38,7 @@ def lines(run: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in (run / "metrics.jsonl").read_text().splitlines()]
 
 
+@pytest.mark.trains
 def test_callbacks_receive_every_event(tmp_path: Path) -> None:
     versions, episodes, saved = [], [], []
 
@@ -68,6 +69,7 @@ def test_callbacks_receive_every_event(tmp_path: Path) -> None:
     assert saved[-1] == (checkpoint.list_checkpoints(tmp_path / "r")[-1], result.steps)
 
 
+@pytest.mark.trains
 def test_a_callback_that_raises_ends_the_run_with_a_checkpoint(tmp_path: Path) -> None:
     def on_update(run: ss.Progress) -> None:
         if run.steps > 1000:
@@ -80,6 +82,7 @@ def test_a_callback_that_raises_ends_the_run_with_a_checkpoint(tmp_path: Path) -
     assert ss.resume(tmp_path / "r", total_steps=steps + 500, show="none").steps >= steps + 500
 
 
+@pytest.mark.trains
 def test_a_callback_changes_options_and_stops(tmp_path: Path) -> None:
     """The change is a new stretch of the same run, which is replayed with it."""
     seen: list[float] = []
@@ -105,6 +108,7 @@ def test_a_callback_changes_options_and_stops(tmp_path: Path) -> None:
     assert ss.replay(tmp_path / "r").identical
 
 
+@pytest.mark.trains
 @pytest.mark.quiet
 def test_a_change_of_options_gives_a_run_no_more_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("slipstream.training.segments.START_SECONDS", 60)  # a slow start would shorten the training
@@ -195,6 +199,7 @@ class OnlyTwo(gym.Wrapper[Any, Any, Any, Any]):
             raise OSError("the device is in use")
 
 
+@pytest.mark.trains
 def test_a_failed_evaluation_costs_nothing_else(tmp_path: Path) -> None:
     (tmp_path / "place").mkdir()
     result = ss.train(
@@ -237,6 +242,7 @@ def test_a_run_in_the_background(tmp_path: Path) -> None:
     assert second.wait(100).steps >= 500
 
 
+@pytest.mark.trains
 def test_the_end_of_a_background_run_is_reported(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     def on_update(run: ss.Progress) -> None:
         raise KeyError("mine")
@@ -247,6 +253,7 @@ def test_the_end_of_a_background_run_is_reported(tmp_path: Path, capfd: pytest.C
     assert "mine" in capfd.readouterr().err
 
 
+@pytest.mark.trains
 def test_the_end_is_sent_to_a_url_or_a_command(tmp_path: Path) -> None:
     got: list[dict[str, Any]] = []
 

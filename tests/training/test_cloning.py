@@ -13,6 +13,8 @@ import slipstream as ss
 from slipstream.commands import cli
 from slipstream.training.session import conclusion
 
+pytestmark = pytest.mark.trains
+
 
 def train(env: type, place: Path, **options: Any) -> ss.Result:
     return ss.train(env, **{"run": place / "run", "show": "none", "workers": 1, "total_steps": 600, **options})

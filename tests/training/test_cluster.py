@@ -381,6 +381,7 @@ def test_ppo_on_two_nodes_is_replayed(options: dict[str, Any], nodes: Any, tmp_p
     assert replay(tmp_path / "r", env=make, until_update=20).updates == 20 < done.updates
 
 
+@pytest.mark.trains
 def test_a_run_continues_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None:
     [lost] = nodes.worker_nodes
     counts = tmp_path / "r" / "metrics.jsonl"

@@ -54,6 +54,7 @@ def test_the_choice_and_its_reason(options: dict[str, Any], why: str) -> None:
     assert why in path if why else path is kernels()
 
 
+@pytest.mark.trains
 @needs_kernels
 def test_train_eval_and_replay_import_no_torch(tmp_path: Path) -> None:
     (tmp_path / "torch.py").write_text("raise ImportError('torch was imported')\n")
@@ -97,6 +98,7 @@ for kernels in (False, None):
     assert (first, set(later)) == ("False", {"True"})
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @needs_kernels
 @pytest.mark.parametrize(
@@ -149,6 +151,7 @@ def test_an_unknown_instruction_set_is_named(monkeypatch: pytest.MonkeyPatch, tm
     assert "Traceback" not in done.err
 
 
+@pytest.mark.trains
 @needs_kernels
 def test_a_compiled_policys_torch_module_shares_its_weights(tmp_path: Path) -> None:
     policy = ss.load(ss.train("CartPole-v1", run=tmp_path / "r", **SMALL))
@@ -159,6 +162,7 @@ def test_a_compiled_policys_torch_module_shares_its_weights(tmp_path: Path) -> N
         assert policy.act(np.zeros(4, np.float32)) == action
 
 
+@pytest.mark.trains
 @needs_kernels
 @pytest.mark.parametrize(
     ("options", "precision"),

@@ -88,6 +88,7 @@ CASES = {
 }
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=5)
 @pytest.mark.parametrize("case", CASES)
 def test_the_first_updates_are_those_of_the_cpu(case, device):
@@ -98,6 +99,7 @@ def test_the_first_updates_are_those_of_the_cpu(case, device):
     assert max(errors.values()) < (1e-2 if REAL == "cpu" else 5e-2), errors  # a GPU's convolutions round to TF32
 
 
+@pytest.mark.heavy
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("simulated", ["mps"], indirect=True)
 @pytest.mark.parametrize("case", ["ppo, magnet", "impala", "dqn", "sac", "xqc"])
@@ -118,6 +120,7 @@ def test_a_loss_for_numpy_learns_on_a_device(device, tmp_path):
     assert max(errors.values()) < 1e-2
 
 
+@pytest.mark.heavy
 def test_1024_steps_of_pong_copy_little_and_seldom_wait(simulated):
     pytest.importorskip("ale_py")
     with closing(Lockstep("ALE/Pong-v5", {"device": "cuda", "copies": 8, "algo.rollout_steps": 128})) as run:
@@ -129,6 +132,7 @@ def test_1024_steps_of_pong_copy_little_and_seldom_wait(simulated):
     assert simulated.counts["synchronizations"] == 2  # for GAE, and to publish
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("case", ["dqn", "dqn, lstm", "sac", "td3", "tqc", "xqc"])
 def test_a_group_of_replay_updates_waits_once(case, simulated):
     env, options = CASES[case]
@@ -172,6 +176,7 @@ def test_updates_that_are_not_finite_are_undone(device, monkeypatch):
         assert np.isfinite(run.store.current.weights).all()
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("env", "options"),
     [
@@ -187,6 +192,7 @@ def test_several_learning_workers_have_a_copy_and_a_seed_each(env, options, simu
     assert len(set(simulated.seeds)) == 2
 
 
+@pytest.mark.trains
 def test_an_inference_server_acts_on_the_device(device, tmp_path):
     options = {"algorithm": "impala", "workers": 2, "split.inference": "server", "backend": "thread"}
     result = ss.train("CartPole-v1", device=device, total_steps=2_000, run=tmp_path / "r", **options, **QUIET)
@@ -194,6 +200,7 @@ def test_an_inference_server_acts_on_the_device(device, tmp_path):
     assert result.summary["restarts"] == 0
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [PPO, SMALL | {"algorithm": "dqn", "replay.samples_per_insert": 0.5}], ids=len)
 def test_a_killed_learner_is_replaced_and_checkpoints_change_sides(options, device, tmp_path):
@@ -222,6 +229,7 @@ def test_a_device_has_one_learner_and_actors_on_the_other_cores(cores, actors):
         assert (run.processes.hub_kinds, run.workers) == (("learner",), actors)
 
 
+@pytest.mark.heavy
 def test_auto_takes_the_gpu_and_keeps_the_algorithm(device):
     run = plan_for("mine", {"device": "auto", "total_steps": 5_000}, Facts("gaussian", expensive=True)).run
     assert (run.device, run.algorithm) == (device, "xqc")
@@ -253,6 +261,7 @@ torch.cuda._lazy_init = refuse
 """
 
 
+@pytest.mark.trains
 def test_a_card_with_an_old_driver_is_no_gpu(tmp_path, monkeypatch):
     (tmp_path / "sitecustomize.py").write_text(OLD_DRIVER)
     monkeypatch.syspath_prepend(tmp_path)
@@ -286,6 +295,7 @@ class Faulty(torch.nn.Module):
         return self.layer(x)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("fault", "message"),
     [("memory", "the GPU is out of memory"), ("weights", "memory of torso.layer.weight"), ("gradient", "zero_grad")],
@@ -317,6 +327,7 @@ class Recurrent(torch.nn.Module):
         return self.gru(x[None])[0][0]
 
 
+@pytest.mark.trains
 def test_an_rnn_that_flattens_its_parameters_is_trained(device, tmp_path):
     options = {"backend": "thread", "workers": 1, "torso": Recurrent, "device": device, **PPO, **QUIET}
     result = ss.train("CartPole-v1", total_steps=400, run=tmp_path / "r", **options)
@@ -343,6 +354,7 @@ class Counting(Projected):
         return x @ self.projection
 
 
+@pytest.mark.trains
 def test_constant_buffers_follow_the_weights_and_others_are_refused(device, tmp_path: Path):
     options = {"backend": "thread", "total_steps": 300, "algo.learning_rate": 0.0, **PPO, **QUIET}
     first = ss.train("CartPole-v1", torso=Projected, device=device, run=tmp_path / "a", **options)

@@ -22,6 +22,7 @@ def play_plainly(env: gym.Env, seed: int, action: int) -> float:
     return sum(env.step(action)[1] for _ in range(10))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("copies", [None, 1, 16])
 def test_episodes_that_raise_are_counted(copies: int | None) -> None:
     evaluation = ss.evaluate(lambda obs: 1, 200, env=Brittle, copies=copies, against=lambda obs: 0)
@@ -173,6 +174,7 @@ def test_episodes_are_paired_only_if_they_are_the_same() -> None:
     assert ss.evaluate(PI, 20, env=Room, against=PI).against.paired
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("env", "problem"),
     [
@@ -192,6 +194,7 @@ class TwoPorts(Logged):
         super().__init__(folder, env_index)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(("env", "reuses"), [(Logged, False), (TwoPorts, True)])
 def test_an_evaluation_takes_spare_indices_where_there_are_any(env: type, reuses: bool, tmp_path: Path) -> None:
     def measure_logs(*_: object) -> list[int]:
@@ -213,6 +216,7 @@ def test_an_evaluation_takes_spare_indices_where_there_are_any(env: type, reuses
     assert (measure_logs() != sizes[-1]) == reuses
 
 
+@pytest.mark.trains
 def test_a_policy_can_be_copied_with_its_hidden_state(tmp_path: Path) -> None:
     run = ss.train(Room, total_steps=300, workers=1, net={"core": "lstm"}, run=tmp_path, show="none", verdict=False)
     policy = ss.load(run)

@@ -91,6 +91,7 @@ def test_episodes_are_saved_as_a_table_once(tmp_path: Path) -> None:
         ss.evaluate(name_sign, 2, env=Match, save=file)
 
 
+@pytest.mark.trains
 def test_the_report_plots_the_controller_beside_the_policy(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run = str(ss.train(Match, total_steps=500, run=tmp_path / "run", show="none").directory)
     assert cli.run(["eval", run, "--against", "plants:name_sign"]) == 0

@@ -107,6 +107,7 @@ def trained(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return run
 
 
+@pytest.mark.trains
 def test_the_linear_weights_are_in_the_users_units(trained: Path) -> None:
     (block,) = list_linear_weights(ss.load(trained))
     assert (block.inputs, block.outputs) == (["load", "temperature", "constant"], ["action"])
@@ -114,6 +115,7 @@ def test_the_linear_weights_are_in_the_users_units(trained: Path) -> None:
     assert ">temperature</th><td>\N{MINUS SIGN}" in report([trained]).read_text(encoding="utf-8")
 
 
+@pytest.mark.trains
 def test_another_environment_is_noticed_in_the_replay(trained: Path) -> None:
     assert ss.replay(trained, until_update=20).updates == 20
     with pytest.raises(Differs, match="differs at update 1: the mean return"):
@@ -130,6 +132,7 @@ CASES: dict[str, tuple[Any, dict[str, Any], float]] = {
 }
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=3)
 @pytest.mark.parametrize("case", CASES)
 def test_it_learns_and_its_files_act_alike(case: str, tmp_path: Path) -> None:
@@ -148,6 +151,7 @@ def test_it_learns_and_its_files_act_alike(case: str, tmp_path: Path) -> None:
             assert ss.export(run, kind, env=env).observations >= 1_000
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(
     ("env", "ordered"),
@@ -161,10 +165,12 @@ def test_numpy_acts_alike(env: object, ordered: bool, tmp_path: Path) -> None:
     assert np.load(tmp_path / "policy.npz")["policy.0.weight"].any()
 
 
+@pytest.mark.trains
 def test_onnx_acts_alike(trained: Path) -> None:
     assert ss.export(trained, "onnx").difference < 1e-3
 
 
+@pytest.mark.trains
 def test_a_server_acts_alike(trained: Path) -> None:
     policy = ss.load(trained)
     env = Oven()
@@ -173,6 +179,7 @@ def test_a_server_acts_alike(trained: Path) -> None:
         assert Client(port, env).episode().act(obs, None) == pytest.approx(policy.act(obs), abs=1e-4)
 
 
+@pytest.mark.trains
 def test_ppo_clones_it_instead_of_taking_its_weights(trained: Path, tmp_path: Path) -> None:
     options = QUICK | {"algorithm": "ppo", "workers": 1, "total_steps": 1_500}
     for name, start in (("run", trained), ("method", ss.load(trained).act)):
@@ -181,6 +188,7 @@ def test_ppo_clones_it_instead_of_taking_its_weights(trained: Path, tmp_path: Pa
     assert "as its weights do not fit" in (tmp_path / "run/log.jsonl").read_text()
 
 
+@pytest.mark.trains
 def test_it_refines_a_policy_of_ppo(tmp_path: Path) -> None:
     start = ss.train(Oven, run=tmp_path / "ppo", **QUICK | {"algorithm": "ppo", "workers": 1, "total_steps": 3_000})
     refined = ss.train(Oven, init=start, run=tmp_path / "refined", **QUICK)
@@ -192,6 +200,7 @@ def test_it_refines_a_policy_of_ppo(tmp_path: Path) -> None:
     np.testing.assert_allclose(back.weights, ss.load(start).weights, atol=1e-6)
 
 
+@pytest.mark.trains
 def test_killed_processes_lose_nothing_and_the_resumed_run_is_replayed(tmp_path: Path) -> None:
     def kill_each_kind(live: harness.Live) -> bool:
         for index in (0, 2):
@@ -213,12 +222,14 @@ def test_killed_processes_lose_nothing_and_the_resumed_run_is_replayed(tmp_path:
     assert ss.replay(run, begin=f"{stopped.state['steps']}").final_checksum == replayed.final_checksum
 
 
+@pytest.mark.trains
 def test_endless_episodes_are_cut_and_the_run_says_so(tmp_path: Path) -> None:
     outcome = harness.train(tmp_path / "run", env=partial(Oven, steps=-1), algo={"episode_steps": 7}, **QUICK)
     assert len(outcome.log("episodes are cut after 7 steps")) == 1
     assert set(outcome.state["lengths"]) == {7}
 
 
+@pytest.mark.trains
 def test_a_custom_search_is_one_file(tmp_path: Path) -> None:
     (tmp_path / "best_of.py").write_text(
         "from slipstream.algos.cmaes import Hyperparameters\n"
@@ -238,6 +249,7 @@ def make_wide(shape: tuple[int, ...], dtype: type) -> gym.Env:
     return gym.wrappers.TransformObservation(Oven(), lambda _: np.zeros(shape, dtype), space)
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("env", "options", "said"),
     [
@@ -280,6 +292,7 @@ def test_a_time_budget_searches_with_all_its_time(tmp_path: Path) -> None:
     assert ss.load(run).run.algorithm == "cmaes"
 
 
+@pytest.mark.trains
 def test_a_table_needs_no_option_and_gets_no_warning_of_one(tmp_path: Path) -> None:
     outcome = harness.train(tmp_path / "run", env=Heaters, backend="thread", **QUICK | {"total_steps": 50})
     assert ss.load(outcome.result).run.net.has_tables

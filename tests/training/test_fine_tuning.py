@@ -32,6 +32,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ).directory
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("form", ["run", "checkpoint", "file"])
 def test_weights_and_statistics_are_taken(form: str, source: Path, tmp_path: Path) -> None:
     old = ss.load(source)
@@ -42,6 +43,7 @@ def test_weights_and_statistics_are_taken(form: str, source: Path, tmp_path: Pat
     assert new.steps < 1000
 
 
+@pytest.mark.trains
 def test_another_algorithm_takes_the_policy_and_says_so(source: Path, tmp_path: Path) -> None:
     flags = ["--algo", "dqn", "--algo.no-dueling", "--total-steps", 200, "--run", tmp_path / "r"]
     done = command("train", "CartPole-v1", "--init", source, *flags)
@@ -50,6 +52,7 @@ def test_another_algorithm_takes_the_policy_and_says_so(source: Path, tmp_path: 
     assert "the optimizer, the replay buffer" in done.out + done.err
 
 
+@pytest.mark.trains
 def test_a_mismatch_names_both(source: Path, tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=r"torso.layers.0.weight is \[24, 4\] in .*, and \[24, 6\] in this run"):
         ss.train("Acrobot-v1", init=source, run=tmp_path / "a", **SMALL)
@@ -59,6 +62,7 @@ def test_a_mismatch_names_both(source: Path, tmp_path: Path) -> None:
         ss.train("CartPole-v1", init=tmp_path / "nothing", run=tmp_path / "c", **SMALL)
 
 
+@pytest.mark.trains
 def test_the_run_replays_and_resumes_without_the_source(source: Path, tmp_path: Path) -> None:
     copy = shutil.copytree(source, tmp_path / "source")
     run = ss.train("CartPole-v1", init=copy, run=tmp_path / "r", record=True, **SMALL | {"workers": 2})
@@ -67,6 +71,7 @@ def test_the_run_replays_and_resumes_without_the_source(source: Path, tmp_path: 
     assert ss.resume(run, total_steps=1500, show="none").steps >= 1500
 
 
+@pytest.mark.trains
 def test_a_copied_checkpoint_is_pointed_to_init(source: Path, tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=r"--init .*model"):
         ss.resume(shutil.copytree(ss.load(source).checkpoint, tmp_path / "model"))
@@ -87,6 +92,7 @@ class Entries(Parts):
     action_space = spaces.MultiDiscrete([3, 4])
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=3)
 @pytest.mark.parametrize(
     ("name", "policy", "env", "kwargs"),

@@ -82,6 +82,7 @@ def work_in_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.trains
 def test_each_call_constructs_the_environment_once_and_the_run_replays() -> None:
     run = train()
     assert read_events() == ["open", "close"]
@@ -90,6 +91,7 @@ def test_each_call_constructs_the_environment_once_and_the_run_replays() -> None
     assert ss.replay(run).identical
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(
     ("options", "constructions"),
@@ -115,6 +117,7 @@ def test_a_registered_environment_is_constructed_once(monkeypatch: pytest.Monkey
     assert read_events() == ["open", "close"]
 
 
+@pytest.mark.trains
 def test_unrelated_registrations_need_not_reach_the_keeper(monkeypatch: pytest.MonkeyPatch) -> None:
     module = ModuleType("not_importable")
     exec("class Lost: pass", vars(module))
@@ -125,12 +128,14 @@ def test_unrelated_registrations_need_not_reach_the_keeper(monkeypatch: pytest.M
     assert read_events() == ["open", "close"]
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("env", ["Game", pytest.param("'Game-v0'", marks=pytest.mark.slow)])
 def test_a_script_keeps_the_globals_that_its_constructor_has_set(env: str) -> None:
     subprocess.run([sys.executable, "-c", SCRIPT.replace("ENV", env)], check=True, timeout=120)
     assert read_events() == ["open"]
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("fault_step", [5, 200], ids=["random play", "training"])
 @pytest.mark.parametrize("fault", ["raise", "crash", "hang"])

@@ -53,6 +53,7 @@ def make_player(plant: Plant, seed: int) -> Player:
     return player
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("visible", [True, False])
 @pytest.mark.parametrize("shared", [True, False])
 def test_shared_state_is_found_without_a_seed(shared: bool, visible: bool) -> None:
@@ -162,11 +163,13 @@ def test_a_constant_observation_and_untested_needs_are_named() -> None:
     assert "an exploration bonus (explore) was not tested" in text
 
 
+@pytest.mark.heavy
 def test_episodes_that_never_ended_are_not_called_equal() -> None:
     reasons = ss.check_env(lambda: gym.make("Pendulum-v1").unwrapped, total_steps=4_000).reasons
     assert "  episodes are staggered over 200 steps, as none ended sooner in random play" in reasons
 
 
+@pytest.mark.trains
 def test_a_resume_reports_what_it_cannot_honour(tmp_path: Path) -> None:
     common = {"run": tmp_path / "run", "resume": True, "total_steps": 200, "workers": 1, "show": "none"}
     first = ss.train(Corridor, **common)
@@ -179,6 +182,7 @@ def test_a_resume_reports_what_it_cannot_honour(tmp_path: Path) -> None:
     assert "derived for a budget of 200 steps" in (first.directory / "log.jsonl").read_text()
 
 
+@pytest.mark.trains
 def test_a_misjudged_cost_and_missing_updates_are_reported(tmp_path: Path) -> None:
     class SlowBeforeTraining(Corridor):
         def step(self, action):

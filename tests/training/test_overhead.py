@@ -30,6 +30,7 @@ def test_a_step_of_eight_environments_makes_few_python_calls():
     assert sum(file.startswith(PACKAGE) for file in calls) / 800 < 2
 
 
+@pytest.mark.heavy
 def test_an_actor_and_a_learner_on_one_core_seldom_hand_over(monkeypatch):
     """As under the scheduler, the learner runs as soon as it is woken, and until it has made all allowed updates."""
     options = {"algorithm": "sac", "replay.start": 100, "replay.updates_per_step": 1.0, "replay.learners": 1}

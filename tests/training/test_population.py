@@ -25,6 +25,7 @@ def state(run: Path) -> dict[str, Any]:
     return json.loads((run / "population.json").read_text())
 
 
+@pytest.mark.trains
 def test_weak_members_copy_strong_ones(tmp_path: Path) -> None:
     """Of three members one cannot learn: it is the first to be replaced, by weights and options of the best."""
     episodes = []

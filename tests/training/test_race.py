@@ -139,6 +139,7 @@ class Simulation:
         pass
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("cores", "seconds"), [(1, 120), (2, 120), (3, 600), (8, 120), (64, 120), (64, 8 * 3600)])
 def test_a_simulated_race_keeps_its_cores_busy(
     cores: int, seconds: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -156,6 +157,7 @@ def test_a_simulated_race_keeps_its_cores_busy(
     assert np.diff(validations).max() <= max(30, 0.08 * seconds)
 
 
+@pytest.mark.heavy
 def test_a_later_heat_combines_the_best_candidates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     attempts = {attempt.name: attempt for attempt in Simulation(2, 600, True, tmp_path, monkeypatch).ledger.attempts}
     (combined,) = [name for name in attempts if " and " in name and ", " not in name]
@@ -164,6 +166,7 @@ def test_a_later_heat_combines_the_best_candidates(tmp_path: Path, monkeypatch: 
     assert len(first | second) == len(first) + len(second)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("episode_steps", "is_refined"), [(200, True), (20_000, False)])
 def test_a_heat_ends_with_refinements_if_they_get_enough_episodes(
     episode_steps: int, is_refined: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -178,6 +181,7 @@ def test_a_heat_ends_with_refinements_if_they_get_enough_episodes(
         assert parent.history[-1][0] <= 0.81 * 120 < attempt.history[0][0]
 
 
+@pytest.mark.heavy
 def test_a_race_that_improves_nothing_ends_early(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -218,6 +222,7 @@ def two_candidates(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget.TimeBudget, "_allot_verdict_seconds", lambda _: 0.5)
 
 
+@pytest.mark.trains
 @pytest.mark.usefixtures("two_candidates")
 def test_attempts_play_the_same_whole_episodes_of_the_training_data(tmp_path: Path, capsys: Any) -> None:
     held_out = {"env_kwargs": {"length": 600}, "evaluate_env_kwargs": {"price": 5_000}, "against": lambda obs: 0}

@@ -62,6 +62,7 @@ def test_an_error_in_another_thread_is_raised(monkeypatch: pytest.MonkeyPatch) -
         learner.compute_gradient((data, columns, None), 0, dict, ())
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize("env", [Valve, Masked])
 def test_the_record_is_the_same_on_any_cores_and_without_bursts(
     env: type, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -78,6 +79,7 @@ def test_the_record_is_the_same_on_any_cores_and_without_bursts(
     assert ss.replay(tmp_path / "64").identical
 
 
+@pytest.mark.trains
 def test_shards_that_cannot_act_get_a_warning(tmp_path: Path) -> None:
     options = SMALL | {"total_steps": 200, "algorithm": "impala", "split": {"shards": 2}}
     result = ss.train(Valve, run=tmp_path / "run", **options)

@@ -52,6 +52,7 @@ def trained(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return run
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("first", [0, 2])
 def test_random_play_tells_where_the_further_actions_are(first: int) -> None:
     net, said = derive(partial(Offers, further=2, first=first, padding=-1))
@@ -59,6 +60,7 @@ def test_random_play_tells_where_the_further_actions_are(first: int) -> None:
     assert f"action {first} chooses the first row" in said
 
 
+@pytest.mark.heavy
 def test_a_window_of_time_steps_is_no_table() -> None:
     net, said = derive(make_window)
     assert net["torso"] == "auto"
@@ -73,6 +75,7 @@ def test_a_matrix_without_a_sign_is_named_and_is_a_candidate() -> None:
     assert list(portfolio.list_candidates(plan, "gaussian").items())[1] == ("tables", {"net.torso": "table"})
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(
     ("env", "options", "said"),
     [
@@ -93,6 +96,7 @@ def test_what_does_not_fit_is_named(env: Any, options: dict[str, Any], said: str
         ss.train(env, run=tmp_path / "run", backend="thread", **QUICK | options)
 
 
+@pytest.mark.trains
 def test_a_policy_takes_more_and_fewer_rows(trained: Path, tmp_path: Path) -> None:
     policy = ss.load(ss.load(trained).save(tmp_path / "policy.safetensors"))
     assert policy.compiled or not ss.load(trained).compiled
@@ -106,10 +110,12 @@ def test_a_policy_takes_more_and_fewer_rows(trained: Path, tmp_path: Path) -> No
         policy.act({"offers": np.ones((8, 3)), "rate": [1]})
 
 
+@pytest.mark.trains
 def test_a_run_with_tables_is_replayed(trained: Path) -> None:
     assert ss.replay(trained).identical
 
 
+@pytest.mark.trains
 def test_fine_tuning_takes_other_rows(trained: Path, tmp_path: Path) -> None:
     run = ss.train(partial(Offers, 20), init=trained, run=tmp_path / "run", **QUICK | {"total_steps": 500})
     assert measure_accuracy(ss.load(run), Offers(20)) > 0.75
@@ -120,6 +126,7 @@ def test_exports_take_tables(trained: Path, tmp_path: Path) -> None:
         assert ss.export(trained, out=tmp_path / name).difference < 1e-4
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=4)
 @pytest.mark.parametrize(
     ("kwargs", "options"),
@@ -148,12 +155,14 @@ def test_each_form_learns_and_scales(kwargs: dict[str, Any], options: dict[str, 
     assert hits > 55
 
 
+@pytest.mark.trains
 def test_each_row_gets_its_own_continuous_action(tmp_path: Path) -> None:
     policy = ss.load(ss.train(Heaters, run=tmp_path / "run", **QUICK))
     obs, _ = Heaters(40).reset(seed=0)
     assert np.abs(policy.act(obs) - obs[:, 0]).mean() < 0.8  # the best constant has 2
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [{}, {"agent_id": True, "net": {"critic": "central"}}])
 def test_agents_choose_among_their_neighbours(options: dict[str, Any], tmp_path: Path) -> None:
@@ -166,6 +175,7 @@ def test_agents_choose_among_their_neighbours(options: dict[str, Any], tmp_path:
         assert ss.evaluate(run, partial(Neighbours, 9), episodes=50).mean > 0.8 * 9
 
 
+@pytest.mark.trains
 def test_a_program_that_owns_its_loop_trains_on_tables(tmp_path: Path) -> None:
     env = Offers()
     with ss.Agent(env.observation_space, env.action_space, total_steps=5_000, run=tmp_path / "run", wait=True) as agent:

@@ -82,6 +82,7 @@ def started_launcher(tmp_path: Path) -> None:
     ss.train(Match, total_steps=1, verdict=False, run=tmp_path / "first", show="none")
 
 
+@pytest.mark.trains
 @pytest.mark.quiet
 @pytest.mark.usefixtures("started_launcher")
 def test_the_best_attempt_is_continued_for_the_rest_of_the_time(
@@ -99,6 +100,7 @@ def test_the_best_attempt_is_continued_for_the_rest_of_the_time(
     assert result.verdict.mean > 8
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.quiet
 @pytest.mark.usefixtures("started_launcher")
@@ -146,6 +148,7 @@ def test_an_open_file_leaves_one_whole_attempt(
     assert {file.read_text() for file in run.rglob("*.*")} == {delivered}
 
 
+@pytest.mark.trains
 def test_a_budget_whose_policy_cannot_be_delivered_returns_its_attempt(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -158,6 +161,7 @@ def test_a_budget_whose_policy_cannot_be_delivered_returns_its_attempt(
     assert (tmp_path / "checkpoints").exists()
 
 
+@pytest.mark.trains
 @pytest.mark.quiet
 def test_a_budget_that_is_late_still_has_a_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def start_slowly(*arguments: object, run_jobs=rounds.run_jobs) -> object:
@@ -179,6 +183,7 @@ def test_an_error_in_one_trial_stops_the_others() -> None:
         runner.map(lambda divisor: 1 / divisor and runner.stopping.wait(), [1, 0])
 
 
+@pytest.mark.trains
 def test_a_slow_start_is_not_taken_for_a_slow_environment() -> None:
     def start_too_late(trial: Trial) -> ss.Result:
         result = ss.train(Match, total_steps=10, run=trial.directory, show="none", backend="thread")

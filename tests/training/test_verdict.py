@@ -34,6 +34,7 @@ def train(env: type, place: Path, **options: Any) -> ss.Result:
     return ss.train(env, **{"run": place / "run", "show": "none", "workers": 1, **options})
 
 
+@pytest.mark.trains
 def test_a_good_policy_beats_the_baselines_everywhere(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     result = train(Match, tmp_path, total_steps=8_000, show="plain")
     verdict, said = result.verdict, capsys.readouterr().out
@@ -50,12 +51,14 @@ def test_a_good_policy_beats_the_baselines_everywhere(tmp_path: Path, capsys: py
     assert str(verdict).splitlines()[1].partition(" Such")[0] in (result.directory / "report.html").read_text()
 
 
+@pytest.mark.trains
 def test_a_policy_below_a_constant_action_is_named(tmp_path: Path) -> None:
     verdict = train(Idle, tmp_path, **UNTRAINED).verdict
     assert "worse than the constant action 0 (10.0)" in str(verdict)
     assert verdict.advice.startswith("Do not use")
 
 
+@pytest.mark.trains
 def test_a_policy_samples_where_deterministic_actions_fail(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     result = train(Alternate, tmp_path, **UNTRAINED)
     assert "samples its actions" in str(result.verdict)
@@ -68,17 +71,20 @@ def test_a_policy_samples_where_deterministic_actions_fail(tmp_path: Path, capsy
     assert "samples its actions" in capsys.readouterr().err
 
 
+@pytest.mark.trains
 def test_the_verdict_changes_no_weight(tmp_path: Path) -> None:
     on, off = (train(Match, tmp_path / str(on), total_steps=2_000, verdict=on) for on in (True, False))
     assert (on.verdict.fresh, off.verdict.fresh) == (True, False)
     assert np.array_equal(*(checkpoint.load_newest(run.directory).arrays["weights"] for run in (on, off)))
 
 
+@pytest.mark.trains
 def test_endless_episodes_are_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("slipstream.training.evaluation.fresh_episodes.MAX_EPISODE_STEPS", 50)
     assert "cut at 50 steps" in str(train(Match, tmp_path, env_kwargs={"length": -1}, **UNTRAINED).verdict)
 
 
+@pytest.mark.trains
 def test_an_exclusive_environment_gets_no_further_step(tmp_path: Path) -> None:
     sizes = []
     options = {"env_kwargs": {"folder": str(tmp_path)}, "exclusive": True, "total_steps": 600}
@@ -89,6 +95,7 @@ def test_an_exclusive_environment_gets_no_further_step(tmp_path: Path) -> None:
     assert [file.stat().st_size for file in tmp_path.glob("steps-*")] == sizes[-1:]
 
 
+@pytest.mark.trains
 def test_a_loop_without_reset_is_warned(tmp_path: Path) -> None:
     policy = ss.load(train(Match, tmp_path, total_steps=500, net={"core": "lstm"}, verdict=False))
     with warnings.catch_warnings(action="error"):
@@ -118,6 +125,7 @@ def test_the_trend_must_exceed_the_noise(tmp_path: Path, returns: Any, deviation
     assert find_trend(tmp_path, deviation)[0] == trend
 
 
+@pytest.mark.trains
 def test_the_printed_means_agree_with_the_comparison(tmp_path: Path) -> None:
     calm_training = {"env_kwargs": {"deviation": 0}, "evaluate_env_kwargs": {"deviation": 10}}
     verdict = train(Weather, tmp_path, total_steps=6_000, **calm_training).verdict
@@ -128,6 +136,7 @@ def test_the_printed_means_agree_with_the_comparison(tmp_path: Path) -> None:
         assert verdict.mean - other.mean == pytest.approx(other.difference, abs=0.5)
 
 
+@pytest.mark.trains
 def test_a_rule_is_compared_without_being_cloned(tmp_path: Path) -> None:
     result = train(Room, tmp_path, against=PI(1.2, 0.3), **UNTRAINED)
     rule = result.verdict.comparisons[0]
@@ -143,6 +152,7 @@ def test_a_rule_is_compared_without_being_cloned(tmp_path: Path) -> None:
     assert "raised ZeroDivisionError" in other.unmeasured[0]
 
 
+@pytest.mark.trains
 def test_the_export_is_offered_once_the_rule_is_beaten(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     weak = train(Match, tmp_path / "weak", algorithm="dqn", total_steps=300, verdict=False).directory
     options = ["--total-steps", "6000", "--workers", "1", "--run", str(tmp_path / "run"), "--against", str(weak)]
@@ -167,6 +177,7 @@ def test_a_bad_rule_is_refused_before_training(tmp_path: Path, options: dict, ca
     assert not (tmp_path / "run").exists()
 
 
+@pytest.mark.trains
 def test_failed_episodes_are_reported_and_decide_against_better(tmp_path: Path) -> None:
     result = train(
         Brittle, tmp_path, total_steps=6_000, env_kwargs={"fraction": 0}, evaluate_env_kwargs={"fraction": 0.3}
@@ -179,6 +190,7 @@ def test_failed_episodes_are_reported_and_decide_against_better(tmp_path: Path) 
     assert verdict.advice.startswith("Do not use")
 
 
+@pytest.mark.trains
 def test_players_meet_the_same_days(tmp_path: Path) -> None:
     verdict = train(Calendar, tmp_path, env_kwargs={"days": 40}, against=name_sign, **UNTRAINED).verdict
     rule = verdict.comparisons[0]
@@ -187,12 +199,14 @@ def test_players_meet_the_same_days(tmp_path: Path) -> None:
     assert "repeated these" in str(verdict)
 
 
+@pytest.mark.trains
 def test_unseeded_episodes_are_not_paired(tmp_path: Path) -> None:
     verdict = train(Unseeded, tmp_path, **UNTRAINED).verdict
     assert (verdict.order, verdict.worst_seed) == ("unseeded", None)
     assert not any(other.paired for other in verdict.comparisons)
 
 
+@pytest.mark.trains
 def test_one_series_is_one_episode(tmp_path: Path) -> None:
     verdict = train(Calendar, tmp_path, env_kwargs={"days": 1}, total_steps=4_000).verdict
     assert (verdict.episodes, verdict.margin) == (1, None)
@@ -212,6 +226,7 @@ class Flood(Match):
         return super().pay(action) - 1_000 * (self.floods and self.obs[1] > 0.996)
 
 
+@pytest.mark.trains
 def test_a_catastrophe_of_training_brings_more_episodes_and_a_wider_interval(tmp_path: Path) -> None:
     result = train(Flood, tmp_path, **UNTRAINED | {"total_steps": 5_000}, evaluate_env_kwargs={"floods": False})
     verdict = result.verdict
@@ -233,6 +248,7 @@ class Wearing(Match):
         return super().pay(action) if self.life > 0 else (1 - super().pay(action)) / 2
 
 
+@pytest.mark.trains
 def test_a_better_checkpoint_is_named(tmp_path: Path) -> None:
     options = {"env_kwargs": {"life": 1_000}, "evaluate_env_kwargs": {"life": 1e9}, "evaluate_every": 4_000}
     hyper = {"entropy": 0.3, "entropy_schedule": "constant"}
@@ -241,6 +257,7 @@ def test_a_better_checkpoint_is_named(tmp_path: Path) -> None:
     assert "checkpoints/best" in verdict.advice
 
 
+@pytest.mark.trains
 def test_fresh_episodes_far_above_those_of_training_are_named(tmp_path: Path) -> None:
     class Curriculum(Match):
         episodes = 0
@@ -256,6 +273,7 @@ def test_fresh_episodes_far_above_those_of_training_are_named(tmp_path: Path) ->
     assert f"far above the {verdict.training_mean:.2f}" in str(verdict)
 
 
+@pytest.mark.trains
 def test_sampled_actions_are_not_compared_with_the_episodes_of_a_search(tmp_path: Path) -> None:
     class Calm(gym.Env):
         observation_space = gym.spaces.Box(0, 1, (1,))
@@ -284,6 +302,7 @@ def test_an_improving_race_is_continued_by_time_and_a_single_run_by_steps(summar
     assert advice.startswith(f"`slipstream resume run {option}`")
 
 
+@pytest.mark.trains
 def test_a_target_that_luck_has_met_is_not_reached(tmp_path: Path) -> None:
     result = train(Weather, tmp_path, **UNTRAINED | {"total_steps": 20_000}, target_return=60, target_window=2)
     assert result.solved_at is not None

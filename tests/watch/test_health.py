@@ -101,6 +101,7 @@ CASES: list[tuple[str, Change, Change, str]] = [
 ]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("name", "ill", "well", "text"), CASES, ids=[c[0] for c in CASES])
 def test_an_alarm_is_raised_once(name: str, ill: Change, well: Change, text: str) -> None:
     alarms = said(ill)

@@ -27,6 +27,7 @@ def test_without_a_failure_gaffke_s_bound_is_that_of_a_rate() -> None:
     assert estimate_mean([1.0] * 59, lowest=0.0).low == pytest.approx(0.025 ** (1 / 59), abs=0.006)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("rate", "episodes"), [(0.01, 112), (0.05, 30), (0.1, 8)])
 def test_catastrophes_of_training_widen_the_interval(rate: float, episodes: int) -> None:
     figures = coverage.measure_catastrophes(rate, episodes, 60)
@@ -34,6 +35,7 @@ def test_catastrophes_of_training_widen_the_interval(rate: float, episodes: int)
     assert figures.called_better <= 0.05
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("episodes", [8, 112])
 def test_normal_returns_keep_their_width(episodes: int) -> None:
     assert coverage.measure_catastrophes(0, episodes, 60).width <= 1.2

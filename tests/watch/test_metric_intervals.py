@@ -30,6 +30,7 @@ class Numbered(gym.Env):
         return np.ones(1, np.float32), float(action), self.steps % 5 == 0, False, {f"step{self.steps}": 1}
 
 
+@pytest.mark.trains
 def test_slow_rollouts_lose_no_metric_and_have_their_true_speed(tmp_path: Path) -> None:
     options: dict[str, Any] = {"algorithm": "a3c", "algo.rollout_steps": 30, "watch.every": 0.02, "verdict": False}
     ss.train(Numbered, total_steps=90, workers=1, copies=1, run=tmp_path, show="none", **options)

@@ -41,6 +41,7 @@ def follow(directory: Path, lines: list[dict[str, Any]], patience: float = 120.0
     return took
 
 
+@pytest.mark.heavy
 def test_wandb_gets_the_curves_of_tensorboard(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("wandb", reason="needs the extra wandb")
     monkeypatch.setenv("WANDB_MODE", "offline")
@@ -112,6 +113,7 @@ def test_mlflow_gets_the_curves_of_tensorboard(place: str, tmp_path: Path, monke
     assert sorted((m.step, m.value) for m in found) == [(100 * i, 1 / i) for i in range(1, 5)]
 
 
+@pytest.mark.trains
 def test_mlflow_takes_any_metric_name_and_knows_how_the_run_ended(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -174,6 +176,7 @@ def test_a_tracker_that_is_broken_is_one_warning(how: str, tmp_path: Path, monke
     assert not [p for p in os.listdir("/proc") if p.isdigit() and str(tmp_path) in arguments(p)]
 
 
+@pytest.mark.trains
 def test_training_starts_its_tracker_and_ends_without_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(str(tmp_path))
     (tmp_path / "wandb.py").write_text("raise ImportError('half installed')")

@@ -13,6 +13,7 @@ from slipstream.watch.log import Log
 from slipstream.watch.warnings import Warnings
 
 
+@pytest.mark.trains
 @pytest.mark.parametrize(("show", "options"), [("plain", {}), ("json", {}), ("plain", {"population": 2})], ids=str)
 def test_a_failed_compilation_and_an_ignored_option(
     show: str, options: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Any

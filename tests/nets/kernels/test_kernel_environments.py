@@ -61,6 +61,7 @@ def sample_result(rng):
     return (list if rng.random() < 0.05 else tuple)([obs, reward, *ends, info])
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", range(6))
 def test_both_loops_agree_on_results_of_every_form(seed):
     sides = [open_copies(sample_result, seed, 100, compiled) for compiled in (True, False)]
