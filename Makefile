@@ -1,4 +1,4 @@
-# make demo: train CartPole until solved and evaluate it.  make test: lint, types and tests.  make docs: the manual.
+# make demo: train CartPole until solved and evaluate it.  make test: lint, types and the quick tests.  make docs: the manual.
 PYTHON ?= python3
 # A requirement such as `torch` or `torch==2.13.0`. Without one, the newest build without CUDA is preferred.
 TORCH ?=
@@ -6,10 +6,11 @@ TORCH ?=
 export PYTHONDONTWRITEBYTECODE :=
 VENV := .venv
 BIN := $(VENV)/bin
+TEST_EXTRAS := pettingzoo
 EXTRAS := export box2d atari mujoco openspiel pettingzoo minari minigrid federated sumo robotics mlflow wandb
 ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' TORCH='$(TORCH)' sh .ci/environment.sh
 
-.PHONY: demo test guarantees test-untimed test-quick kernels test-lowest test-jax test-windows evidence docs lint browser bench clean new-environment
+.PHONY: demo test test-all guarantees test-first-tier test-quick kernels test-lowest test-jax test-windows evidence docs lint extras browser bench clean new-environment
 
 new-environment:
 	@$(ENVIRONMENT) create
@@ -22,7 +23,12 @@ $(VENV)/.core: $(shell $(ENVIRONMENT) usable || echo new-environment) pyproject.
 	@touch $@
 
 $(VENV)/.dev: $(VENV)/.core
-	@echo "Installing what the tests need: dev $(EXTRAS)"
+	@echo "Installing what the quick tests need: dev $(TEST_EXTRAS)"
+	@$(ENVIRONMENT) extras $(TEST_EXTRAS)
+	@touch $@
+
+$(VENV)/.all: $(VENV)/.dev
+	@echo "Installing what the other tests need: $(EXTRAS)"
 	@$(ENVIRONMENT) extras $(EXTRAS)
 	@touch $@
 
@@ -46,19 +52,23 @@ lint: $(VENV)/.dev
 # One process more than there are cores, as tests wait, too. Tests that measure time follow, two at a time: they mostly wait.
 PYTEST := $(BIN)/python -m pytest
 PROCESSES := $(shell n=$$(getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1); echo $$((n < 8 ? n + 1 : 8)))
-test: export OPENBLAS_NUM_THREADS := 1
-test: export OMP_NUM_THREADS := 1
-test: $(VENV)/.dev browser
-	@$(MAKE) --no-print-directory -j2 lint test-untimed
+test test-all guarantees: export OPENBLAS_NUM_THREADS := 1
+test test-all guarantees: export OMP_NUM_THREADS := 1
+
+# Lint, types, every quick test that trains nothing, and a few real runs. Tests of extras that are missing are skipped.
+test: $(VENV)/.dev
+	@$(MAKE) --no-print-directory -j2 lint test-first-tier
+
+test-first-tier:
+	$(PYTEST) -n $(PROCESSES) --dist worksteal -m first_tier --durations 5
+
+# The tests that train, take seconds or measure time.
+test-all: extras
+	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "not (first_tier or slow or quiet)" --durations 10
 	$(PYTEST) -n 2 --dist worksteal -m "quiet and not slow" $$(grep -rl --include='test_*.py' mark.quiet tests)
 
-test-untimed:
-	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "not slow and not quiet"
-
 # The slow tests of guarantees and promises: kills, resuming, replay, stored runs, releases and Ray.
-guarantees: export OPENBLAS_NUM_THREADS := 1
-guarantees: export OMP_NUM_THREADS := 1
-guarantees: $(VENV)/.dev
+guarantees: $(VENV)/.all
 	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "slow and guarantee and not quiet"
 	$(PYTEST) -n 2 --dist worksteal -m "slow and guarantee and quiet" $$(grep -rl --include='test_*.py' mark.quiet tests)
 
@@ -76,10 +86,12 @@ docs: $(VENV)/.core  # the manual as a site, in build/site; `mkdocs serve` shows
 	$(BIN)/python docs/build.py
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
 
-evidence: $(VENV)/.dev  # learning, compiling and exhaustive cases, which take longer
+evidence: $(VENV)/.all  # learning, compiling and exhaustive cases, which take longer
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(PYTEST) -m "slow or not slow" benchmarks/learning
 	$(PYTEST) -m slow
+
+extras: $(VENV)/.all browser  # everything that any test needs
 
 browser:  # for the tests that open a page in one; without it they are skipped
 	@command -v chromium >/dev/null || command -v google-chrome >/dev/null || \
@@ -100,7 +112,7 @@ test-lowest:
 	$(LOWEST_INSTALL) pytest pytest-timeout pytest-xdist hypothesis 'opencv-python-headless<4.12'
 	$(LOWEST_PYTEST) $$(grep -v '^#' tests/lowest.txt)
 	$(LOWEST_INSTALL) --resolution lowest-direct -e '.[$(LOWEST_EXTRAS),robotics,federated]'
-	$(LOWEST_PYTEST) -m "slow or not slow" tests/commands/test_federated.py tests/envs/test_robot_arms.py
+	$(LOWEST_PYTEST) -m "slow or not slow" tests/tools/test_federated.py tests/envs/test_robot_arms.py
 
 # In an environment of its own, as gymnax needs an older Gymnasium. It also has environments of tuples of agents, and `gym`.
 JAX := .venv-jax
@@ -114,7 +126,7 @@ test-jax: $(VENV)/.core
 test-windows: $(VENV)/.core  # under Wine
 	sh .ci/wine.sh
 
-bench: $(VENV)/.dev
+bench: $(VENV)/.all
 	@$(ENVIRONMENT) install -e '.[bench]'
 	$(BIN)/python -m benchmarks.versus.cartpole
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import slipstream as ss
-from slipstream.commands import cli
+from slipstream.cli import main as cli
 from slipstream.config.files import SCHEDULES, run_from_dict
 from slipstream.config.reference import Option, group_options, list_options
 from slipstream.config.registry import get_hyperparameter_class, list_built_in_names

@@ -6,8 +6,10 @@ import gc
 import json
 import os
 import re
+import time
 from collections.abc import Iterator
 from importlib.util import find_spec
+from pathlib import Path
 
 import gymnasium
 import pytest
@@ -33,6 +35,8 @@ settings.register_profile(
 settings.load_profile("suite")
 
 
+BEGUN = pytest.StashKey[float]()
+SEARCHED: set[str] = set()  # temporary directories of earlier tests
 MODULES_OF_EXTRAS = {"atari": "ale_py", "openspiel": "pyspiel", "federated": "ray", "export": "onnxruntime"}
 MISSING_EXTRAS = {extra for extra, module in MODULES_OF_EXTRAS.items() if not find_spec(module)}
 # By name, so that no new test of these kinds is forgotten. Others have the marker `guarantee`.
@@ -54,6 +58,12 @@ def mark_exhaustive_cases(items: list[pytest.Item]) -> None:
             cases[index].add_marker("slow")
 
 
+def is_in_first_tier(item: pytest.Item) -> bool:
+    """Tell whether `make test` runs a test."""
+    names = {marker.name for marker in item.iter_markers()}
+    return "slow" not in names and ("smoke" in names or not names & {"trains", "heavy", "quiet"})
+
+
 @pytest.hookimpl(tryfirst=True)  # before -m deselects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Ray's tests first and in one process: at the end the others would wait for them, and two Rays for each other."""
@@ -61,6 +71,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if GUARANTEE.search(item.nodeid):
             item.add_marker("guarantee")
+        if is_in_first_tier(item):
+            item.add_marker("first_tier")
     items.sort(key=lambda item: item.path.name not in ("test_cluster.py", "test_federated.py"))
 
 
@@ -81,6 +93,29 @@ def pytest_runtest_call() -> Iterator[None]:
             if f"pip install 'slipstream-rl[{extra}]'" in str(error) and extra in MISSING_EXTRAS:
                 pytest.skip(f"needs {module} of the extra {extra}")
         raise
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_setup(item: pytest.Item) -> Iterator[None]:
+    """Note when a test began, with the fixtures that it is the first to ask for."""
+    item.stash[BEGUN] = time.time()
+    return (yield)
+
+
+@pytest.fixture(autouse=True)
+def no_unmarked_training(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Fail a test of the first tier that has trained, in this process or in another one, without the marker."""
+    yield
+    item = request.node
+    if not item.get_closest_marker("first_tier") or item.get_closest_marker("trains"):
+        return
+    begun = item.stash[BEGUN]
+    for place in os.scandir(tmp_path_factory.getbasetemp()):
+        if place.is_dir(follow_symlinks=False) and place.name not in SEARCHED:
+            SEARCHED.add(place.name)
+            for log in Path(place.path).rglob("log.jsonl"):
+                has_trained = log.is_file() and log.stat().st_mtime > begun and (log.parent / "workers").exists()
+                assert not has_trained, f"this test has trained {log.parent}; give it the marker `trains`"
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

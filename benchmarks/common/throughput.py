@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.common.watching import logged_span, watched
+from slipstream.assembly.policy_copy import PolicyCopy
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.completion import complete_run
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.system.allocator import keep_freed_memory
-from slipstream.training.assembly.policy_copy import PolicyCopy
-from slipstream.training.assembly.worker_context import WorkerContext
 
 GAME = "PongNoFrameskip-v4"
 TIMEOUT = 900.0
@@ -101,11 +101,11 @@ def parts(options: tuple[str, ...], game: str = GAME, seconds: float = 4.0) -> d
     import numpy as np
     import torch
 
-    from slipstream.commands.train_options import train_options
+    from slipstream.assembly.environment import make_environment
+    from slipstream.assembly.pipeline import make_collector
+    from slipstream.cli.train_options import train_options
     from slipstream.config.run import UserObjects
-    from slipstream.training.assembly.environment import make_environment
-    from slipstream.training.assembly.pipeline import make_collector
-    from slipstream.training.workers.updates.gradients import make_backward
+    from slipstream.workers.updates.gradients import make_backward
 
     torch.set_num_threads(1)
     run = complete_run(train_options([game, *options])[0].as_new())

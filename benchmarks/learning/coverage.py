@@ -19,8 +19,8 @@ import gymnasium as gym
 import numpy as np
 
 import slipstream as ss
-from slipstream.training.evaluation.comparison import compare_players
-from slipstream.training.evaluation.estimate import estimate_returns
+from slipstream.evaluation.comparison import compare_players
+from slipstream.evaluation.estimate import estimate_returns
 from slipstream.watch.intervals import estimate_margin
 
 LOSS = 100.0

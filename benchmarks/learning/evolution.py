@@ -26,13 +26,13 @@ import numpy as np
 import slipstream as ss
 from benchmarks.common.figures import about
 from benchmarks.learning.demanding import scoring
-from slipstream.commands.replay.search import play_batch
+from slipstream.assembly import store_contents
 from slipstream.config.completion import complete_run
-from slipstream.evolution.batches import Batch, Purpose
+from slipstream.evolution.batches import EpisodeBatch, Purpose
 from slipstream.evolution.space import Space
-from slipstream.training.assembly import store_contents
-from slipstream.training.session.planning import make_plan, make_request
-from slipstream.training.workers.search.player import PopulationPlayer
+from slipstream.examination.planning import make_plan, make_request
+from slipstream.tools.replay.search import play_batch
+from slipstream.workers.evolution.player import PopulationPlayer
 
 TASKS = ["BallBeam", "CrissCross", "CarPark", "Futures", "LostSales"]
 CORES = 2
@@ -59,7 +59,7 @@ def train_for(env: Any, seconds: float, seed: int, **options: Any) -> tuple[ss.P
         return ss.load(run), run.summary
 
 
-def play_candidates(batch: Batch) -> np.ndarray:
+def play_candidates(batch: EpisodeBatch) -> np.ndarray:
     """Return the mean return of each policy."""
     return play_batch(players[0], batch).get_returns().mean(1)
 
@@ -81,7 +81,7 @@ def measure_peer(name: str, seconds: float, seed: int) -> float:
     rng = np.random.default_rng(seed)
     begun = time.perf_counter()
     space = Space(4, np.zeros(blocks.inputs), np.zeros(blocks.inputs))
-    random_play = Batch(Purpose.RANDOM_UNITS, 0, np.zeros((1, blocks.size)), rng.integers(10**6, 10**9, 20))
+    random_play = EpisodeBatch(Purpose.RANDOM_UNITS, 0, np.zeros((1, blocks.size)), rng.integers(10**6, 10**9, 20))
     space.measure(blocks, np.array([each.moments[:2] for each in play_batch(players[0], random_play).list_episodes()]))
     search = cma.CMAEvolutionStrategy(
         np.zeros(blocks.count_weights(4)), 0.2, {"popsize": 24, "seed": seed + 1, "verbose": -9}
@@ -91,11 +91,11 @@ def measure_peer(name: str, seconds: float, seed: int) -> float:
             points = search.ask()
             seeds = rng.integers(10**6, 10**9, round(16 ** (used**2)))
             parts = np.array_split(space.decode(blocks, np.array(points)), CORES)
-            returns = pool.map(play_candidates, [Batch(Purpose.GENERATION, 0, part, seeds) for part in parts])
+            returns = pool.map(play_candidates, [EpisodeBatch(Purpose.GENERATION, 0, part, seeds) for part in parts])
             search.tell(points, (-np.concatenate(returns)).tolist())
     seeds = scoring.FIRST_SEED + np.arange(scoring.TASKS[name].EPISODES)
     final = space.decode(blocks, np.array([search.result.xfavorite]))
-    return float(play_candidates(Batch(Purpose.AUDIT, 0, final, seeds))[0])
+    return float(play_candidates(EpisodeBatch(Purpose.AUDIT, 0, final, seeds))[0])
 
 
 def format_scores(name: str, returns: list[float]) -> str:

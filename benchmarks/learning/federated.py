@@ -16,7 +16,7 @@ from pathlib import Path
 
 import slipstream as ss
 from slipstream.config.files import run_from_dict
-from slipstream.training.evaluation.evaluate import measure
+from slipstream.evaluation.evaluate import measure
 
 ENV = "slipstream/CartPoleVaried-v1"
 BODIES = [

@@ -23,10 +23,10 @@ from typing import Any
 
 import slipstream as ss
 from benchmarks.common.figures import about
-from slipstream.commands.arena.tournament import arena
 from slipstream.envs import factories
-from slipstream.training.evaluation.evaluate import measure
-from slipstream.training.trained.loading import make_untrained_policy
+from slipstream.evaluation.evaluate import measure
+from slipstream.policies.loading import make_untrained_policy
+from slipstream.tools.arena.tournament import arena
 
 NIM = f"{Path(__file__).parents[2] / 'examples/own_game.py'}:Nim"
 Score = Callable[[ss.Policy], float]

@@ -12,7 +12,7 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.training.session import probe
+from slipstream.examination import probe
 
 MOVES = np.array([(-1, 0), (0, 1), (1, 0), (0, -1), (0, 0)])
 

@@ -20,11 +20,11 @@ from typing import Any
 import numpy as np
 
 import slipstream as ss
+from slipstream.assembly.environment import make_environment
 from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
-from slipstream.envs.multi_agent import rows, simple_spread
-from slipstream.training.assembly.environment import make_environment
+from slipstream.envs.families.multi_agent import rows, simple_spread
 
 ENV = "pettingzoo:mpe/simple_spread_v4"
 ORDERS = list(itertools.permutations(range(3)))
@@ -63,7 +63,9 @@ def speeds(copies: int, turns: int = 5) -> None:
     """Print steps of agents per second of CPU time, the median of some turns in which both ways alternate."""
     ways = {"all copies at once": simple_spread.make, "the package's, in turn": rows.make}
     rng, found = np.random.default_rng(0), {name: [] for name in ways}  # type: dict[str, list[float]]
-    made = {name: make(ENV, copies, np.random.SeedSequence(0), {}, 0, rows.Seen()) for name, make in ways.items()}
+    made = {
+        name: make(ENV, copies, np.random.SeedSequence(0), {}, 0, rows.InputOptions()) for name, make in ways.items()
+    }
     for _ in range(turns):
         for name, env in made.items():
             env.reset()

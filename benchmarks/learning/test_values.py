@@ -12,8 +12,8 @@ import slipstream as ss
 def test_tic_tac_toe_is_learned_by_self_play(tmp_path: Path) -> None:
     """A learner with the sign of the opponent's turns wrong loses to perfect play; so does one without masks."""
     pytest.importorskip("pyspiel")
-    from slipstream.commands.arena import match, players
-    from slipstream.envs.board_games import rows
+    from slipstream.envs.families.board_games import rows
+    from slipstream.tools.arena import match, players
 
     run = ss.train(
         "openspiel:tic_tac_toe",

@@ -88,7 +88,7 @@ def measure_budget(name: str, seed: int, seconds: float) -> dict[str, Any]:
 
 def measure_single_run(name: str, seed: int, seconds: float) -> dict[str, Any]:
     """Measure the same without the portfolio, so that the default configuration has all of the time."""
-    with patch("slipstream.training.time_budget.budget.list_candidates", return_value={}):
+    with patch("slipstream.training.race.budget.list_candidates", return_value={}):
         return measure_budget(name, seed, seconds)
 
 

@@ -32,9 +32,9 @@ from typing import Any
 import numpy as np
 
 import slipstream as ss
-from slipstream.envs import traffic
-from slipstream.envs.multi_agent.rows import Seen
-from slipstream.envs.traffic import scenes
+from slipstream.envs.families import traffic
+from slipstream.envs.families.multi_agent.rows import InputOptions
+from slipstream.envs.families.traffic import scenes
 
 MANY = 1000  # vehicles at least, where pace is measured
 CITIES = ("cologne1", "cologne8", "ingolstadt7")
@@ -50,7 +50,7 @@ def said(numbers: Sequence[float], digits: int = 1) -> str:
 
 def rows(env: str, seed: int, **kwargs: Any) -> Any:
     """The environment as a run has it."""
-    return traffic.make(env, np.random.SeedSequence(seed), kwargs, 0, Seen())
+    return traffic.make(env, np.random.SeedSequence(seed), kwargs, 0, InputOptions())
 
 
 def play(env: Any, choose: Any, steps: int) -> dict[str, float]:

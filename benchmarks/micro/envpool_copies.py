@@ -16,8 +16,8 @@ import time
 import numpy as np
 
 from benchmarks.common.runs import run_of
-from slipstream.commands.tune.tuning import run_trial
-from slipstream.envs import envpool, gym
+from slipstream.envs.families import envpool, gym
+from slipstream.tools.tune.tuning import run_trial
 from slipstream.training.train import train
 
 

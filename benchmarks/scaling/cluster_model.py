@@ -43,9 +43,9 @@ def main() -> None:
     from ray.cluster_utils import Cluster
 
     import slipstream as ss
-    from slipstream.commands.tune import cluster_scaling as model
-    from slipstream.commands.tune.tuning import estimate_critical_batch, run_trial
     from slipstream.config.files import run_from_dict
+    from slipstream.tools.tune import cluster_scaling as model
+    from slipstream.tools.tune.tuning import estimate_critical_batch, run_trial
 
     def measured(workers: int, cluster: str) -> list[Any]:
         run = run_from_dict(

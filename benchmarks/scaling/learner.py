@@ -28,6 +28,9 @@ import numpy as np
 
 from benchmarks.common.figures import about, median_and_range
 from benchmarks.common.processes import on_cores
+from slipstream.assembly.pipeline import make_sink
+from slipstream.assembly.store_contents import plan_store
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config import throughput
 from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
@@ -35,15 +38,12 @@ from slipstream.config.plan import Plan
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.throughput import Costs
+from slipstream.examination.planning import make_plan, make_request
 from slipstream.store import recording
 from slipstream.store.parameters import Store, create
-from slipstream.training.assembly.pipeline import make_sink
-from slipstream.training.assembly.store_contents import plan_store
-from slipstream.training.assembly.worker_context import WorkerContext
-from slipstream.training.session.planning import make_plan, make_request
-from slipstream.training.workers.actor import Actor
-from slipstream.training.workers.learner import Learner
-from slipstream.training.workers.updates.host import HostUpdater
+from slipstream.workers.actor import Actor
+from slipstream.workers.learner import Learner
+from slipstream.workers.updates.host import HostUpdater
 
 ENV = f"{Path(__file__).absolute()}:Plant"
 STEP_SECONDS = 20e-6

@@ -24,7 +24,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.commands.tune.tuning import Trial, run_trial
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.machine import SINGLE_THREADED, count_usable_cores
 from slipstream.config.run import Run, UserObjects
 from slipstream.rules import compression
@@ -33,7 +33,8 @@ from slipstream.store.contribution import Contribution
 from slipstream.store.counters import ROW, Counter
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Lock, Segment, Store
-from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.tools.tune.tuning import run_trial
+from slipstream.training.session.worker_trials import SpeedMeasurement
 from slipstream.training.train import train
 
 HOLD = 1e-3  # seconds a lock is held in the measurement of its hand-over
@@ -80,7 +81,7 @@ class Watch:
 class Measured:
     """A real run: what it did, and what else went on."""
 
-    trial: Trial
+    trial: SpeedMeasurement
     parent: float  # cores the supervising process took
     others: float  # cores that processes of other people took
 
@@ -98,7 +99,7 @@ def real(run: Run, seconds: float, **options: Any) -> Measured:
 
 def median_of(runs: list[Measured]) -> Measured:
     """Median of the faster half, number by number: others on a shared machine only ever slow a run down."""
-    from slipstream.commands.tune.tuning import compute_median_trial
+    from slipstream.tools.tune.tuning import compute_median_trial
 
     runs = sorted(runs, key=lambda r: -r.trial.steps_per_second)[: -(-len(runs) // 2)]
     parent, others = (statistics.median(getattr(r, k) for r in runs) for k in ("parent", "others"))
@@ -154,10 +155,10 @@ def cpu_seconds(work: Callable[[], Any], seconds: float = 0.25) -> float:
 
 def parts_of(run: Run, update: str, spec: str) -> dict[str, float]:
     """Single steps of a rule on a store of this run's size."""
+    from slipstream.assembly import store_contents
     from slipstream.store.messages import Rings
     from slipstream.store.optimizer import SharedOptimizer
-    from slipstream.training.assembly import store_contents
-    from slipstream.training.workers.parameter_server import Server
+    from slipstream.workers.parameter_server import ParameterServer
 
     workers = RINGS if update == "server" else 5
     plain = dataclasses.replace(run, workers=workers, update=update)  # what is sent does not matter for a look
@@ -187,7 +188,7 @@ def parts_of(run: Run, update: str, spec: str) -> dict[str, float]:
         "bytes_down": 4.0 * size,
     }
     if update == "server":
-        found["look"] = cpu_seconds(Server(store, stepper, lambda _: 1e-3, None, Rings(store)).poll) / RINGS
+        found["look"] = cpu_seconds(ParameterServer(store, stepper, lambda _: 1e-3, None, Rings(store)).poll) / RINGS
     if spec != "none":
         packing = compression.make(spec, size, np.random.SeedSequence(0))
         turns = iter(range(10**9))
@@ -204,7 +205,7 @@ class Alone:
     """A worker without a run: rollouts and gradients, nothing pulled or pushed."""
 
     def __init__(self, run: Run) -> None:
-        from slipstream.training.workers.worker import Worker
+        from slipstream.workers.worker import Worker
 
         self.row = np.zeros(ROW)
         place = Path(tempfile.gettempdir())
@@ -256,7 +257,7 @@ class Alone:
 
 def of_size(run: Run, parameters: int) -> Run:
     """The run with two hidden layers so wide that the network has about so many parameters."""
-    from slipstream.training.assembly import store_contents
+    from slipstream.assembly import store_contents
 
     width = max(1, int((parameters / 2) ** 0.5))
     for _ in range(6):

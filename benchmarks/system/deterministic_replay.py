@@ -30,8 +30,8 @@ import psutil
 
 import slipstream as ss
 from benchmarks.common.figures import about
+from slipstream.processes.launcher import Launcher
 from slipstream.store import recording
-from slipstream.training.processes.launcher import Launcher
 
 CATCH: dict[str, Any] = {"env": "slipstream/Catch-v0", "copies": 4, "net": {"torso": "a3c"}, "share": 0.25}
 MEMORY: dict[str, Any] = {

@@ -30,8 +30,7 @@ import numpy as np
 from gymnasium import spaces
 
 import slipstream as ss
-from slipstream.commands.serve.protocol import Conversation
-from slipstream.commands.serve.services import Acting
+from slipstream.assembly.fine_tuning import sb3_zip
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
@@ -39,8 +38,9 @@ from slipstream.envs.core.spaces import make_action_decoder, make_observation_en
 from slipstream.experience.logs.steps import read_steps
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.nets import policy_file
-from slipstream.training.assembly.fine_tuning import sb3_zip
-from slipstream.training.trained.loading import make_untrained_policy
+from slipstream.policies.loading import make_untrained_policy
+from slipstream.tools.serve.protocol import Conversation
+from slipstream.tools.serve.services import Acting
 
 Case = Callable[[Random], Callable[[], object]]  # writes a mutated input, and returns the call that reads it
 LONG = {"$type": "range", "items": [0, 10**8, 1]}

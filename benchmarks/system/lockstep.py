@@ -10,18 +10,18 @@ from pathlib import Path
 
 import numpy as np
 
+from slipstream.assembly import store_contents
+from slipstream.assembly.pipeline import make_sink
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.completion import complete_run
 from slipstream.config.run import Run
+from slipstream.examination.planning import make_plan, make_request
 from slipstream.store import parameters
 from slipstream.store.counters import Counter
 from slipstream.store.named_numbers import NamedNumbers
-from slipstream.training.assembly import store_contents
-from slipstream.training.assembly.pipeline import make_sink
-from slipstream.training.assembly.worker_context import WorkerContext
-from slipstream.training.session.planning import make_plan, make_request
-from slipstream.training.workers.actor import Actor
-from slipstream.training.workers.learner import Learner
-from slipstream.training.workers.learner_loop import make_updater
+from slipstream.workers.actor import Actor
+from slipstream.workers.learner import Learner
+from slipstream.workers.learner_loop import make_updater
 
 
 class Lockstep:

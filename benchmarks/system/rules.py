@@ -16,8 +16,8 @@ import json
 import statistics
 
 from benchmarks.common.runs import run_of
-from slipstream.commands.tune.tuning import run_trial
 from slipstream.config.run import Rule
+from slipstream.tools.tune.tuning import run_trial
 from slipstream.training.train import train
 
 RULES = {

@@ -27,6 +27,9 @@ from typing import Any
 import numpy as np
 
 from benchmarks.common.figures import about
+from slipstream.assembly import store_contents
+from slipstream.assembly.updates import make_rule
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import limit_to_one_thread
@@ -37,12 +40,9 @@ from slipstream.store.layout import Header, Word
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.store.recording import Recorder
-from slipstream.store.timing import Ring
-from slipstream.training.assembly import store_contents
-from slipstream.training.assembly.updates import make_rule
-from slipstream.training.assembly.worker_context import WorkerContext
-from slipstream.training.workers.worker import Worker, act_and_learn
+from slipstream.store.timing import SpanRing
 from slipstream.watch import log
+from slipstream.workers.worker import Worker, act_and_learn
 
 STRETCH = 2  # updates
 HEALTH = [
@@ -61,7 +61,7 @@ class Switched:
 
     def __init__(self, rule: Any, store: Store, place: Path, what: str, seconds: float) -> None:
         self.rule, self.store, self.what, self.end = rule, store, what, time.perf_counter() + seconds
-        self.there: Any = Ring(place / "0-0.spans") if what == "trace" else Recorder(place / "schedule.bin")
+        self.there: Any = SpanRing(place / "0-0.spans") if what == "trace" else Recorder(place / "schedule.bin")
         self.stretches: list[tuple[bool, float]] = []  # on, CPU seconds
         self.pushes, self.last = 0, None
         self.switch(True)

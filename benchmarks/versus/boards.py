@@ -38,14 +38,14 @@ import torch
 
 import slipstream as ss
 from benchmarks.common.figures import about, spread
+from slipstream.assembly.environment import make_environment
+from slipstream.assembly.network import make_flat_network
+from slipstream.assembly.torch_network import make_network
 from slipstream.config.run import UserObjects
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets.policy import flatten
 from slipstream.rollout import Batch
-from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.network import make_flat_network
-from slipstream.training.assembly.torch_network import make_network
-from slipstream.training.workers.updates.autograd import Backward
+from slipstream.workers.updates.autograd import Backward
 
 HIDDEN, BATCH, EVERY, COPIES, GAME = (64, 64), 32, 10, 256, "connect_four"
 OPTIONS: dict[str, Any] = {

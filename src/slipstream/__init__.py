@@ -13,44 +13,44 @@ from typing import TYPE_CHECKING, Any
 from slipstream.version import __version__ as __version__
 
 if TYPE_CHECKING:
-    from slipstream.commands.check import EnvCheck, check_env
-    from slipstream.commands.export.export import Export, export
-    from slipstream.commands.federate.client import client_app as client_app
-    from slipstream.commands.federate.server import server_app as server_app
-    from slipstream.commands.federate.simulation import Federated, federate
-    from slipstream.commands.replay.diff import Diff, diff
-    from slipstream.commands.replay.execute import Replay, replay
-    from slipstream.commands.video.record import Video, record_video
     from slipstream.config.run import Run
     from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
+    from slipstream.evaluation.comparison import Comparison
+    from slipstream.evaluation.evaluate import evaluate
+    from slipstream.evaluation.result import Evaluation
+    from slipstream.evaluation.verdict import Verdict
+    from slipstream.examination.check import EnvCheck, check_env
+    from slipstream.exporting.export import Export, export
+    from slipstream.policies.loading import load
+    from slipstream.policies.policy import Policy
+    from slipstream.tools.federate.client import client_app as client_app
+    from slipstream.tools.federate.server import server_app as server_app
+    from slipstream.tools.federate.simulation import Federated, federate
+    from slipstream.tools.replay.diff import Diff, diff
+    from slipstream.tools.replay.execute import Replay, replay
+    from slipstream.tools.video.record import Video, record_video
     from slipstream.training.callbacks import Episode, Progress
-    from slipstream.training.evaluation.comparison import Comparison
-    from slipstream.training.evaluation.evaluate import evaluate
-    from slipstream.training.evaluation.result import Evaluation
-    from slipstream.training.evaluation.verdict import Verdict
     from slipstream.training.external.agent import Agent
     from slipstream.training.external.episode import AgentEpisode
     from slipstream.training.live_run import LiveRun, start
     from slipstream.training.session.result import Result
     from slipstream.training.train import resume, train
-    from slipstream.training.trained.loading import load
-    from slipstream.training.trained.policy import Policy
 
 _PLACES = {
     "train": "training.train", "resume": "training.train", "Result": "training.session.result",
     "start": "training.live_run", "LiveRun": "training.live_run",
     "Agent": "training.external.agent", "AgentEpisode": "training.external.episode",
     "Progress": "training.callbacks", "Episode": "training.callbacks",
-    "load": "training.trained.loading", "Policy": "training.trained.policy",
-    "evaluate": "training.evaluation.evaluate", "Evaluation": "training.evaluation.result",
-    "Verdict": "training.evaluation.verdict", "Comparison": "training.evaluation.comparison",
-    "check_env": "commands.check", "EnvCheck": "commands.check",
-    "export": "commands.export.export", "Export": "commands.export.export",
-    "replay": "commands.replay.execute", "Replay": "commands.replay.execute",
-    "federate": "commands.federate.simulation", "Federated": "commands.federate.simulation",
-    "client_app": "commands.federate.client", "server_app": "commands.federate.server",
-    "diff": "commands.replay.diff", "Diff": "commands.replay.diff",
-    "record_video": "commands.video.record", "Video": "commands.video.record",
+    "load": "policies.loading", "Policy": "policies.policy",
+    "evaluate": "evaluation.evaluate", "Evaluation": "evaluation.result",
+    "Verdict": "evaluation.verdict", "Comparison": "evaluation.comparison",
+    "check_env": "examination.check", "EnvCheck": "examination.check",
+    "export": "exporting.export", "Export": "exporting.export",
+    "replay": "tools.replay.execute", "Replay": "tools.replay.execute",
+    "federate": "tools.federate.simulation", "Federated": "tools.federate.simulation",
+    "client_app": "tools.federate.client", "server_app": "tools.federate.server",
+    "diff": "tools.replay.diff", "Diff": "tools.replay.diff",
+    "record_video": "tools.video.record", "Video": "tools.video.record",
     "Run": "config.run",
     "ConfigError": "errors", "Interrupted": "errors", "RunFailed": "errors", "SlipstreamError": "errors",
 }  # fmt: skip

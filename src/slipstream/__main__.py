@@ -8,7 +8,7 @@ import signal
 import sys
 from contextlib import suppress
 
-from slipstream.commands.json_output import keep_apart
+from slipstream.cli.json_output import keep_apart
 
 
 def _leave(number: int, frame: object) -> None:
@@ -42,8 +42,8 @@ def main() -> None:
         os.environ.update(SINGLE_THREADED)
     elif arguments[:1] in (["train"], ["resume"]) and not {"-h", "--help"} & set(arguments):
         from slipstream.errors import SlipstreamError
+        from slipstream.processes.launcher import Launcher
         from slipstream.system.processes import CAN_FORK
-        from slipstream.training.processes.launcher import Launcher
 
         if CAN_FORK:
             try:
@@ -51,7 +51,7 @@ def main() -> None:
             except SlipstreamError as e:
                 print(f"slipstream: {e}", file=sys.stderr)
                 sys.exit(e.exit_code)
-    from slipstream.commands.cli import run
+    from slipstream.cli.main import run
 
     try:
         for number in (signal.SIGINT, signal.SIGTERM):

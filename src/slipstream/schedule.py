@@ -17,7 +17,7 @@ Shape = tuple[float, ...] | Literal["constant", "linear", "cosine"]
 POINTS = 100  # intervals at which a function is sampled
 
 
-@compiled_twin("training/workers/updates/bursts.py")
+@compiled_twin("workers/updates/bursts.py")
 def scheduled(initial: float, shape: Shape, steps: int, horizon: int) -> float:
     """Value at `steps` global environment steps.
 

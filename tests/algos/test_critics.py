@@ -61,7 +61,7 @@ def batch(version: int = 0) -> Batch:
 @pytest.mark.parametrize(
     ("activation", "layers"),
     [
-        *((activation, critics_backprop.Layers) for activation in ("relu", "tanh", "silu")),
+        *((activation, critics_backprop.DenseLayers) for activation in ("relu", "tanh", "silu")),
         pytest.param("relu", sparse_backprop.SparseLayers, marks=compiled),
     ],
 )
@@ -159,14 +159,14 @@ def test_always_active_and_dead_units_share_their_computation(
 ) -> None:
     """And the gradient is autograd's."""
     hyper, policy, target, gradient, wanted = settled(algorithm, hidden, off, on)
-    shared, last_two = [], critics_backprop.Layers._backpropagate_last_layers
+    shared, last_two = [], critics_backprop.DenseLayers._backpropagate_last_layers
 
     def watched(*arguments: Any) -> Any:
         found = last_two(*arguments)
         shared.append(found is not None)
         return found
 
-    monkeypatch.setattr(critics_backprop.Layers, "_backpropagate_last_layers", watched)
+    monkeypatch.setattr(critics_backprop.DenseLayers, "_backpropagate_last_layers", watched)
     monkeypatch.setattr(critics_backprop, "GATHER_COST_ROWS", N // 2 if off + on else 2 * N)
     net, behind = (critics_backprop.make_derivative(n) for n in (policy, target))
     algorithm.differentiate(hyper, net, batch(), 0, 1, behind)

@@ -16,12 +16,12 @@ import pytest
 import slipstream as ss
 from slipstream.algos import ppo
 from slipstream.algos.compiled import has_kernels
+from slipstream.assembly.compute_path import list_patched_functions
 from slipstream.config.presets import find_preset
 from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.run import Run
 from slipstream.nets.kernels import definitions
 from slipstream.store import checkpoint
-from slipstream.training.assembly.compute_path import list_patched_functions
 
 SOURCE = Path(ppo.__file__).read_text()
 TERM = '"policy_loss":', '"my_term": 1.0, "policy_loss":'

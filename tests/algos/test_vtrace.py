@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from slipstream.algos import a3c, appo, impala, ppo
 from slipstream.config.registry import find_algorithm
-from slipstream.envs.atari import Stack
+from slipstream.envs.families.atari import Stack
 from slipstream.nets import distributions
 from slipstream.nets.heads import log_prob_and_entropy
 from slipstream.returns import gae, vtrace

@@ -11,13 +11,13 @@ import store_tools as tools
 import torch
 
 from slipstream.algos import sac, td3, tqc
+from slipstream.assembly import store_contents
 from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.errors import ConfigError
 from slipstream.store.optimizer import SharedOptimizer, get_state_layout
 from slipstream.store.parameters import Store
-from slipstream.training.assembly import store_contents
 
 
 def test_steps_are_those_of_adamw_and_resting_spans_do_not_decay() -> None:

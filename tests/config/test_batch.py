@@ -18,8 +18,8 @@ from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run
 from slipstream.envs import registry
 from slipstream.errors import ConfigError
+from slipstream.examination import planning
 from slipstream.nets.kernels import library
-from slipstream.training.session import planning
 
 CORES = [*range(1, 13), 16, 24, 32, 48, 64, 128]
 SMALL = Facts("gaussian", features=4)

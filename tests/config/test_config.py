@@ -16,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import slipstream.envs.builtin.hidden_cartpole  # noqa: F401  (registers our environments)
-from slipstream.commands.train_options import train_options
+from slipstream.cli.train_options import train_options
 from slipstream.config import completion
 from slipstream.config import presets as preset
 from slipstream.config.completion import complete_run
@@ -29,11 +29,11 @@ from slipstream.config.request import expand_aliases
 from slipstream.config.run import Run
 from slipstream.config.values import nest_options
 from slipstream.config.yaml_files import read_yaml
-from slipstream.envs.board_games import rows as board_games
-from slipstream.envs.gym import find
-from slipstream.envs.multi_agent import pettingzoo_envs
-from slipstream.envs.multi_agent import rows as multi_agent
-from slipstream.envs.traffic import scenes
+from slipstream.envs.families.board_games import rows as board_games
+from slipstream.envs.families.gym import find
+from slipstream.envs.families.multi_agent import pettingzoo_envs
+from slipstream.envs.families.multi_agent import rows as multi_agent
+from slipstream.envs.families.traffic import scenes
 from slipstream.errors import ConfigError, SlipstreamError, nearest, unknown
 
 

@@ -14,13 +14,13 @@ import yaml
 from plans import plan_for
 
 import slipstream as ss
-from slipstream.commands import cli
-from slipstream.commands.train_options import BOOLEANS, list_option_types, parse_train_arguments, train_options
+from slipstream.cli import main as cli
+from slipstream.cli.train_options import BOOLEANS, list_option_types, parse_train_arguments, train_options
 from slipstream.config import hints, portfolio
 from slipstream.config.completion import complete_run
 from slipstream.config.facts import Access, Facts
 from slipstream.config.files import load_config, run_to_dict
-from slipstream.config.plan import Source, list_values
+from slipstream.config.plan import OptionSource, list_values
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import Request
@@ -70,7 +70,7 @@ def test_stating_a_value_of_the_plan_changes_nothing(seed: int) -> None:
     plan = resolve_again(plan_for(env, {"total_steps": 10_000} | draw_options(rng), facts), cores=(1, 2, 16)[seed % 3])
     values = list_values(expected := complete_run(plan.run))
     del values["env"]
-    chosen = [name for name in values if plan.origins[name].source is not Source.DEFAULT]
+    chosen = [name for name in values if plan.origins[name].source is not OptionSource.DEFAULT]
     singles = {*chosen, *rng.sample(sorted(values), 15), "split.threads", "reward_scale", "net.critic", "compress"}
     subset = rng.sample(sorted(set(values) - set(LAYOUT_OPTIONS)), 40)
     for stated in [*([name] for name in sorted(singles)), subset, list(values)]:

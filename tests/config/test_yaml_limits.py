@@ -11,7 +11,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from slipstream.commands import cli
+from slipstream.cli import main as cli
 from slipstream.config.files import read_config
 from slipstream.config.yaml_files import MAX_BYTES, MAX_DEPTH, parse_yaml, read_yaml
 from slipstream.errors import ConfigError

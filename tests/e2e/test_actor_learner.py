@@ -88,6 +88,7 @@ def test_a_learner_that_always_dies_ends_the_run_and_keeps_it(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("algorithm", ["impala", pytest.param("appo", marks=pytest.mark.slow)])
+@pytest.mark.smoke
 def test_a_budget_is_kept_and_a_resumed_run_continues(algorithm: str, tmp_path: Path) -> None:
     settings: dict[str, Any] = {"algorithm": algorithm, "workers": 2, "copies": 4, "normalize_observations": True}
     first = train(tmp_path / "r", total_steps=3_000, **settings)

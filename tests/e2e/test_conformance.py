@@ -27,10 +27,10 @@ from policy_kinds import KINDS, ROWS, Kind, OwnTorso
 
 import slipstream as ss
 from benchmarks.common.clients import Client, drive, serving
-from slipstream.commands.export.export import KINDS as FORMATS
-from slipstream.commands.export.formats import has_torchscript
-from slipstream.commands.report.write import report
 from slipstream.envs.core.spaces import list_leaves
+from slipstream.exporting.export import KINDS as FORMATS
+from slipstream.exporting.formats import has_torchscript
+from slipstream.tools.report.write import report
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs/reference/policies.md").read_text()
@@ -333,6 +333,7 @@ def trained(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
+@pytest.mark.trains
 def test_cell(trained: Trained, operation: str, tmp_path: Path, record_property: Callable) -> None:
     is_refused = any(operation in REFUSALS[trait] and applies(trained.policy) for trait, applies in TRAITS.items())
     record_property("cell", "refusal" if is_refused else "works")

@@ -135,6 +135,7 @@ def test_processes_with_workers_killed(rule: str, workers: int, tmp_path: Path) 
 @pytest.mark.parametrize(
     "algorithm", ["dqn", *(pytest.param(a, marks=pytest.mark.slow) for a in ("impala", "appo", "dqn-lstm"))]
 )
+@pytest.mark.smoke
 def test_actors_and_a_learner(algorithm: str, tmp_path: Path) -> None:
     """Also where such a run was resumed, and from the checkpoint where that was."""
     settings = {**SMALL, "algorithm": algorithm.split("-")[0], **LEARNERS[algorithm], "workers": 2, "backend": "thread"}
@@ -203,6 +204,7 @@ def copied(recorded: Outcome, tmp_path: Path) -> Outcome:
     return Outcome(tmp_path / "copy")
 
 
+@pytest.mark.smoke
 def test_processes_sync(tmp_path: Path) -> None:
     run = train(tmp_path / "r", **SMALL, update="sync", workers=2)
     assert_identical(run)

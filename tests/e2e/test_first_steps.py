@@ -13,7 +13,7 @@ from gymnasium import spaces
 from harness import COMMAND, finish, start, until
 
 import slipstream as ss
-from slipstream.commands import cli
+from slipstream.cli import main as cli
 from slipstream.config.files import load_config
 
 TINY: dict[str, Any] = {"workers": 1, "copies": 2, "total_steps": 60, "backend": "thread", "show": "none"}
@@ -178,6 +178,7 @@ ACTIONS = {
 
 @pytest.mark.trains
 @pytest.mark.parametrize("name", ACTIONS)
+@pytest.mark.smoke
 def test_spaces_of_actions(name: str, tmp_path: Path) -> None:
     run = ss.train(lambda: Told(ACTIONS[name]), run=tmp_path / "r", **TINY)
     assert run.mean_return == 5

@@ -16,8 +16,8 @@ pyspiel = pytest.importorskip("pyspiel", reason="extra openspiel")
 from games import DeclaredRace, Race  # noqa: E402
 
 import slipstream as ss  # noqa: E402
-from slipstream.commands.arena import human  # noqa: E402
-from slipstream.commands.arena.tournament import arena  # noqa: E402
+from slipstream.tools.arena import human  # noqa: E402
+from slipstream.tools.arena.tournament import arena  # noqa: E402
 
 QUICK = {"workers": 1, "backend": "thread", "show": "none"}
 DQN = {"algorithm": "dqn", "replay.start": 300, "replay.samples_per_insert": 8.0}
@@ -47,6 +47,7 @@ def best_move(policy: ss.Policy, count: int) -> int:
         (Race, {"net.core": "lstm"}),
     ],
 )
+@pytest.mark.smoke
 def test_it_learns_to_move_twice_and_win(game: type, options: dict[str, Any], tmp_path: Path) -> None:
     policy = ss.load(ss.train(game, total_steps=8_000, run=tmp_path / "r", **QUICK, **options))
     assert [best_move(policy, count) for count in (2, 3)] == [2, 2]  # any other move lets the opponent win

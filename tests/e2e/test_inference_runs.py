@@ -16,11 +16,11 @@ from harness import Live, resume, train, until
 from test_actor_learner import LEARNER, SPLIT, assert_every_rollout_counts_once
 
 import slipstream as ss
+from slipstream.assembly.environment import make_environment
+from slipstream.assembly.policy_copy import PolicyCopy
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.store.counters import Counter
-from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.policy_copy import PolicyCopy
 
 SERVER = 3  # its seat, after the learner's
 ASKING: dict[str, Any] = {**SPLIT, "split": {"inference": "server"}}

@@ -17,7 +17,7 @@ from simulators import Drift
 import slipstream as ss
 from slipstream.exploration.interface import ActionSelector
 from slipstream.store import checkpoint, recording
-from slipstream.training.workers.updates.gradients import Gradients
+from slipstream.workers.updates.gradients import Gradients
 
 ALGO = {"rollout_steps": 32, "epochs": 3, "minibatches": 4, "optimizer": "sgd", "learning_rate": 0.1}
 

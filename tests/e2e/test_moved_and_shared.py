@@ -16,7 +16,7 @@ from plants import Match
 
 import slipstream as ss
 from benchmarks.common.clients import play
-from slipstream.commands import cli
+from slipstream.cli import main as cli
 from slipstream.config.machine import count_usable_cores
 from slipstream.envs.core.edited_modules import is_edited
 from slipstream.store import run_lock

@@ -13,7 +13,7 @@ import pytest
 from export_formats import TORCH_FORMAT
 
 import slipstream as ss
-from slipstream.commands import cli
+from slipstream.cli import main as cli
 
 pytestmark = pytest.mark.trains
 
@@ -111,6 +111,7 @@ def test_a_multi_agent_run_is_replayed_resumed_and_shown(tmp_path: Path) -> None
         ss.resume(run, env=Band, policies="shared", total_steps=2000)
 
 
+@pytest.mark.smoke
 def test_pettingzoo_by_name(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -152,6 +152,7 @@ def test_a_replay_buffer_too_large_to_save_starts_empty_with_a_warning(tmp_path:
     assert run.log("replay buffer starts empty")
 
 
+@pytest.mark.smoke
 def test_threads_do_the_same(tmp_path: Path) -> None:
     run = train(tmp_path / "r", **{**SMALL, "backend": "thread"}, total_steps=1_000)
     assert run.error is None

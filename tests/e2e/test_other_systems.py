@@ -15,10 +15,10 @@ import pytest
 from harness import HERE, finish, until
 
 import slipstream as ss
-from slipstream.commands.report import control
 from slipstream.store import run_lock
 from slipstream.system import locks, signals
 from slipstream.system.shared_memory import allocate
+from slipstream.tools.report import control
 
 
 def like_macos(directory: Path, *arguments: object) -> subprocess.Popen[str]:

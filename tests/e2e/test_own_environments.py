@@ -17,7 +17,7 @@ from own_envs import Corridor, Device, Locked, Reach, Robot
 from torch import nn
 
 import slipstream as ss
-from slipstream.commands import cli
+from slipstream.cli import main as cli
 from slipstream.config.files import load_config
 from slipstream.envs.core import instances
 

@@ -11,7 +11,7 @@ import pytest
 from harness import command, environment
 
 import slipstream as ss
-from slipstream.commands import cli
+from slipstream.cli import main as cli
 from slipstream.config.files import load_config
 
 MINE = """

@@ -12,7 +12,7 @@ import pytest
 from harness import Live, descriptors, finish, start, status, train, until
 
 import slipstream as ss
-from slipstream.training.processes.launcher import acquire
+from slipstream.processes.launcher import acquire
 
 MIB = 1024  # KiB
 

@@ -85,7 +85,7 @@ def test_a_run_that_is_removed_does_not_advise_to_resume(tmp_path: Path, monkeyp
     def interrupt_instead(*_: object) -> None:
         signal.raise_signal(signal.SIGINT)
 
-    monkeypatch.setattr("slipstream.training.processes.supervisor.Supervisor.start", interrupt_instead)
+    monkeypatch.setattr("slipstream.processes.supervisor.Supervisor.start", interrupt_instead)
     with pytest.raises(Interrupted, match=r"SIGINT before training began$"):
         ss.train("CartPole-v1", run=tmp_path / "run", show="none")
     assert not (tmp_path / "run").exists()

@@ -19,10 +19,10 @@ from export_formats import TORCH_FORMAT
 
 import slipstream as ss
 from benchmarks.learning.demanding.development_operations import Deliveries
-from slipstream.commands.report.write import report
 from slipstream.config.files import FORMAT, load_config
 from slipstream.nets.kernels.library import get_library
 from slipstream.store import checkpoint
+from slipstream.tools.report.write import report
 
 ROOT = Path(__file__).parents[2]
 DATA = ROOT / "tests" / "data"

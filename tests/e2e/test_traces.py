@@ -15,8 +15,8 @@ from helpers import assert_wellformed
 from test_worker_faults import BAD
 
 import slipstream as ss
-from slipstream.commands.trace import write
 from slipstream.store.counters import Counter
+from slipstream.tools.timeline import write
 from slipstream.watch import log
 from slipstream.watch.budget import budget, read_traces
 

@@ -295,6 +295,7 @@ def test_ends_of_the_process_are_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.trains
+@pytest.mark.smoke
 def test_environment_that_raises_once_is_recreated(tmp_path: Path) -> None:
     kwargs = {"fault": "raise", "marker": str(tmp_path / "once")}
     run = train(tmp_path / "r", **BAD, env_kwargs=kwargs, total_steps=400, backend="thread", **WHOLE)

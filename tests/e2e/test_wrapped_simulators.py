@@ -107,7 +107,7 @@ def test_the_workers_have_the_settings_of_the_script(tmp_path: Path, monkeypatch
 def test_failures_are_limited_as_a_rate_and_retries_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     slept: list[float] = []
     monkeypatch.setattr(failures.time, "sleep", slept.append)
-    bug, flaky = failures.Failures(), failures.Failures()
+    bug, flaky = failures.EnvFailures(), failures.EnvFailures()
     assert [bug.absorb_failure(KeyError(), 2) for _ in range(3)] == [True, True, False]
     for _ in range(100):
         flaky.steps += 1_000

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from slipstream.envs.gym import EnvFactory
+from slipstream.envs.families.gym import EnvFactory
 
 pytest.importorskip("gymnasium_robotics")
 ASKED = {"terminate_when_unhealthy": True, "healthy_z_range": (0.3, 1.0)}

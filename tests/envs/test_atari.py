@@ -8,14 +8,15 @@ import numpy as np
 import pytest
 from helpers import collector
 
-from slipstream.commands import catalogue, cli, doctor
+from slipstream.assembly.environment import make_environment
+from slipstream.cli import main as cli
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
-from slipstream.envs import atari
-from slipstream.envs.atari import Atari, Stack, Wrapped
-from slipstream.envs.gym import find
+from slipstream.envs.families import atari
+from slipstream.envs.families.atari import Atari, Stack, Wrapped
+from slipstream.envs.families.gym import find
 from slipstream.errors import ConfigError, RunFailed
-from slipstream.training.assembly.environment import make_environment
+from slipstream.tools import catalogue, doctor
 
 pytest.importorskip("ale_py", reason="needs the extra atari")
 

@@ -14,15 +14,15 @@ from helpers import collector
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from slipstream.assembly.environment import make_environment
+from slipstream.assembly.torch_network import make_network
 from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.config.run import UserObjects
-from slipstream.envs.board_games.rows import Boards, load, make, owns
+from slipstream.envs.families.board_games.rows import Boards, load, make, owns
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.torch_network import make_network
 
 TTT, FOUR, DOTS = "openspiel:tic_tac_toe", "openspiel:connect_four", "openspiel:dots_and_boxes"
 ZOO = {"pettingzoo:classic/connect_four_v3": FOUR, "pettingzoo:classic/tictactoe_v3": TTT}

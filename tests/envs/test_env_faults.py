@@ -9,7 +9,7 @@ from gymnasium import spaces
 from helpers import KINDS, CounterEnv, collect, collector, each, never, rows, transitions
 
 from slipstream.envs.core.sync_vector import Copies
-from slipstream.envs.gym import make
+from slipstream.envs.families.gym import make
 from slipstream.errors import ConfigError, RunFailed
 
 

@@ -7,11 +7,12 @@ import sys
 
 import pytest
 
-from slipstream.commands import catalogue
-from slipstream.envs import families, registry
-from slipstream.envs.gym import find
-from slipstream.envs.turn_based import spiel
+from slipstream.envs import registry
+from slipstream.envs.families import packages as families
+from slipstream.envs.families.gym import find
+from slipstream.envs.families.turn_based import spiel
 from slipstream.errors import ConfigError
+from slipstream.tools import catalogue
 
 
 @pytest.mark.parametrize(
@@ -76,7 +77,9 @@ def test_a_broken_package_keeps_nobody_from_the_others(monkeypatch: pytest.Monke
 
 def test_an_old_id_of_atari_loads_no_other_package() -> None:
     pytest.importorskip("ale_py")
-    code = "import sys; from slipstream.envs.gym import find; find('Pong-v4'); print('minigrid' in sys.modules)"
+    code = (
+        "import sys; from slipstream.envs.families.gym import find; find('Pong-v4'); print('minigrid' in sys.modules)"
+    )
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "False\n"
 
 
@@ -88,7 +91,7 @@ def test_ids_of_a_family_are_known_whatever_their_case() -> None:
 @pytest.mark.heavy
 def test_robotics_says_nothing_of_its_adroit_hands_to_others() -> None:
     pytest.importorskip("gymnasium_robotics")
-    ours = "from slipstream.envs.gym import find; find('{}')"
+    ours = "from slipstream.envs.families.gym import find; find('{}')"
     codes = ours.format("FetchReach-v4"), ours.format("AdroitHandDoor-v1"), "import gymnasium_robotics"
     others, hands, itself = (
         subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stderr

@@ -13,7 +13,7 @@ from test_env_spaces import Masked, Shows
 
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies
-from slipstream.envs.gym import make
+from slipstream.envs.families.gym import make
 from slipstream.nets.distributions import compute_mode as best
 from slipstream.store import checkpoint
 

@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 
 import slipstream as ss
-from slipstream.envs import envpool
 from slipstream.envs.core.native_vector import Native
+from slipstream.envs.families import envpool
 from slipstream.envs.registry import find
 
 

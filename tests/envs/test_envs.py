@@ -15,18 +15,18 @@ from gymnasium import spaces
 from gymnasium.vector import AutoresetMode
 from helpers import KINDS, CounterEnv, NoiseEnv, collect, collector, each, never, rows, transitions
 
+from slipstream.assembly.environment import make_environment
+from slipstream.assembly.pipeline import make_collector
+from slipstream.assembly.policy_copy import PolicyCopy
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies
-from slipstream.envs.gym import EnvFactory, make
+from slipstream.envs.families.gym import EnvFactory, make
 from slipstream.returns import gae
 from slipstream.store.counters import ROW
-from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.pipeline import make_collector
-from slipstream.training.assembly.policy_copy import PolicyCopy
-from slipstream.training.assembly.worker_context import WorkerContext
 
 ENDS = ("terminated", "truncated", "both")
 

@@ -17,9 +17,9 @@ import pytest
 from gymnasium import spaces
 
 import slipstream as ss
+from slipstream.assembly.exploration import compute_epsilons
 from slipstream.config.files import run_from_dict
 from slipstream.store import checkpoint
-from slipstream.training.assembly.exploration import compute_epsilons
 from slipstream.training.features.hierarchy.levels import LOWER, UPPER, Levels, TwoLevels, make
 
 Floats = np.ndarray[Any, np.dtype[np.float32]]

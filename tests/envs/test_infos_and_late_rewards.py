@@ -108,7 +108,7 @@ class Team:
 
 
 def team(steps: int, **request: Any) -> Any:
-    return collector(registry.make(registry.Request(Team, 1, np.random.SeedSequence(0), **request)), steps)
+    return collector(registry.make(registry.BatchRequest(Team, 1, np.random.SeedSequence(0), **request)), steps)
 
 
 def test_a_late_reward_counts_for_the_last_action() -> None:

@@ -13,18 +13,18 @@ import pytest
 
 import slipstream as ss
 from slipstream.envs import registry
-from slipstream.envs.multi_agent.rows import Seen
-from slipstream.envs.random_play import sample_random_actions
+from slipstream.envs.families.multi_agent.rows import InputOptions
+from slipstream.envs.random_actions import sample_random_actions
 
 needs_jax = pytest.mark.skipif(find_spec("jaxmarl") is None, reason="extra jax")
 
 
-def rows(env: str, copies: int, seen: Seen = Seen(), **kwargs: Any) -> Any:  # noqa: B008
-    return registry.make(registry.Request(env, copies, np.random.SeedSequence(0), kwargs, seen=seen))
+def rows(env: str, copies: int, seen: InputOptions = InputOptions(), **kwargs: Any) -> Any:  # noqa: B008
+    return registry.make(registry.BatchRequest(env, copies, np.random.SeedSequence(0), kwargs, seen=seen))
 
 
 def test_a_missing_extra_is_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("slipstream.envs.jax_envs.is_installed", lambda name: False)
+    monkeypatch.setattr("slipstream.envs.families.jax_envs.is_installed", lambda name: False)
     with pytest.raises(ss.ConfigError, match=r"needs jaxmarl. Install it with: pip install 'slipstream-rl\[jax\]'$"):
         registry.find("jaxmarl:smax/2s3z")
 
@@ -63,7 +63,7 @@ def test_invalid_requests(env: str, kwargs: dict[str, Any], said: str) -> None:
 
 @needs_jax
 def test_smax_has_its_masks_global_state_and_wins() -> None:
-    env = rows("jaxmarl:smax/3m", 4, Seen(central=True), enemy_shoots=False, max_steps=40)
+    env = rows("jaxmarl:smax/3m", 4, InputOptions(central=True), enemy_shoots=False, max_steps=40)
     import jax
 
     own, (_, mask), results = env.parts[0].own, env.reset(), set()
@@ -82,7 +82,7 @@ def test_smax_has_its_masks_global_state_and_wins() -> None:
 
 @needs_jax
 def test_agents_with_other_spaces_and_a_time_limit() -> None:
-    env, rng = rows("jaxmarl:MPE_simple_tag_v3", 2, Seen("per-kind")), np.random.default_rng(0)
+    env, rng = rows("jaxmarl:MPE_simple_tag_v3", 2, InputOptions("per-kind")), np.random.default_rng(0)
     _, mask = env.reset()
     steps = [env.step(sample_random_actions(env.head, 8, rng, mask)) for _ in range(30)]
     assert sum(step.truncated.all() for step in steps) == 1

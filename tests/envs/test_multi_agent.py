@@ -11,14 +11,14 @@ import numpy as np
 import pytest
 from helpers import collector
 
+from slipstream.assembly.environment import make_environment
 from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
-from slipstream.envs.multi_agent import pettingzoo_envs, simple_spread
-from slipstream.envs.multi_agent.rows import Agents, Seen
+from slipstream.envs.families.multi_agent import pettingzoo_envs, simple_spread
+from slipstream.envs.families.multi_agent.rows import Agents, InputOptions
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.returns import gae
-from slipstream.training.assembly.environment import make_environment
 
 SEEDS = np.random.SeedSequence(0)
 
@@ -88,8 +88,8 @@ class Play:
 CAST = {0: (0, 2, "dies"), "": (1, 4, "cut"), "last": (0, 5, "dies")}
 
 
-def rows(copies: int = 1, seen: Seen | None = None, **kwargs: Any) -> Agents:
-    return Agents(lambda: Play(CAST, **kwargs), copies, SEEDS, 3, seen or Seen())
+def rows(copies: int = 1, seen: InputOptions | None = None, **kwargs: Any) -> Agents:
+    return Agents(lambda: Play(CAST, **kwargs), copies, SEEDS, 3, seen or InputOptions())
 
 
 def test_each_row_is_valid_just_while_its_agent_acts():
@@ -171,7 +171,7 @@ def test_seeds_differ_for_all_environments_and_episodes():
 
 
 def test_networks_that_differ_see_and_do_their_own():
-    env = rows(1, Seen("per-agent", central=True), sizes=(2, 5, 3))
+    env = rows(1, InputOptions("per-agent", central=True), sizes=(2, 5, 3))
     assert [p.name for p in env.parts] == ["0", "", "last"]
     assert [(p.shape, p.own, p.head.sizes) for p in env.parts] == [((6,), 2, (2,)), ((6,), 2, (5,)), ((6,), 2, (3,))]
     obs, mask = env.reset()
@@ -192,7 +192,7 @@ def test_networks_that_differ_see_and_do_their_own():
 
 
 def test_the_agents_number_is_appended():
-    obs, _ = rows(1, Seen(agent_id=True)).reset()
+    obs, _ = rows(1, InputOptions(agent_id=True)).reset()
     np.testing.assert_array_equal(obs[:, 2:], np.eye(3))
 
 
@@ -225,7 +225,7 @@ class Fails(Play):
 
 def test_an_environment_that_raises_is_recreated_with_all_its_agents():
     Fails.failed = 0
-    env = Agents(lambda: Fails(CAST), 2, SEEDS, 3, Seen())
+    env = Agents(lambda: Fails(CAST), 2, SEEDS, 3, InputOptions())
     r = collector(env, 5).collect(0, lambda: False)
     assert len(r.failures) == 1
     assert "broken" in r.failures[0]
@@ -240,9 +240,9 @@ def test_an_environment_that_raises_is_recreated_with_all_its_agents():
 
 
 WRONG = {
-    "per-agnt": (Seen("per-agnt"), r"policies: no such value 'per-agnt'. Did you mean 'per-agent'"),
-    "nobody": (Seen("a=x*,b=*"), r"policies: no agent is left for a=x\*"),
-    "left over": (Seen("a=l*"), r"policies: 'a=l\*' gives agent '0' none; agents are 0, , last"),
+    "per-agnt": (InputOptions("per-agnt"), r"policies: no such value 'per-agnt'. Did you mean 'per-agent'"),
+    "nobody": (InputOptions("a=x*,b=*"), r"policies: no agent is left for a=x\*"),
+    "left over": (InputOptions("a=l*"), r"policies: 'a=l\*' gives agent '0' none; agents are 0, , last"),
 }
 
 
@@ -275,7 +275,7 @@ def test_multi_agent_options_are_rejected_for_one():
 def test_observations_and_rewards_equal_those_of_pettingzoo(way):
     """Also where it is given in turns: it is converted, and left without wrappers that only check."""
     module = pytest.importorskip("mpe2.simple_spread_v4")
-    env = Agents(lambda: pettingzoo_envs.to_parallel_env(getattr(module, way)(), "it"), 2, SEEDS, 3, Seen())
+    env = Agents(lambda: pettingzoo_envs.to_parallel_env(getattr(module, way)(), "it"), 2, SEEDS, 3, InputOptions())
     obs, _ = env.reset()
     own = [module.parallel_env() for _ in range(2)]
     for c, one in enumerate(own):
@@ -303,7 +303,7 @@ def test_environments_without_a_row_for_everybody_are_rejected():
 
 
 def test_an_episode_without_agents_is_an_error():
-    env = Agents(lambda: Play({"a": (1, 2, "dies")}), 1, SEEDS, 3, Seen())
+    env = Agents(lambda: Play({"a": (1, 2, "dies")}), 1, SEEDS, 3, InputOptions())
     with pytest.raises(RunFailed, match="began without any agent"):
         env.reset()
 
@@ -320,7 +320,7 @@ class Later(Play):
 
 
 def test_all_agents_may_wait_at_first():
-    env = Agents(lambda: Later({"a": (0, 4, "dies"), "b": (0, 4, "dies")}), 1, SEEDS, 0, Seen())
+    env = Agents(lambda: Later({"a": (0, 4, "dies"), "b": (0, 4, "dies")}), 1, SEEDS, 0, InputOptions())
     r = collector(env, 5).collect(0, lambda: False)
     np.testing.assert_array_equal(r.valid, [[False] * 2] * 2 + [[True] * 2] * 2 + [[False] * 2])
     assert r.waits is not None
@@ -330,7 +330,7 @@ def test_all_agents_may_wait_at_first():
 @pytest.mark.parametrize("options", [{}, {"N": 5, "local_ratio": 0.25, "max_cycles": 7}, {"N": 1}, {"N": 2}])
 def test_vectorized_simple_spread_equals_the_package(options):
     module = pytest.importorskip("mpe2.simple_spread_v4")
-    seen = Seen(agent_id=True, central=True)
+    seen = InputOptions(agent_id=True, central=True)
     ours = simple_spread.make(simple_spread.NAME, 3, np.random.SeedSequence(5), options, 0, seen)
     theirs = Agents(
         lambda: pettingzoo_envs.to_parallel_env(module.parallel_env(**options), "it"),
@@ -361,10 +361,10 @@ def test_vectorized_simple_spread_equals_the_package(options):
 
 def test_the_package_is_stepped_where_it_does_something_else(monkeypatch):
     pytest.importorskip("mpe2")
-    made = [simple_spread.make(simple_spread.NAME, 2, SEEDS, {"radius": 1.0}, 0, Seen())]
+    made = [simple_spread.make(simple_spread.NAME, 2, SEEDS, {"radius": 1.0}, 0, InputOptions())]
     simple_spread.matches_installed_version.cache_clear()
     monkeypatch.setattr(simple_spread, "STIFFNESS", 99.0)  # as if another version had other forces
-    made.append(simple_spread.make(simple_spread.NAME, 2, SEEDS, {}, 0, Seen()))
+    made.append(simple_spread.make(simple_spread.NAME, 2, SEEDS, {}, 0, InputOptions()))
     simple_spread.matches_installed_version.cache_clear()
     assert [type(env) for env in made] == [Agents, Agents]
     assert [len(env.envs) for env in made] == [2, 2]
@@ -376,7 +376,7 @@ def test_threads_may_make_and_close_environments_at_the_same_time():
     script = """if True:
         import threading
         import numpy as np
-        from slipstream.envs.multi_agent import rows as agents
+        from slipstream.envs.families.multi_agent import rows as agents
         name, kinds = "pettingzoo:mpe/simple_tag_v4", agents.Seen("per-kind")
         found = []
         def work():

@@ -10,11 +10,11 @@ from typing import Any
 import numpy as np
 import pytest
 
-from slipstream.envs import traffic
-from slipstream.envs.multi_agent.rows import Seen
-from slipstream.envs.random_play import sample_random_actions
-from slipstream.envs.traffic import tools
-from slipstream.envs.traffic.plans import Phase, Plan
+from slipstream.envs.families import traffic
+from slipstream.envs.families.multi_agent.rows import InputOptions
+from slipstream.envs.families.traffic import tools
+from slipstream.envs.families.traffic.plans import SignalPhase, SignalPlan
+from slipstream.envs.random_actions import sample_random_actions
 
 libsumo = pytest.importorskip("libsumo", reason="extra sumo")
 
@@ -27,7 +27,7 @@ def scenario(place: Path, nodes: str, roads: list[str], flows: list[str], lanes:
     files = {"-n": "nodes.xml", "-e": "edges.xml", "-i": "tlLogics.xml", "-o": "a.net.xml"}
     tools.run("bin/netconvert", *(word for flag, name in files.items() for word in (flag, str(place / name))))
     kwargs = {"agents": "signals", "routes": str(place / "routes.xml"), "seconds": 300, "every": 1}
-    return closing(traffic.make(f"sumo:{place}/a.net.xml", np.random.SeedSequence(0), kwargs, 0, Seen()))
+    return closing(traffic.make(f"sumo:{place}/a.net.xml", np.random.SeedSequence(0), kwargs, 0, InputOptions()))
 
 
 def nodes(more: str = "", **places: tuple[int, int]) -> str:
@@ -108,5 +108,5 @@ def test_a_ramp_meter_weighs_the_ramp_against_the_main_line(tmp_path: Path) -> N
 
 
 def test_a_program_that_jumps_keeps_its_yellow() -> None:
-    phases = [Phase(state, 3, 3, 3, after) for state, after in (("Gr", 2), ("rG", 3), ("yr", 1), ("ry", 0))]
-    assert Plan(phases, frozenset()).build_intergreen(0, 1) == [("yr", 3)]
+    phases = [SignalPhase(state, 3, 3, 3, after) for state, after in (("Gr", 2), ("rG", 3), ("yr", 1), ("ry", 0))]
+    assert SignalPlan(phases, frozenset()).build_intergreen(0, 1) == [("yr", 3)]

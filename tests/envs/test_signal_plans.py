@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from slipstream.envs.traffic.plans import Phase, Plan
+from slipstream.envs.families.traffic.plans import SignalPhase, SignalPlan
 
 
-def plan(text: str, crossings: tuple[int, ...] = (), yellow: float | None = None) -> Plan:
+def plan(text: str, crossings: tuple[int, ...] = (), yellow: float | None = None) -> SignalPlan:
     phases = (word.split(":") for word in text.split())
-    return Plan([Phase(state, *[float(seconds)] * 3) for state, seconds in phases], frozenset(crossings), yellow)
+    return SignalPlan(
+        [SignalPhase(state, *[float(seconds)] * 3) for state, seconds in phases], frozenset(crossings), yellow
+    )
 
 
 @pytest.mark.parametrize(

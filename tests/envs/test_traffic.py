@@ -13,16 +13,16 @@ import pytest
 libsumo = pytest.importorskip("libsumo", reason="extra sumo")
 
 import slipstream as ss  # noqa: E402
-from slipstream.envs import traffic  # noqa: E402
-from slipstream.envs.multi_agent.rows import Seen  # noqa: E402
-from slipstream.envs.traffic import scenes  # noqa: E402
+from slipstream.envs.families import traffic  # noqa: E402
+from slipstream.envs.families.multi_agent.rows import InputOptions  # noqa: E402
+from slipstream.envs.families.traffic import scenes  # noqa: E402
 from slipstream.errors import ConfigError  # noqa: E402
 
 SMALL = {"size": 2, "rate": 3000, "seconds": 120, "vehicles": 200}
 
 
 def rows(env: str, seed: int = 0, **kwargs: Any) -> Any:
-    return traffic.make(env, np.random.SeedSequence(seed), kwargs, 0, Seen())
+    return traffic.make(env, np.random.SeedSequence(seed), kwargs, 0, InputOptions())
 
 
 @pytest.fixture(scope="module")

@@ -16,9 +16,9 @@ import pytest
 libsumo = pytest.importorskip("libsumo", reason="extra sumo")
 
 import slipstream as ss  # noqa: E402
-from slipstream.envs import traffic  # noqa: E402
-from slipstream.envs.multi_agent.rows import Seen  # noqa: E402
-from slipstream.envs.traffic import tools  # noqa: E402
+from slipstream.envs.families import traffic  # noqa: E402
+from slipstream.envs.families.multi_agent.rows import InputOptions  # noqa: E402
+from slipstream.envs.families.traffic import tools  # noqa: E402
 
 ROUTES = """<routes>
 <vType id="car" sigma="{sigma}"/><vType id="bike" vClass="bicycle" sigma="{sigma}"/>
@@ -81,7 +81,7 @@ def town(place: Path, network: bytes, sigma: float = 0.5, begin: str = '<begin v
 
 
 def opened(file: Path, outputs: Path | None = None, **kwargs: Any) -> Any:
-    return closing(traffic.make(f"sumo:{file}", np.random.SeedSequence(0), kwargs, 0, Seen(), outputs=outputs))
+    return closing(traffic.make(f"sumo:{file}", np.random.SeedSequence(0), kwargs, 0, InputOptions(), outputs=outputs))
 
 
 def trips(file: Path) -> list[dict[str, str]]:

@@ -12,7 +12,7 @@ from gymnasium import spaces
 
 import slipstream as ss
 from slipstream.envs import registry
-from slipstream.envs.multi_agent.rows import Agents
+from slipstream.envs.families.multi_agent.rows import Agents
 
 
 class Echo(gym.Env):
@@ -43,7 +43,7 @@ gym.register("tests/Echo-v0", Echo)
 @pytest.mark.parametrize("env", [Echo, "tests/Echo-v0"])
 @pytest.mark.parametrize("flags_each", [False, True])
 def test_each_agent_gets_its_own_observation_and_reward(env: Any, flags_each: bool) -> None:
-    rows: Any = registry.make(registry.Request(env, 2, np.random.SeedSequence(0), {"flags_each": flags_each}))
+    rows: Any = registry.make(registry.BatchRequest(env, 2, np.random.SeedSequence(0), {"flags_each": flags_each}))
     obs, _ = rows.reset()
     for t in range(4):
         step = rows.step(obs.argmax(1))
@@ -53,13 +53,15 @@ def test_each_agent_gets_its_own_observation_and_reward(env: Any, flags_each: bo
 
 
 def test_tuples_with_one_reward_stay_one_agent() -> None:
-    assert not isinstance(registry.make(registry.Request(Echo, 2, np.random.SeedSequence(0), {"summed": True})), Agents)
+    assert not isinstance(
+        registry.make(registry.BatchRequest(Echo, 2, np.random.SeedSequence(0), {"summed": True})), Agents
+    )
 
 
 @pytest.mark.parametrize("exclusive", [False, True])
 def test_a_wrapper_that_adds_the_rewards_up_makes_one_agent(exclusive: bool) -> None:
     for make, several in ((Echo, True), (lambda: gym.wrappers.TransformReward(Echo(), sum), False)):
-        made = registry.make(registry.Request(make, 1, np.random.SeedSequence(0), exclusive=exclusive))
+        made = registry.make(registry.BatchRequest(make, 1, np.random.SeedSequence(0), exclusive=exclusive))
         assert isinstance(made, Agents) == several
 
 

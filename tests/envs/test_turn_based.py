@@ -15,17 +15,17 @@ from games import DeclaredRace, Race
 from pettingzoo.utils.conversions import turn_based_aec_to_parallel
 
 from slipstream.envs import registry
-from slipstream.envs.board_games.rows import Boards
 from slipstream.envs.description import Description, describe
-from slipstream.envs.random_play import sample_random_actions
-from slipstream.envs.turn_based import spiel
-from slipstream.envs.turn_based.rows import Turns
+from slipstream.envs.families.board_games.rows import Boards
+from slipstream.envs.families.turn_based import spiel
+from slipstream.envs.families.turn_based.rows import Turns
+from slipstream.envs.random_actions import sample_random_actions
 from slipstream.errors import ConfigError
 from slipstream.returns import merge_steps_into_turns
 
 
 def rows(env: Any, copies: int = 1, **kwargs: Any) -> Any:
-    return registry.make(registry.Request(env, copies, np.random.SeedSequence(0), kwargs))
+    return registry.make(registry.BatchRequest(env, copies, np.random.SeedSequence(0), kwargs))
 
 
 def played(env: Any, steps: int, start: Any = None) -> list[tuple[Any, Any, Any]]:
@@ -180,7 +180,7 @@ def test_every_sequential_game_of_openspiel_is_played() -> None:
 @pytest.mark.heavy
 def test_the_seed_decides_every_kind_of_chance() -> None:
     pyspiel = pytest.importorskip("pyspiel")
-    from slipstream.envs.turn_based import spiel
+    from slipstream.envs.families.turn_based import spiel
 
     def opening(game: spiel.SpielGame, seed: int) -> str:
         game.begin(seed)

@@ -11,17 +11,23 @@ import pytest
 from goal_envs import Reach
 
 import slipstream as ss
-from slipstream.commands.replay.execute import replay
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
-from slipstream.experience.replay_buffer.demonstrations import Demonstrations, Episodes, from_minari, keep, load
+from slipstream.experience.replay_buffer.demonstrations import (
+    DemonstrationEpisodes,
+    Demonstrations,
+    from_minari,
+    keep,
+    load,
+)
 from slipstream.rollout import Batch
+from slipstream.tools.replay.execute import replay
 
 BOX = gym.spaces.Box(np.array([0, -1], np.float32), np.array([4, 1], np.float32))
 
 
 def written(file: Path, lengths: tuple[int, ...] = (3, 2), terminated: tuple[bool, ...] = (True, False)) -> Path:
     """Episodes whose observations and rewards count the steps."""
-    made, t = Episodes(), 0
+    made, t = DemonstrationEpisodes(), 0
     for length, end in zip(lengths, terminated, strict=True):
         seen = np.arange(t, t + length + 1, dtype=np.float32)[:, None]
         made.end(seen, np.tile([1.0, 0.5], (length, 1)), seen[:-1, 0] + 1, end)
@@ -128,7 +134,7 @@ def test_rewards_of_atari_demonstrations_are_clipped_as_the_actors_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pytest.importorskip("ale_py")
-    made = Episodes()
+    made = DemonstrationEpisodes()
     made.end(np.zeros((4, 4, 84, 84), np.uint8), np.zeros(3, np.int64), np.float32([200, -30, 0.5]), True)
     made.save(tmp_path / "d.npz")
     rewards, mix = [], Demonstrations.mix

@@ -10,7 +10,7 @@ import pytest
 from test_hierarchy import Plane
 
 from slipstream.envs.core.goals import find_compute_terminated, make_goals
-from slipstream.envs.gym import find
+from slipstream.envs.families.gym import find
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.flags import STARTS, TERMINATED, TRUNCATED, VALID, WAITS
 from slipstream.rollout import Batch

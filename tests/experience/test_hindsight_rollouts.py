@@ -11,7 +11,7 @@ import pytest
 
 import slipstream as ss
 from slipstream.envs.core.goals import find_goals
-from slipstream.envs.gym import make
+from slipstream.envs.families.gym import make
 from slipstream.rollout import Rollout
 from slipstream.training.features.hindsight.rollouts import HindsightRollouts
 

@@ -17,12 +17,12 @@ from plans import plan_for
 import slipstream as ss
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
+from slipstream.examination import probe
 from slipstream.experience.normalizer import Normalizer
 from slipstream.exploration.counts import Counts
 from slipstream.exploration.state_hash import StateHash
 from slipstream.nets.torsos.grids.module import Small
 from slipstream.store import checkpoint
-from slipstream.training.session import probe
 
 pytestmark = pytest.mark.usefixtures("desk")
 

@@ -12,7 +12,7 @@ from own_envs import Corridor, Target
 from plans import plan_for
 
 import slipstream as ss
-from slipstream.commands.train_options import train_options
+from slipstream.cli.train_options import train_options
 from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
 from slipstream.config.files import list_differences

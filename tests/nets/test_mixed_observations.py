@@ -14,6 +14,7 @@ from goal_envs import Reach
 from gymnasium import spaces
 
 import slipstream as ss
+from slipstream.assembly.environment import make_environment
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Net
 from slipstream.config.run import UserObjects
@@ -21,7 +22,6 @@ from slipstream.envs.core.spaces import make_observation_encoder
 from slipstream.nets.images import Parts
 from slipstream.nets.torsos.joined import Joined
 from slipstream.store import checkpoint
-from slipstream.training.assembly.environment import make_environment
 
 LINE = spaces.Box(-2, 2, (1,), np.float32)
 SPACE = spaces.Dict(

@@ -15,7 +15,7 @@ from slipstream.algos import a3c, dqn, ppo
 from slipstream.compat.numpy_acting import make_numpy_forward
 from slipstream.compat.numpy_backprop import make_derivative
 from slipstream.config.run import Net
-from slipstream.envs.multi_agent.policy_mapping import Part, assign, get_agent_kind, join_action_spaces
+from slipstream.envs.families.multi_agent.policy_mapping import Part, assign, get_agent_kind, join_action_spaces
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.nets.acting import choose_forward
 from slipstream.nets.distributions import Head
@@ -23,7 +23,7 @@ from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.nets.policy import Policy, flatten, initialize
 from slipstream.store.clipping import clip_gradient, count_clipping
 from slipstream.store.counters import ROW, Counter
-from slipstream.training.workers.updates.autograd import Backward
+from slipstream.workers.updates.autograd import Backward
 
 WIDTH = 6  # features of a row before the number of its network
 FORMS = {

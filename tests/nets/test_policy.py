@@ -13,6 +13,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from torch import nn
 
+from slipstream.assembly.environment import make_environment
+from slipstream.assembly.torch_network import make_network
 from slipstream.compat.numpy_acting import make_numpy_forward
 from slipstream.compat.numpy_backprop import make_derivative
 from slipstream.config.files import run_from_dict
@@ -24,8 +26,6 @@ from slipstream.nets.acting import choose_forward, make_torch_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.pieces import ALIGN
 from slipstream.nets.policy import Policy, flatten, initialize, locate_parameters
-from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.torch_network import make_network
 
 CATEGORICAL = helpers.HEADS["categorical"]
 PATHS = {"kernels": helpers.kernel_forward, "numpy": make_numpy_forward, "torch": make_torch_forward}

@@ -14,15 +14,15 @@ from export_formats import TORCH_FORMAT
 from goal_envs import Reach
 
 import slipstream as ss
+from slipstream.assembly.environment import make_environment
+from slipstream.assembly.normalization import make_normalizer
+from slipstream.assembly.torch_network import make_network
 from slipstream.compat import critics_backprop, numpy_backprop
 from slipstream.compat.numpy_acting import make_numpy_forward
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.nets.acting import make_torch_forward
 from slipstream.nets.policy import flatten
-from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.normalization import make_normalizer
-from slipstream.training.assembly.torch_network import make_network
 
 SEEN = np.array([[0.5, 0.5, 0.1], [1.0, -0.25, 0.2]], np.float32)  # reached, wanted, the rest
 AS_WAYS = np.array([[0.0, 0.5, 0.1], [-2.5, -0.25, 0.2]], np.float32)

@@ -20,6 +20,9 @@ import pytest
 
 import slipstream
 from slipstream.algos import a3c
+from slipstream.assembly import store_contents
+from slipstream.assembly.updates import make_rule
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config import options
 from slipstream.config.completion import complete_run
 from slipstream.config.features import list_feature_names
@@ -31,11 +34,8 @@ from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training.assembly import store_contents
-from slipstream.training.assembly.updates import make_rule
-from slipstream.training.assembly.worker_context import WorkerContext
-from slipstream.training.workers.updates.gradients import Gradients
-from slipstream.training.workers.worker import Worker, act_and_learn
+from slipstream.workers.updates.gradients import Gradients
+from slipstream.workers.worker import Worker, act_and_learn
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "src" / "slipstream"
@@ -73,9 +73,9 @@ def test_no_module_is_in_an_import_cycle() -> None:
     graphlib.TopologicalSorter({m: graph.find_modules_directly_imported_by(m) for m in graph.modules}).prepare()
 
 
-CORE = ("experience", "rules", "training/assembly", "training/workers", "training/session/session.py")
+CORE = ("experience", "rules", "assembly", "workers", "training/session/session.py")
 # `init` may name a hierarchical policy.
-OUTSIDE_THE_CORE = ("training/assembly/fine_tuning",)
+OUTSIDE_THE_CORE = ("assembly/fine_tuning",)
 
 
 @pytest.mark.heavy
@@ -99,7 +99,7 @@ def test_features_are_reached_through_their_hooks() -> None:
     [
         "experience/collector.py",
         "experience/normalizer.py",
-        "training/workers/updates/gradients.py",
+        "workers/updates/gradients.py",
         "training/session/session.py",
     ],
 )

@@ -26,10 +26,7 @@ import numpy as np
 import pytest
 
 import slipstream as ss
-from slipstream.commands import cli
-from slipstream.commands.compare.grid import Options as Comparing
-from slipstream.commands.federate.settings import Federation
-from slipstream.commands.search.cli import Options as Searching
+from slipstream.cli import main as cli
 from slipstream.config.completion import complete_run
 from slipstream.config.contracts import Algorithm
 from slipstream.config.files import run_from_dict
@@ -41,10 +38,13 @@ from slipstream.config.yaml_files import read_yaml
 from slipstream.store.counters import EPISODE_RING_SIZE, Counter
 from slipstream.store.layout import Layout
 from slipstream.store.parameters import Segment, Store, initialize
+from slipstream.tools.compare.grid import CompareOptions as Comparing
+from slipstream.tools.federate.settings import Federation
+from slipstream.tools.search.search import SearchOptions as Searching
 from slipstream.watch.health import Health
 from slipstream.watch.metrics import Meter
 from slipstream.watch.tensorboard import OF_WORKERS, TAGS
-from slipstream.watch.usage import Usage
+from slipstream.watch.usage import ResourceUsage
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "src" / "slipstream"
@@ -165,7 +165,6 @@ def desk(tmp_path: Path, old: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.trains
-@pytest.mark.exhaustive(keep=4)
 @pytest.mark.parametrize("page", [p for p in PAGES if commands(p) and not p.endswith(WORKED_EXAMPLES)])
 def test_commands_run(page: str, desk: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for command in commands(page):
@@ -174,7 +173,6 @@ def test_commands_run(page: str, desk: Path, capsys: pytest.CaptureFixture[str])
 
 
 @pytest.mark.trains
-@pytest.mark.exhaustive(keep=8)
 @pytest.mark.parametrize("page", [p for p in PAGES if blocks(p, "python") and not p.endswith(WORKED_EXAMPLES)])
 def test_python_runs(page: str, desk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = ss.train
@@ -343,7 +341,7 @@ def test_files_named_exist(page: str, old: Path) -> None:
 
 @pytest.mark.parametrize("page", PAGES)
 def test_options_named_exist(page: str) -> None:
-    from slipstream.commands.train_options import list_option_types
+    from slipstream.cli.train_options import list_option_types
 
     flags = {f"--{name}" for name in list_option_types(Run)}
     every = flags | {"--preset", "--resume", "--algo", "--against", "--wait"}
@@ -433,7 +431,7 @@ def test_metrics_are_those_of_the_code(tmp_path: Path, old: Path) -> None:
     written = set(meter.poll()) | set(
         re.findall(r'\bm\["(\w+)"\]', (PACKAGE / "training/session/reporting.py").read_text())
     )
-    usage, processes = Usage(1), {os.getppid(): 0}
+    usage, processes = ResourceUsage(1), {os.getppid(): 0}
     usage.measure_memory(processes)
     usage.poll(processes)
     written |= {"success_rate", "policy_loss", "value_loss", "entropy", "explained_variance"}  # of environments, A3C

@@ -17,6 +17,9 @@ import pytest
 import torch
 
 import slipstream as ss
+from slipstream.assembly import store_contents
+from slipstream.assembly.updates import make_rule
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.completion import complete_run
 from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.presets import find_preset
@@ -24,10 +27,7 @@ from slipstream.config.run import UserObjects
 from slipstream.store import recording
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training.assembly import store_contents
-from slipstream.training.assembly.updates import make_rule
-from slipstream.training.assembly.worker_context import WorkerContext
-from slipstream.training.workers.worker import Worker
+from slipstream.workers.worker import Worker
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 
@@ -46,7 +46,7 @@ def summary(run: Path) -> dict[str, Any]:
 
 
 def test_every_example_is_run_by_a_test() -> None:
-    here = Path(__file__).read_text() + (Path(__file__).parents[1] / "commands/test_export.py").read_text()
+    here = Path(__file__).read_text() + (Path(__file__).parents[1] / "exporting/test_export.py").read_text()
     names = sorted(f.name for f in EXAMPLES.glob("*.py"))
     assert len(names) == 8
     for name in names:
@@ -56,6 +56,7 @@ def test_every_example_is_run_by_a_test() -> None:
 
 
 @pytest.mark.trains
+@pytest.mark.smoke
 def test_train_and_use(tmp_path: Path) -> None:
     said = script("train_and_use.py", tmp_path, "--total-steps", "8000", "--run", "one")
     steps = int(re.search(r"trained for (\d+) steps", said)[1])

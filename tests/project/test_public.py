@@ -23,7 +23,7 @@ import pytest
 
 import slipstream as ss
 from slipstream import sb3
-from slipstream.commands.train_options import check_flags, expand_alias
+from slipstream.cli.train_options import check_flags, expand_alias
 from slipstream.config.files import run_from_dict
 
 RELEASED = {

@@ -11,12 +11,12 @@ import pytest
 import store_tools as tools
 
 import slipstream as ss
-from slipstream.commands.replay.execute import replay
 from slipstream.config.run import Rule
 from slipstream.store.checkpoint import adapt_replicas, load_newest
 from slipstream.store.contribution import Contribution
 from slipstream.store.optimizer import SharedOptimizer, get_state_layout
 from slipstream.store.parameters import Store
+from slipstream.tools.replay.execute import replay
 
 SIZE, WORKERS, RATE = 6, 3, 0.5
 

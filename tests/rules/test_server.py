@@ -18,7 +18,7 @@ from slipstream.store.layout import Snapshot, Word
 from slipstream.store.messages import Ring, Rings
 from slipstream.store.optimizer import SharedOptimizer
 from slipstream.store.parameters import Store
-from slipstream.training.workers.parameter_server import Server
+from slipstream.workers.parameter_server import ParameterServer
 
 
 class Bench:
@@ -32,11 +32,11 @@ class Bench:
         self.seats = [Seat("server", self.segment.path, w, kind=kind, **options) for w in range(workers)]
         self.start()
 
-    def start(self) -> Server:
+    def start(self) -> ParameterServer:
         """A new server over what there is, as after a restart."""
         self.store = Store(self.segment.path, len(self.seats))
         stepper = SharedOptimizer(self.store, self.kind, 1e-5, 0.99, (), self.options)
-        self.server = Server(self.store, stepper, lambda _: RATE, None, Rings(self.store))
+        self.server = ParameterServer(self.store, stepper, lambda _: RATE, None, Rings(self.store))
         return self.server
 
     def send(self, worker: int, gradient=1.0, **more) -> None:

@@ -83,6 +83,7 @@ def test_learn_continues_one_run() -> None:
 
 
 @pytest.mark.trains
+@pytest.mark.smoke
 def test_ppo_learns_and_both_evaluations_agree() -> None:
     evaluation = pytest.importorskip("stable_baselines3.common.evaluation")
     model = sb3.PPO("MlpPolicy", sb3.make_vec_env("CartPole-v1", 2, seed=0), n_steps=256, seed=0).learn(15_000)

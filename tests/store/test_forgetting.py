@@ -14,16 +14,16 @@ from plants import Valve
 from table_envs import Heaters, Neighbours, Offers
 
 import slipstream as ss
+from slipstream.assembly.environment import make_environment
+from slipstream.assembly.forgetting import plan_forgetting
+from slipstream.assembly.policy_copy import PolicyCopy
 from slipstream.config.completion import complete_run
 from slipstream.envs.description import describe
-from slipstream.envs.random_play import sample_random_actions
+from slipstream.envs.random_actions import sample_random_actions
+from slipstream.examination.planning import make_plan, make_request
 from slipstream.experience.normalizer import Normalizer
 from slipstream.store.forgetting import Forgetting
 from slipstream.store.running_stats import compute_invariant_mean_and_scale, compute_moments
-from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.forgetting import plan_forgetting
-from slipstream.training.assembly.policy_copy import PolicyCopy
-from slipstream.training.session.planning import make_plan, make_request
 
 QUICK: dict[str, Any] = {"show": "none", "verdict": False, "normalize_horizon": 500, "total_steps": 4_000}
 QUICK_PLAN = {"normalize_horizon": 10, "backend": "thread", "workers": 1}

@@ -17,10 +17,10 @@ from random_runs import run_of
 
 import slipstream as ss
 from benchmarks.system import fuzz
+from slipstream.assembly.fine_tuning import sb3_zip, torch_archive
 from slipstream.config import archives, arguments
 from slipstream.nets import policy_file
 from slipstream.store import checkpoint
-from slipstream.training.assembly.fine_tuning import sb3_zip, torch_archive
 
 
 @pytest.fixture
@@ -92,11 +92,11 @@ def test_real_networks_are_within_the_limit(torso: str, tmp_path: Path) -> None:
         def reset(self, *, seed: Any = None, options: Any = None) -> Any:
             return np.zeros((3, side, side), np.uint8), {}
 
+    from slipstream.assembly.environment import get_description
+    from slipstream.assembly.network import make_flat_network
     from slipstream.config.files import run_from_dict
     from slipstream.config.run import UserObjects
     from slipstream.nets.policy_limits import check_sizes
-    from slipstream.training.assembly.environment import get_description
-    from slipstream.training.assembly.network import make_flat_network
 
     options, objects = run_from_dict({"workers": 1, "net": {"torso": torso}}).as_new(), UserObjects(Camera)
     env = get_description(options, objects)

@@ -22,12 +22,12 @@ import cloudpickle
 
 import slipstream as ss
 from slipstream.config.machine import count_usable_cores
+from slipstream.processes.launcher import acquire
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import STORE_MAGIC, Word
 from slipstream.store.parameters import Store
 from slipstream.system import standby
 from slipstream.system.processes import PR_SET_PDEATHSIG
-from slipstream.training.processes.launcher import acquire
 
 HERE = Path(__file__).parent
 COMMAND = [sys.executable, f"{Path(sys.executable).parent}/slipstream"]
@@ -196,7 +196,7 @@ def family(parent: int) -> list[int]:
     """Launchers that serve `parent` and their workers, also after the parent has gone."""
     found = []
     for entry in Path("/proc").iterdir():
-        if entry.name.isdigit() and "slipstream.training.processes.launcher" in (words := _words(entry.name)):
+        if entry.name.isdigit() and "slipstream.processes.launcher" in (words := _words(entry.name)):
             with suppress(OSError):
                 state = (entry / "stat").read_text().rsplit(")", 1)[1].split()[0]
                 alone = len(words) == ALONE and words[-1] == str(parent)

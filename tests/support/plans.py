@@ -8,7 +8,7 @@ from slipstream.config.facts import Facts
 from slipstream.config.plan import Plan
 from slipstream.config.request import read_request
 from slipstream.config.run import UserObjects
-from slipstream.training.session.planning import make_plan
+from slipstream.examination.planning import make_plan
 
 
 def plan_for(env: str, options: Mapping[str, object], facts: Facts | None = None) -> Plan:

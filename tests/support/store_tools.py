@@ -409,11 +409,11 @@ class Host:
             from slipstream.config.run import Rule
             from slipstream.store.messages import Rings
             from slipstream.store.optimizer import SharedOptimizer
-            from slipstream.training.workers.parameter_server import Server
+            from slipstream.workers.parameter_server import ParameterServer
 
             self.store = Store(path, Store(path).layout.actors)
             stepper = SharedOptimizer(self.store, kind, 1e-5, 0.99, moment_sizes, Rule(**options))
-            self.server = Server(
+            self.server = ParameterServer(
                 self.store, stepper, rate if callable(rate) else lambda _: rate, None, Rings(self.store)
             )
             self.stopping = False
@@ -670,7 +670,7 @@ def main() -> None:
     """Run the bodies on standard input as `sys.argv[1]` says; print their results."""
     how = sys.argv[1]
     if how == "serve":
-        import slipstream.training.assembly.pipeline  # noqa: F401  (and torch with it, for all that are forked)
+        import slipstream.assembly.pipeline  # noqa: F401  (and torch with it, for all that are forked)
 
         for line in sys.stdin:
             print(json.dumps(_forked(_calls(json.loads(line)))), flush=True)

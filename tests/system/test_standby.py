@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 from harness import environment, finish, running, start, until
 
+from slipstream.processes.launcher import get_inherited_state
 from slipstream.system import standby
-from slipstream.training.processes.launcher import get_inherited_state
 
 TRAIN = [f"{Path(sys.executable).parent}/slipstream", "train", "CartPole-v1", "--workers", "1", "--show", "none"]
 
@@ -87,7 +87,7 @@ def test_a_command_that_has_not_waited_for_its_launcher_hears_nothing_of_it(room
     [kept], [place] = waiting(room), room.glob("*-*")
     impatient = f"""
 import os, signal
-from slipstream.training.processes import launcher
+from slipstream.processes import launcher
 from slipstream.system import standby
 standby.ANSWER_SECONDS = 0.2
 assert standby.adopt({place.name.partition("-")[0]!r}, launcher.get_inherited_state()) is None

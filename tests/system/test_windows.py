@@ -19,10 +19,10 @@ import psutil
 import pytest
 
 import slipstream as ss
-from slipstream.commands.report import control
 from slipstream.config.files import write_file
 from slipstream.nets.kernels import library
 from slipstream.system.desktop import join_command
+from slipstream.tools.report import control
 
 pytestmark = pytest.mark.skipif(sys.platform != "win32", reason="see `make test-windows`")
 DATA = Path(__file__).parents[1] / "data"

@@ -22,7 +22,7 @@ from benchmarks.common.clients import drive, play
 from slipstream.config.files import load_config
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import describe
-from slipstream.experience.streams import Message, Stream
+from slipstream.experience.streams import Report, Stream
 
 
 class Cue(gym.Env):
@@ -51,8 +51,8 @@ def agent_of(place: Path, env: Any = Cue, **options: Any) -> ss.Agent:
 
 
 def test_a_stream_puts_each_message_in_its_place() -> None:
-    def message(x: float, **outcome: Any) -> Message:
-        return Message(None, np.float32([[x]]), **outcome)
+    def message(x: float, **outcome: Any) -> Report:
+        return Report(None, np.float32([[x]]), **outcome)
 
     rollouts, env = [], describe(Copies(Cue, 1, np.random.SeedSequence(0), 0))
     stream = Stream(
@@ -74,6 +74,7 @@ def test_a_stream_puts_each_message_in_its_place() -> None:
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [{}, {"algorithm": "dqn"}, {"algorithm": "impala"}, {"net": {"core": "lstm"}}])
+@pytest.mark.smoke
 def test_threads_train_a_normal_run(options: dict[str, Any], tmp_path: Path) -> None:
     with agent_of(tmp_path, total_steps=4_000, **options) as agent, ThreadPoolExecutor(3) as pool:
         list(pool.map(lambda seed: drive(agent, Cue(), seed), range(3)))

@@ -13,9 +13,9 @@ import pytest
 from policy_kinds import CHOICE, ROW_VALVES, TABLE, VALVES, VECTOR, OwnTorso, Plant
 
 import slipstream as ss
-from slipstream.commands import cli
-from slipstream.commands.report.write import report
-from slipstream.commands.train_options import parse_train_arguments
+from slipstream.assembly.remedies import list_causes_of_no_progress
+from slipstream.cli import main as cli
+from slipstream.cli.train_options import parse_train_arguments
 from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_from_dict
@@ -23,10 +23,10 @@ from slipstream.config.portfolio import list_burdens, list_candidates
 from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.resolver import resolve_again
 from slipstream.config.values import nest_options
-from slipstream.training.assembly.remedies import list_causes_of_no_progress
-from slipstream.training.session.planning import make_plan, make_request
-from slipstream.training.time_budget import budget, standings
-from slipstream.training.trained.kind import describe_policy
+from slipstream.examination.planning import make_plan, make_request
+from slipstream.policies.kind import describe_policy
+from slipstream.tools.report.write import report
+from slipstream.training.race import budget, standings
 
 HIDDEN_STATE = Facts("gaussian", features=3, dimensions=2, hidden="the history predicts the reward")
 
@@ -111,6 +111,7 @@ def test_a_search_refuses_a_network_that_it_would_ignore(options: dict[str, Any]
         ss.train("Pendulum-v1", algorithm="cmaes", backend="thread", run=tmp_path, **options)
 
 
+@pytest.mark.trains
 def test_only_an_option_of_the_user_is_said_to_change_nothing(tmp_path: Path) -> None:
     options = {"init": lambda obs: 1, "net": {"window": 3}, "total_steps": 200, "show": "none", "verdict": False}
     run = ss.train(partial(Plant, VECTOR, CHOICE), run=tmp_path, **options)
@@ -119,6 +120,7 @@ def test_only_an_option_of_the_user_is_said_to_change_nothing(tmp_path: Path) ->
     assert [line.partition(":")[0] for line in lines if "changes nothing" in line] == ["net.window"]
 
 
+@pytest.mark.trains
 def test_a_run_whose_weights_never_changed_says_so(tmp_path: Path) -> None:
     options = {"total_steps": 2_000, "workers": 1, "copies": 2, "show": "none"}
     search = ss.train("Pendulum-v1", algorithm="cmaes", run=tmp_path / "search", **options | {"total_steps": 8_000})
@@ -127,6 +129,7 @@ def test_a_run_whose_weights_never_changed_says_so(tmp_path: Path) -> None:
     assert not ss.train("CartPole-v1", run=tmp_path / "gradients", **options).verdict.is_unchanged
 
 
+@pytest.mark.trains
 def test_a_budget_is_described_as_a_whole_also_after_a_move(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -153,6 +156,7 @@ def test_a_budget_is_described_as_a_whole_also_after_a_move(
     assert f"<b>{summary['steps']:,}</b><span>of all attempts" in page
 
 
+@pytest.mark.trains
 def test_the_configuration_of_a_run_trains_it_again_without_its_source(tmp_path: Path) -> None:
     options = {"total_steps": 200, "workers": 1, "show": "none"}
     source = ss.train("CartPole-v1", run=tmp_path / "source", **options)

@@ -39,6 +39,7 @@ def lines(run: Path) -> list[dict[str, Any]]:
 
 
 @pytest.mark.trains
+@pytest.mark.smoke
 def test_callbacks_receive_every_event(tmp_path: Path) -> None:
     versions, episodes, saved = [], [], []
 

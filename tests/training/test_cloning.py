@@ -10,7 +10,7 @@ import pytest
 from plants import Logged, Masked, Match, Panel, Valve, name_sign, open_valve, operate_panel, take_first_allowed
 
 import slipstream as ss
-from slipstream.commands import cli
+from slipstream.cli import main as cli
 from slipstream.training.session import conclusion
 
 pytestmark = pytest.mark.trains
@@ -65,6 +65,7 @@ def test_the_clone_is_delivered_if_rl_makes_it_worse(tmp_path: Path, monkeypatch
     assert result.verdict.deterministic_mean < 9 < ss.evaluate(result, 32).mean
 
 
+@pytest.mark.smoke
 def test_the_steps_of_cloning_count(tmp_path: Path) -> None:
     result = train(
         Logged, tmp_path, init=name_sign, env_kwargs={"folder": str(tmp_path)}, exclusive=True, algorithm="ppo"

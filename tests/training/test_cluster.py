@@ -22,7 +22,6 @@ import store_tools as tools
 from test_buffer import World
 
 import slipstream as ss
-from slipstream.commands.replay.execute import replay
 from slipstream.config.files import load_config
 from slipstream.config.run import Rule
 from slipstream.experience.replay_buffer.buffer import count_buffer_bytes, describe, open_replay
@@ -33,9 +32,10 @@ from slipstream.store.layout import CACHE_LINE, Word
 from slipstream.store.optimizer import SharedOptimizer, get_state_layout
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import compute_moments, get_stats_size, merge_each
+from slipstream.tools.replay.execute import replay
 from slipstream.training.cluster import connection
 from slipstream.training.cluster.channels import Messages
-from slipstream.training.cluster.mirror import Copy, Source
+from slipstream.training.cluster.mirror import Copy, LearningStore
 from slipstream.training.cluster.pool import assign_workers_to_nodes
 from slipstream.training.trials.on_cluster import measure_capacity
 
@@ -46,7 +46,7 @@ def test_a_store_and_its_copy_exchange_their_changes() -> None:
     form: dict[str, Any] = {"rollouts": (DEPTH, CACHE_LINE)}
     with closing(tools.make(SIZE, ACTORS + 1, **form)) as a, closing(tools.make(SIZE, ACTORS + 1, **form)) as b:
         here, there = Store(a.path), Store(b.path)
-        source, copy = Source(here, {}), Copy(there, {})
+        source, copy = LearningStore(here, {}), Copy(there, {})
         here.rows[1, Counter.STEPS] = 7
         copy.join(1, *source.join(1))
         assert there.rows[1, Counter.STEPS] == 7  # it was elsewhere before
@@ -88,7 +88,7 @@ def test_replay_buffer_rows_are_transferred(stack: int) -> None:
     with closing(tools.make(SIZE, ACTORS + 1, **form)) as a, closing(tools.make(SIZE, ACTORS + 1, **form)) as b:
         here, there, memory = Store(a.path), Store(b.path), describe(worlds[0].row, stack)
         node = open_replay(there, memory)
-        source, copy = Source(here, {"memory": memory}), Copy(there, {"memory": memory})
+        source, copy = LearningStore(here, {"memory": memory}), Copy(there, {"memory": memory})
         copy.join(1, *source.join(1))
         with closing(tools.make(SIZE, ACTORS + 1, **form)) as c:
             direct = open_replay(Store(c.path), memory)
@@ -128,7 +128,7 @@ def test_own_weights_of_workers_on_two_machines() -> None:
         with stores[0].update() as slot:
             for worker in range(workers):
                 slot.replica(worker)[:] = rng.normal(size=SIZE)
-        source = Source(stores[0], parts)
+        source = LearningStore(stores[0], parts)
         assert source.replicas is not None
         with closing(tools.make(SIZE, workers, sum(sizes), **form)) as b:
             stores.append(Store(b.path))
@@ -229,10 +229,12 @@ def nodes() -> Iterator[Any]:
 @pytest.mark.slow
 def test_trials_of_a_search_on_the_nodes(nodes: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("optuna")
-    from slipstream.commands.search.cli import Options, search
+    from slipstream.tools.search.search import SearchOptions, search
 
     monkeypatch.chdir(tmp_path)
-    asked = Options("CartPole-v1", "a3c", trials=2, total_steps=2000, check=0, ranges={"gamma": [0.9, 0.99]}, out="s")
+    asked = SearchOptions(
+        "CartPole-v1", "a3c", trials=2, total_steps=2000, check=0, ranges={"gamma": [0.9, 0.99]}, out="s"
+    )
     said: list[str] = []
     found = search(asked, ["--cluster", nodes.address], said.append)
     assert found["trials"] == 2, said
@@ -428,7 +430,7 @@ def test_a_time_budget_makes_its_attempts_on_the_nodes(
     nodes: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     candidates = {"default": {}, "other": {"algo.gamma": 0.98}}  # one wave, which leaves time on any CPU
-    monkeypatch.setattr("slipstream.training.time_budget.budget.list_candidates", lambda *_: candidates)
+    monkeypatch.setattr("slipstream.training.race.budget.list_candidates", lambda *_: candidates)
 
     def make_env() -> gym.Env:
         (tmp_path / f"raylet-{os.environ.get('RAY_RAYLET_PID', 'none')}").touch()
@@ -448,7 +450,7 @@ def test_a_time_budget_makes_its_attempts_on_the_nodes(
 
 
 def test_nothing_is_imported_that_is_not_used() -> None:
-    code = "import slipstream.training.train, slipstream.commands.cli, sys; print({'ray', 'flwr'} & set(sys.modules))"
+    code = "import slipstream.training.train, slipstream.cli.main, sys; print({'ray', 'flwr'} & set(sys.modules))"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "set()\n"
 
 
@@ -457,7 +459,7 @@ def test_copies_of_weights_are_whole() -> None:
     with closing(tools.make(SIZE, 2, rollouts=(DEPTH, CACHE_LINE))) as segment:
         store = Store(segment.path)
         writer = Store(segment.path)
-        source = Source(store, {})
+        source = LearningStore(store, {})
         fence, left = store.fence, [3]
 
         def disturbed() -> None:

@@ -14,11 +14,11 @@ from own_envs import Corridor
 
 import slipstream as ss
 from slipstream.envs.core.sync_vector import Copies
-from slipstream.envs.random_play import sample_random_actions
+from slipstream.envs.random_actions import sample_random_actions
 from slipstream.envs.remote import Local
-from slipstream.envs.shared_state import Player, find_shared_state
-from slipstream.envs.step_cost import StepCost
-from slipstream.training.session import planning, probe
+from slipstream.examination import copy_comparison, planning, probe
+from slipstream.examination.shared_state import SeededCopy, find_shared_state
+from slipstream.examination.step_cost import StepCost
 
 
 class Plant(gym.Env):
@@ -46,9 +46,9 @@ class Plant(gym.Env):
         )
 
 
-def make_player(plant: Plant, seed: int) -> Player:
+def make_player(plant: Plant, seed: int) -> SeededCopy:
     env = Copies(lambda: plant, 1, np.random.SeedSequence(0), 0)
-    player = Player(env, lambda: lambda obs, mask, rng: sample_random_actions(env.head, 1, rng, mask), seed)
+    player = SeededCopy(env, lambda: lambda obs, mask, rng: sample_random_actions(env.head, 1, rng, mask), seed)
     player.restart()
     return player
 
@@ -87,7 +87,7 @@ def test_independent_copies_are_compared_with_one_reset_each(shared: str) -> Non
     run, env = probe.open_environment(ss.Run(env="regulator", total_steps=2_000), objects)
     played = probe.play(run, objects, env)
     world["resets"] = 0
-    facts = probe.compare_copies(run, objects, env, played, probe.collect_facts(run, played, False))
+    facts = copy_comparison.compare_copies(run, objects, env, played, probe.collect_facts(run, played, False))
     env.close()
     assert ("share state" in facts.conflict, world["resets"] == 2) == (bool(shared), not shared)
 

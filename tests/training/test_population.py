@@ -14,9 +14,9 @@ import pytest
 from harness import finish, start
 
 import slipstream as ss
-from slipstream.commands.report.write import report
 from slipstream.config.files import load_config
-from slipstream.config.search_ranges import Choice, Range, get_changeable_ranges
+from slipstream.config.search_ranges import Choice, SearchRange, get_changeable_ranges
+from slipstream.tools.report.write import report
 
 QUICK: dict[str, Any] = {"target_return": None, "show": "none", "copies": 2, "population": 3}
 
@@ -104,7 +104,7 @@ def test_an_invalid_request_is_rejected(tmp_path: Path, given: dict[str, Any], s
 
 def test_perturbed_values_stay_in_their_ranges() -> None:
     rng = np.random.default_rng(0)
-    wide, whole, choice = Range(1e-4, 1e-2), Range(1, 9), Choice((8, 16, 32))
+    wide, whole, choice = SearchRange(1e-4, 1e-2), SearchRange(1, 9), Choice((8, 16, 32))
     for _ in range(300):
         assert 1e-4 <= wide.perturb_value(wide.draw(rng), rng) <= 1e-2
         assert whole.perturb_value(whole.draw(rng), rng) in range(1, 10)

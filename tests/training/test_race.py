@@ -21,18 +21,18 @@ from harness import finish, start, until
 from plants import Match, name_sign
 
 import slipstream as ss
-from slipstream.commands import cli
-from slipstream.commands.report.race import make_race_chart
+from slipstream.cli import main as cli
 from slipstream.config.facts import Facts
+from slipstream.examination.planning import make_plan, make_request
+from slipstream.tools.report.race import make_race_chart
 from slipstream.training.callbacks import Callbacks
-from slipstream.training.session.planning import make_plan, make_request
-from slipstream.training.time_budget import budget, race, refinement, schedule, standings, state
-from slipstream.training.time_budget.ledger import Attempt, Ledger, read_ledger
-from slipstream.training.time_budget.validation_set import SLOWNESS, START_SECONDS
+from slipstream.training.race import budget, race, refinement, schedule, standings, state
+from slipstream.training.race.ledger import Attempt, Ledger, read_ledger
+from slipstream.training.race.validation_set import SLOWNESS, START_SECONDS
 
 TWO = {"default": {}, "other": {"algo.gamma": 0.9}}
 RACES_ON_ANY_CPU = (
-    "import sys; from slipstream.commands import cli; from slipstream.training.time_budget import schedule; "
+    "import sys; from slipstream.cli import cli; from slipstream.training.race import schedule; "
     "schedule.MIN_TURN_STEPS = 500; sys.exit(cli.run(sys.argv[1:]))"
 )
 QUICK = {"time_budget": 600, "total_steps": 600, "algorithm": "ppo", "show": "none"}
@@ -218,7 +218,7 @@ class Weather(gym.Env):
 def two_candidates(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget, "list_candidates", lambda *_: TWO)
     monkeypatch.setattr(budget, "PILOT_FRACTION", 0.0)
-    monkeypatch.setattr("slipstream.training.time_budget.validation_set.HEAT_FRACTION", 0.0)
+    monkeypatch.setattr("slipstream.training.race.validation_set.HEAT_FRACTION", 0.0)
     monkeypatch.setattr(budget.TimeBudget, "_allot_verdict_seconds", lambda _: 0.5)
 
 
@@ -349,7 +349,7 @@ def test_a_refinement_is_resumed_elsewhere_and_delivered_as_an_ordinary_run(
     monkeypatch.setattr(schedule, "MIN_TURN_STEPS", 500)
     monkeypatch.setattr(schedule, "MIN_TURN_SECONDS", 2.0)
     monkeypatch.setattr(refinement, "MIN_EPISODES", 1)
-    monkeypatch.setattr("slipstream.training.time_budget.entrants.Entrants._gets_enough_steps", lambda *_: True)
+    monkeypatch.setattr("slipstream.training.race.entrants.Entrants._gets_enough_steps", lambda *_: True)
     monkeypatch.setattr(
         standings, "choose_finalists", lambda entrants, _: [each for each in entrants if each.number == 1]
     )

@@ -11,10 +11,13 @@ import numpy as np
 import pytest
 from helpers import collector
 
+from slipstream.assembly import store_contents
+from slipstream.assembly.environment import make_environment
+from slipstream.assembly.torch_network import make_network
 from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
-from slipstream.envs.board_games.rows import Boards, make
+from slipstream.envs.families.board_games.rows import Boards, make
 from slipstream.errors import ConfigError
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
@@ -22,9 +25,6 @@ from slipstream.nets.policy import flatten
 from slipstream.store import checkpoint
 from slipstream.store.layout import Layout
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training.assembly import store_contents
-from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.torch_network import make_network
 from slipstream.training.features.self_play import opponents as selfplay
 from slipstream.training.features.self_play.opponents import (
     MIN_WEIGHT_FRACTION,
@@ -36,8 +36,8 @@ from slipstream.training.features.self_play.pool import (
     DECAY_GAMES,
     PRIOR_DRAWS,
     SCALE,
-    Pool,
-    Tally,
+    DiscountedScore,
+    PoolKeeper,
     list_files,
     result_to_score,
 )
@@ -339,7 +339,7 @@ def at(store: Store, steps: int) -> None:
 def test_versions_join_in_their_turn_and_a_resumed_run_makes_later_ones_again(tmp_path):
     store, said = a_store(tmp_path), []
     run = a_run(pool={"every": 100, "anchors": []})
-    pool = Pool(run, tmp_path, store, lambda *a, **k: said.append(a))
+    pool = PoolKeeper(run, tmp_path, store, lambda *a, **k: said.append(a))
     for steps in (50, 99, 100, 130, 250, 420):
         at(store, steps)
         pool.poll()
@@ -349,7 +349,7 @@ def test_versions_join_in_their_turn_and_a_resumed_run_makes_later_ones_again(tm
     assert values["steps"] == 250
     assert (arrays["weights"] == 250).all()
     at(store, 260)  # as after a resume from a checkpoint before
-    again = Pool(run, tmp_path, store, print)
+    again = PoolKeeper(run, tmp_path, store, print)
     assert [n for n, _ in list_files(tmp_path / "pool")] == [0, 100, 200]
     assert len(again.tallies) == 3
     assert said == []
@@ -357,7 +357,7 @@ def test_versions_join_in_their_turn_and_a_resumed_run_makes_later_ones_again(tm
 
 def test_a_full_disk_is_reported_once_and_tried_again(tmp_path, monkeypatch):
     store, said = a_store(tmp_path), []
-    pool = Pool(a_run(pool={"every": 10}), tmp_path, store, lambda *a, **k: said.append(a))
+    pool = PoolKeeper(a_run(pool={"every": 10}), tmp_path, store, lambda *a, **k: said.append(a))
     at(store, 10)
 
     def full(*args: Any) -> None:
@@ -375,7 +375,7 @@ def test_a_full_disk_is_reported_once_and_tried_again(tmp_path, monkeypatch):
 
 
 def test_ratings_by_hand(tmp_path):
-    pool = Pool(a_run(pool={"anchors": ["random", "greedy"]}), tmp_path, a_store(tmp_path), print)
+    pool = PoolKeeper(a_run(pool={"anchors": ["random", "greedy"]}), tmp_path, a_store(tmp_path), print)
     assert pool.estimate_rating() == 0
     assert [t.rating for t in pool.tallies] == [0, 0, 0]
     # one opponent of rating 0: the odds of the score, with DRAWN drawn games added
@@ -394,7 +394,7 @@ def test_ratings_by_hand(tmp_path):
     assert shown["pool_score"] == pytest.approx(3 / 54)
     assert "pool_score" not in pool.metrics()
     # against a version rated 300, an even score is 300
-    pool.tallies.append(Tally(300.0))
+    pool.tallies.append(DiscountedScore(300.0))
     pool.tallies[0].points = pool.tallies[0].games = 0.0
     pool.take([(4, 1.0), (4, -1.0)] * 200)
     assert pool.estimate_rating() == pytest.approx(300, abs=2)

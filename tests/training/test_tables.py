@@ -15,7 +15,7 @@ from table_envs import Heaters, Neighbours, Offers, choose_best_offer
 import slipstream as ss
 from slipstream.config import portfolio
 from slipstream.errors import ConfigError
-from slipstream.training.session.planning import make_plan, make_request
+from slipstream.examination.planning import make_plan, make_request
 
 QUICK: dict[str, Any] = {"workers": 1, "show": "none", "verdict": False, "total_steps": 6_000}
 
@@ -111,6 +111,7 @@ def test_a_policy_takes_more_and_fewer_rows(trained: Path, tmp_path: Path) -> No
 
 
 @pytest.mark.trains
+@pytest.mark.smoke
 def test_a_run_with_tables_is_replayed(trained: Path) -> None:
     assert ss.replay(trained).identical
 
@@ -121,6 +122,7 @@ def test_fine_tuning_takes_other_rows(trained: Path, tmp_path: Path) -> None:
     assert measure_accuracy(ss.load(run), Offers(20)) > 0.75
 
 
+@pytest.mark.trains
 def test_exports_take_tables(trained: Path, tmp_path: Path) -> None:
     for name in ("policy.onnx", "policy.h", "policy.npz"):
         assert ss.export(trained, out=tmp_path / name).difference < 1e-4

@@ -15,16 +15,16 @@ from harness import finish, start, until
 from plants import Logged, Match, name_sign
 
 import slipstream as ss
-from slipstream.commands import cli
+from slipstream.cli import main as cli
 from slipstream.config.files import load_config
 from slipstream.config.portfolio import load_portfolio
 from slipstream.config.run import UserObjects
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
-from slipstream.training.evaluation import rounds
-from slipstream.training.time_budget import budget, champion, schedule
-from slipstream.training.time_budget.delivery import deliver
-from slipstream.training.time_budget.pilot import fly_pilot
-from slipstream.training.time_budget.turns import Trainer
+from slipstream.evaluation import rounds
+from slipstream.training.race import budget, champion, schedule
+from slipstream.training.race.delivery import deliver
+from slipstream.training.race.pilot import fly_pilot
+from slipstream.training.race.turns import Trainer
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
 

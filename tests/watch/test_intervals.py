@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from benchmarks.learning import coverage
-from slipstream.training.evaluation.catastrophes import find_catastrophe
+from slipstream.evaluation.catastrophes import find_catastrophe
 from slipstream.watch.intervals import estimate_margin, estimate_mean, estimate_rate
 
 

@@ -13,12 +13,12 @@ import numpy as np
 import pytest
 from helpers import assert_wellformed
 
-from slipstream.commands import trace
 from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict, save_config
 from slipstream.errors import ConfigError
 from slipstream.store import timing
 from slipstream.store.counters import ROW, Counter
+from slipstream.tools import timeline as trace
 from slipstream.watch import budget
 
 C = Counter
@@ -35,7 +35,7 @@ def made(*rows: tuple[Any, ...]) -> Any:
 
 def kept(file: Path, count: int) -> Any:
     """Spans 0, 1, 2, … written to a file."""
-    ring = timing.Ring(file)
+    ring = timing.SpanRing(file)
     for i in range(count):
         ring.write(C.T_PULL, float(i), i + 0.5, i, 0)
     return timing.read(file)

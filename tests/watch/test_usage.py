@@ -16,7 +16,7 @@ from helpers import open_store
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Layout
 from slipstream.watch.metrics import Meter
-from slipstream.watch.usage import Gpus, Usage
+from slipstream.watch.usage import Gpus, ResourceUsage
 
 
 def test_each_process_is_told_apart(tmp_path: Path) -> None:
@@ -27,7 +27,7 @@ def test_each_process_is_told_apart(tmp_path: Path) -> None:
         subprocess.Popen([sys.executable, "-c", f"import os, sys, time\n{p}", str(tmp_path / "f")]) for p in programs
     ]
     try:
-        usage, pids = Usage(2, ("learner",)), {p.pid: seat for seat, p in enumerate(started)}
+        usage, pids = ResourceUsage(2, ("learner",)), {p.pid: seat for seat, p in enumerate(started)}
         assert "cores_busy" not in usage.poll(pids)  # nothing to compare with
         deadline, cores = time.monotonic() + 60, [0.0, 0.0]
         # all have begun, and what only sleeps has done so for a while

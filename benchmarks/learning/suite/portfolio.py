@@ -28,8 +28,8 @@ from benchmarks.learning.remedies import get_pool
 from benchmarks.learning.suite import scoring as suite
 from slipstream.config import portfolio
 from slipstream.config.values import Json, nest_options
-from slipstream.training.session.planning import make_plan, make_request
-from slipstream.training.time_budget import turns
+from slipstream.examination.planning import make_plan, make_request
+from slipstream.training.race import turns
 
 SCORES = Path(__file__).with_name("portfolio_scores.json")
 PORTFOLIO = Path(portfolio.__file__).with_suffix(".yaml")
@@ -72,7 +72,7 @@ def measure_score(task: str, candidate: str, seconds: float) -> float | None:
     preference = turns.LONG_RUN_PREFERENCE if options else 1
     with (
         tempfile.TemporaryDirectory() as place,
-        patch("slipstream.training.time_budget.budget.list_candidates", lambda *_: {}),
+        patch("slipstream.training.race.budget.list_candidates", lambda *_: {}),
         patch.object(turns, "LONG_RUN_SPEED_UP", turns.LONG_RUN_SPEED_UP * preference * WINNER_SECONDS / seconds),
     ):
         try:

@@ -9,7 +9,7 @@ from stable_baselines3.common.evaluation import evaluate_policy
 from stable_baselines3.common.torch_layers import BaseFeaturesExtractor
 from torch import nn
 
-import slipstream.envs.gym  # noqa: F401  # registers the environment
+import slipstream.envs.families.gym  # noqa: F401  # registers the environment
 
 
 class SmallCnn(BaseFeaturesExtractor):

@@ -21,7 +21,7 @@ TOLERANCE = 1e-3  # of the gradient's norm
 def make_derivatives(run: Run, networks: Sequence[Network], log: Callable[..., None]) -> list[Any]:
     """The backward passes in NumPy of a network and its target network; empty if they need autograd."""
     sparse = run.net.sparse and run.net.activation == "relu" and run.split.threads == 1
-    layers = sparse_backprop.SparseLayers if sparse and library.get_library() else critics_backprop.Layers
+    layers = sparse_backprop.SparseLayers if sparse and library.get_library() else critics_backprop.DenseLayers
     each = [
         critics_backprop.make_derivative(network, i == 0, layers)
         if isinstance(network, ActorCritic)

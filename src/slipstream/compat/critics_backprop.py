@@ -25,7 +25,7 @@ THROUGH_RELU, THROUGH_TANH = torch.ops.aten.threshold_backward.grad_input, torch
 SILU, THROUGH_SILU = torch.ops.aten.silu.out, torch.ops.aten.silu_backward.grad_input
 
 
-class Layers:
+class DenseLayers:
     """Fully connected layers with an activation between them; `weights [inputs, outputs]` may be turned views."""
 
     def __init__(self, weights: list[Tensor], biases: list[Tensor], gradients: Gradients, activation: str) -> None:
@@ -152,7 +152,7 @@ class Layers:
 class ActorCriticDerivative:
     """The forward and backward pass of `ActorCritic`, on arrays, as NumPy has less overhead than torch."""
 
-    def __init__(self, policy: ActorCritic, learns: bool = True, layers: type[Layers] = Layers) -> None:
+    def __init__(self, policy: ActorCritic, learns: bool = True, layers: type[DenseLayers] = DenseLayers) -> None:
         """`policy` has been flattened, so that its gradients are there; one that does not learn needs less memory."""
         self.policy, self.inputs, activation = policy, policy.torso.prepare_numpy_inputs, policy.net.activation
         linear: list[Any] = [*cast(Any, policy.torso).layers, policy.pi]
@@ -208,7 +208,7 @@ class ActorCriticDerivative:
 
 
 def make_derivative(
-    policy: ActorCritic, learns: bool = True, layers: type[Layers] = Layers
+    policy: ActorCritic, learns: bool = True, layers: type[DenseLayers] = DenseLayers
 ) -> ActorCriticDerivative | None:
     """The derivative where torso and critics are plain layers; None for any other."""
     plain = type(policy.torso) is MLP and policy.encoder is None and not policy.critics.layer_norm

@@ -18,7 +18,7 @@ from slipstream.rollout import Array
 LARGE_LSTM_UNITS = 128  # units from which it learns every rollout, not only those within which an episode begins
 
 
-class Seen(NamedTuple):
+class SavedActivations(NamedTuple):
     """The activations that the backward pass needs."""
 
     rows: Array
@@ -33,7 +33,7 @@ class Seen(NamedTuple):
     """tanh of the cells after each step."""
 
 
-def run(x: Tensor, state: Tensor, starts: Tensor, weights: list[Array]) -> tuple[Array, Array, Seen]:
+def run(x: Tensor, state: Tensor, starts: Tensor, weights: list[Array]) -> tuple[Array, Array, SavedActivations]:
     """Outputs `[T, H, B]` and cells `[H, B]` after the last step, and what `slopes` needs.
 
     Args:
@@ -49,7 +49,7 @@ def run(x: Tensor, state: Tensor, starts: Tensor, weights: list[Array]) -> tuple
     gates = w_in @ rows.T
     gates += (b_in + b_rec)[:, None]
     gates = np.ascontiguousarray(gates.reshape(4 * H, T, B).swapaxes(0, 1))
-    seen = Seen(rows, gates, *(np.empty((T, H, B), np.float32) for _ in range(3)))
+    seen = SavedActivations(rows, gates, *(np.empty((T, H, B), np.float32) for _ in range(3)))
     outputs = np.empty((T, H, B), np.float32)
     restarted: Array = starts.numpy()
     h, c = np.split(state.numpy().T, 2)
@@ -73,7 +73,7 @@ def run(x: Tensor, state: Tensor, starts: Tensor, weights: list[Array]) -> tuple
     return outputs, c, seen
 
 
-def compute_gate_gradients(grad: Array, seen: Seen, starts: Array, w_rec: Array) -> Array:
+def compute_gate_gradients(grad: Array, seen: SavedActivations, starts: Array, w_rec: Array) -> Array:
     """The gradient of the gates' pre-activations `[4 H, T * B]`, from that of the outputs `[T, H, B]`."""
     T, H, B = grad.shape
     i, f, new, out = seen.gates.reshape(T, 4, H, B).swapaxes(0, 1)
@@ -95,7 +95,7 @@ def compute_gate_gradients(grad: Array, seen: Seen, starts: Array, w_rec: Array)
     return by_gates.reshape(T, 4 * H, B).swapaxes(0, 1).reshape(4 * H, T * B)
 
 
-class Recurrence(torch.autograd.Function):
+class BackpropRecurrence(torch.autograd.Function):
     """`(x, state, starts, *weights) -> outputs [T, B, H]`, which can be differentiated by x and the weights."""
 
     @staticmethod
@@ -121,7 +121,7 @@ class Recurrence(torch.autograd.Function):
 
 def learn(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor) -> Tensor:
     """Outputs `[T, B, H]` of a rollout, for autograd."""
-    return cast(Tensor, cast(Any, Recurrence).apply(x, state, starts, *cell.parameters()))
+    return cast(Tensor, cast(Any, BackpropRecurrence).apply(x, state, starts, *cell.parameters()))
 
 
 def act(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor) -> tuple[Tensor, Tensor]:

@@ -6,7 +6,7 @@ from typing import cast
 
 import numpy as np
 
-from slipstream.compat.numpy_backprop import Torso, view_linear_layer
+from slipstream.compat.numpy_backprop import MlpLayers, view_linear_layer
 from slipstream.nets.novelty import Novelty
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array
@@ -17,7 +17,7 @@ class NoveltyDerivative:
 
     def __init__(self, novelty: Novelty) -> None:
         """`novelty` is part of a policy that has been flattened, so that its gradients are there."""
-        self.fixed_torso, self.torso = (Torso(cast(MLP, t)) for t in (novelty.fixed_torso, novelty.torso))
+        self.fixed_torso, self.torso = (MlpLayers(cast(MLP, t)) for t in (novelty.fixed_torso, novelty.torso))
         self.inputs = cast(MLP, novelty.torso).prepare_numpy_inputs
         self.fixed, self.guess, self.value = (
             view_linear_layer(layer) for layer in (novelty.fixed, novelty.guess, novelty.value)

@@ -47,7 +47,7 @@ def view_linear_layer(layer: Any) -> Linear:
     return Linear(*(p.detach().numpy() for p in parameters), *(p.grad.numpy() for p in parameters))
 
 
-class Torso:
+class MlpLayers:
     """The layers of an MLP, each with its activation."""
 
     def __init__(self, torso: MLP) -> None:
@@ -88,8 +88,8 @@ class Derivative:
     def __init__(self, policy: Policy) -> None:
         """`policy` has been flattened, so that its gradients are there."""
         self.head, self.shape, self.own = policy.head, policy.shape, policy.own
-        self.torso = Torso(cast(MLP, policy.torso))
-        self.critic = None if policy.value_torso is None else Torso(cast(MLP, policy.value_torso))
+        self.torso = MlpLayers(cast(MLP, policy.torso))
+        self.critic = None if policy.value_torso is None else MlpLayers(cast(MLP, policy.value_torso))
         self.pi, self.v = view_linear_layer(policy.pi), view_linear_layer(policy.v)
         self.seen = np.zeros((0, 0), np.float32)  # observations, for the critic
         self.log_std = None if policy.log_std is None else policy.log_std.detach().numpy()

@@ -10,7 +10,7 @@ import numpy as np
 from slipstream.algos import a3c, impala, ppo
 from slipstream.algos.a3c import advantages
 from slipstream.algos.impala import approximate_kl
-from slipstream.compat.distributions_backprop import differentiable
+from slipstream.nets.distributions import differentiable
 from slipstream.returns import explained_variance, vtrace
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import scheduled

@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.envs.traffic.rows import Traffic
-from slipstream.envs.traffic.simulation import Simulation
+from slipstream.envs.families.traffic.rows import Traffic
+from slipstream.envs.families.traffic.simulation import Simulation
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 

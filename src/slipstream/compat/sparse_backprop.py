@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 from torch import Tensor
 
-from slipstream.compat.critics_backprop import Gradients, Layers
+from slipstream.compat.critics_backprop import DenseLayers, Gradients
 from slipstream.nets import blas
 from slipstream.nets.kernels import library
 from slipstream.nets.kernels.layers import ACTIVATIONS
@@ -55,8 +55,8 @@ def multiply_sparse(
     return out
 
 
-class SparseLayers(Layers):
-    """Computes what `Layers` does. NumPy makes the outputs, and the gradients of the first and the last layer."""
+class SparseLayers(DenseLayers):
+    """Computes what `DenseLayers` does. NumPy makes the outputs, and the gradients of the first and the last layer."""
 
     def __init__(self, weights: list[Tensor], biases: list[Tensor], gradients: Gradients, activation: str) -> None:
         super().__init__(weights, biases, gradients, activation)
@@ -74,7 +74,7 @@ class SparseLayers(Layers):
         return np.asarray(self.seen[-1] @ w + b)
 
     def backward(self, grad: Array, first: int, learned: int) -> Array:
-        """See `Layers.backward`."""
+        """See `DenseLayers.backward`."""
         seen, ones = [x[first : first + len(grad)] for x in self.seen], np.ones(learned, np.float32)
         layer = last = len(seen) - 1
         while True:
@@ -93,7 +93,7 @@ class SparseLayers(Layers):
                 grad, layer = multiply_sparse(grad, self.arrays[layer][0].T, np.empty_like(x), gate=x), layer - 1
 
     def backpropagate_split(self, grad: Array, learned: int, first: int) -> Array:
-        """See `Layers.backpropagate_split`; rows without a gradient are zeros, and so cost little."""
+        """See `DenseLayers.backpropagate_split`; rows without a gradient are zeros, and so cost little."""
         return np.asarray(self.backward(grad, 0, learned)[learned:] @ self.arrays[0][0][first:].T)
 
     def _from_one_output(self, grad: Array, before: Array, units: Array, ones: Array) -> Array:

@@ -15,7 +15,7 @@ FOLDER = PACKAGE / "training" / "features"
 
 
 class PlanHooks(Protocol):
-    """The hooks that planning calls; `training/assembly/features.py` has all hooks, and explains them."""
+    """The hooks that planning calls; `assembly/features.py` has all hooks, and explains them."""
 
     REASON: str
 

@@ -13,6 +13,10 @@ WORKER_MIB = 12  # of its own, in a worker of the smallest run (measured)
 USABLE_FRACTION = 0.8  # of the free memory; the rest is for the learner, the parent, and environments that grow
 
 
+class MemoryShortage(str):
+    """The warning that a run's environments do not fit into the memory."""
+
+
 def estimate_mib(run: Run, facts: Facts) -> float:
     """Estimate the memory of a run's workers with their environments."""
     workers = run.workers if isinstance(run.workers, int) else 1
@@ -31,7 +35,7 @@ def fit_into_memory(division: BatchPlan, cores: int, facts: Facts, free_mib: flo
         if estimate_mib(smaller, facts) <= usable:
             return smaller, [*its_notes, f"no more environments are opened, as {size}"], []
     needed = f"{run.workers} x {run.copies} environments need about {estimate_mib(run, facts):,.0f} MiB"
-    return run, notes, [f"{needed}: {size}; give fewer workers or copies"]
+    return run, notes, [MemoryShortage(f"{needed}: {size}; give fewer workers or copies")]
 
 
 def _list_smaller_runs(division: BatchPlan, cores: int, copies: int) -> Iterator[tuple[Run, list[str]]]:

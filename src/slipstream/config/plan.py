@@ -13,7 +13,7 @@ from slipstream.config.run import Run
 from slipstream.config.values import Json
 
 
-class Source(StrEnum):
+class OptionSource(StrEnum):
     """The source of an option's value."""
 
     DEFAULT = "default"
@@ -25,14 +25,14 @@ class Source(StrEnum):
     ARGUMENT = "argument"
 
 
-GIVEN = (Source.CONFIGURATION, Source.FILE, Source.ARGUMENT)  # by the user
+GIVEN = (OptionSource.CONFIGURATION, OptionSource.FILE, OptionSource.ARGUMENT)  # by the user
 
 
 @dataclass(frozen=True)
 class Origin:
     """The source of a value, and why it was chosen."""
 
-    source: Source
+    source: OptionSource
     reason: str = ""
 
 

@@ -22,7 +22,7 @@ MAX_WIDTH = 512
 
 
 @dataclass(frozen=True)
-class Learner:
+class LearnerKind:
     """A kind of learner.
 
     Attributes:
@@ -35,14 +35,14 @@ class Learner:
     least_steps: int
 
 
-POLICY_GRADIENT = Learner("policy gradient", 0.0, 0)
-SEARCH = Learner("search", 0.0, 150_000)
-OFF_POLICY = Learner("off-policy", 3e-4, 20_000)
-RECURRENT = Learner("recurrent", 1e-4, 50_000)
-TABLES = Learner("tables", 1.5e-4, 50_000)
+POLICY_GRADIENT = LearnerKind("policy gradient", 0.0, 0)
+SEARCH = LearnerKind("search", 0.0, 150_000)
+OFF_POLICY = LearnerKind("off-policy", 3e-4, 20_000)
+RECURRENT = LearnerKind("recurrent", 1e-4, 50_000)
+TABLES = LearnerKind("tables", 1.5e-4, 50_000)
 
 
-def classify_learner(run: Run) -> Learner:
+def classify_learner(run: Run) -> LearnerKind:
     """Return the kind of a run's learner."""
     if run.is_search:
         return SEARCH

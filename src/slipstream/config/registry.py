@@ -30,7 +30,7 @@ PACKAGE = Path(__file__).parents[1]
 
 
 @dataclass(frozen=True)
-class Kind:
+class ComponentKind:
     """A kind of component that is chosen by name."""
 
     what: str  # the group of entry points is slipstream.{what}
@@ -46,12 +46,14 @@ class Kind:
 
 
 KINDS = {  # by the option that chooses one
-    "algorithm": Kind("algorithms", "algorithms", "slipstream.algos", Algorithm, "myalgo.py"),
-    "update": Kind("rules", "update rules", "slipstream.rules", UpdateRule, "myrule.py"),
-    "replay.kind": Kind(
+    "algorithm": ComponentKind("algorithms", "algorithms", "slipstream.algos", Algorithm, "myalgo.py"),
+    "update": ComponentKind("rules", "update rules", "slipstream.rules", UpdateRule, "myrule.py"),
+    "replay.kind": ComponentKind(
         "samplers", "samplers of replay", "slipstream.experience.replay_buffer.samplers", ReplaySampler, "mysampler.py"
     ),
-    "compress": Kind("compressions", "compressions", "slipstream.rules.compression", Compression, "mycompression.py"),
+    "compress": ComponentKind(
+        "compressions", "compressions", "slipstream.rules.compression", Compression, "mycompression.py"
+    ),
 }
 
 

@@ -20,7 +20,7 @@ from slipstream.config.features import list_features
 from slipstream.config.files import run_from_dict
 from slipstream.config.memory import fit_into_memory
 from slipstream.config.options import Split
-from slipstream.config.plan import Origin, Plan, Source, list_values
+from slipstream.config.plan import OptionSource, Origin, Plan, list_values
 from slipstream.config.presets import find_derived_preset, find_preset, find_preset_for_options, has_preset
 from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.request import Request, find_foreign_options, is_exclusive
@@ -163,12 +163,12 @@ def _record_stated_origins(plan: Plan) -> Plan:
     request, run, origins = plan.request, plan.run, dict(plan.origins)
     wanted, values = list_values(run_from_dict(nest_options(request.stated), run)), list_values(run)
     for options, origin in (
-        (request.file, Origin(Source.FILE, "as given in the file")),
-        (request.arguments, Origin(Source.ARGUMENT, "as given")),
+        (request.file, Origin(OptionSource.FILE, "as given in the file")),
+        (request.arguments, Origin(OptionSource.ARGUMENT, "as given")),
     ):
         origins |= {name: origin for name in options if name in KWARGS or values.get(name) == wanted.get(name)}
     notes, warnings = list(plan.notes), list(plan.warnings)
-    if "update" in request.stated and run.split.schedule and origins["split.schedule"].source is Source.DERIVED:
+    if "update" in request.stated and run.split.schedule and origins["split.schedule"].source is OptionSource.DERIVED:
         notes.append("update lock is the learner's; with --split.schedule none, every worker learns under the lock")
     if request.stated.get("kernels") and plan.machine.missing_kernels:
         warnings.append(f"kernels: True cannot take effect, as {plan.machine.missing_kernels}")
@@ -189,7 +189,7 @@ def _build_plan(blank: Plan, stated: Json) -> Plan:
             continue
         chosen = feature.choose_options(plan.facts, plan.access.own_torso)
         chosen = {name: value for name, value in chosen.items() if name not in request.inherited | stated}
-        origins = dict.fromkeys(chosen, Origin(Source.DERIVED, feature.REASON))
+        origins = dict.fromkeys(chosen, Origin(OptionSource.DERIVED, feature.REASON))
         plan = replace(plan, run=run_from_dict(nest_options(chosen), plan.run), origins=plan.origins | origins)
     return plan
 
@@ -198,16 +198,16 @@ def _layer_options(blank: Plan, stated: Json) -> Plan:
     """Lay the stated options over the whole configuration, the preset or the derived configuration."""
     request = blank.request
     forced, why = _find_forced_options(request, blank.access, stated)
-    origins = dict.fromkeys(request.inherited, Origin(Source.INIT, "follows from what init names"))
-    origins |= dict.fromkeys(stated, Origin(Source.ARGUMENT, "as given"))
-    origins |= dict.fromkeys(forced, Origin(Source.DERIVED, why or "the environment exists once"))
+    origins = dict.fromkeys(request.inherited, Origin(OptionSource.INIT, "follows from what init names"))
+    origins |= dict.fromkeys(stated, Origin(OptionSource.ARGUMENT, "as given"))
+    origins |= dict.fromkeys(forced, Origin(OptionSource.DERIVED, why or "the environment exists once"))
     options = request.inherited | stated | forced
     plan = replace(blank, origins=origins, notes=(why,) if why else ())
     if request.base is not None:
         run = run_from_dict(
             nest_options({**options, "exclusive": False, **forced}), replace(request.base, env=request.env)
         )
-        return _set_run(plan, run, {}, Origin(Source.CONFIGURATION, "from the given configuration"))
+        return _set_run(plan, run, {}, Origin(OptionSource.CONFIGURATION, "from the given configuration"))
     if plan.facts is None:
         return _apply_preset(plan, options)
     derived = _derive_plan(plan, plan.facts, options)
@@ -230,7 +230,7 @@ def _fit_into_time(blank: Plan, plan: Plan, facts: Facts, options: Json) -> Plan
         fitted = replace(fitted, total_steps=run.total_steps)
     before, origin = (
         list_values(replace(plan.run, total_steps=run.total_steps)),
-        Origin(Source.DERIVED, "to fit the time"),
+        Origin(OptionSource.DERIVED, "to fit the time"),
     )
     changed = {
         name: origin for name, value in list_values(fitted).items() if name not in KWARGS and value != before[name]
@@ -241,7 +241,7 @@ def _fit_into_time(blank: Plan, plan: Plan, facts: Facts, options: Json) -> Plan
 
 def _set_run(plan: Plan, run: Run, origins: dict[str, Origin], others: Origin | None = None) -> Plan:
     """Give the plan its run; the origins that the plan already has override `origins`."""
-    rest = dict.fromkeys(list_values(run), others or Origin(Source.DEFAULT))
+    rest = dict.fromkeys(list_values(run), others or Origin(OptionSource.DEFAULT))
     return replace(plan, run=run.as_new(), origins=rest | origins | plan.origins)
 
 
@@ -280,7 +280,9 @@ def _apply_preset(plan: Plan, options: Json) -> Plan:
     env, limit = plan.request.env, plan.access.most_copies
     preset = find_preset_for_options(env, options.get("algorithm"), options)
     tuned = run_from_dict({"env": env, **preset})
-    origins = dict.fromkeys(["algorithm", *flatten_options(preset)], Origin(Source.PRESET, f"from the preset of {env}"))
+    origins = dict.fromkeys(
+        ["algorithm", *flatten_options(preset)], Origin(OptionSource.PRESET, f"from the preset of {env}")
+    )
     plan = _set_run(plan, run_from_dict(nest_options(options), tuned), origins)
     sized = "workers" in options and ("algo.rollout_steps" in options or ("copies" in options and limit != 1))
     division = BatchPlan(
@@ -305,11 +307,11 @@ def _derive_plan(plan: Plan, facts: Facts, options: Json) -> Plan:
     chosen = _get_preset_choices(plan.request, plan.access)
     if options.get("algorithm") and find_algorithm(options["algorithm"]).Search is not None:
         chosen = {}  # a budget for gradients is far too small
-    origins = dict.fromkeys(chosen, Origin(Source.PRESET, f"from the preset of {plan.request.env}"))
+    origins = dict.fromkeys(chosen, Origin(OptionSource.PRESET, f"from the preset of {plan.request.env}"))
     draft = draft_run(replace(plan.request, arguments=options, file={}), plan.access)
     options = chosen | {name: value for name, value in list_values(draft).items() if name in options}
     limited, why, warnings = _limit_copies(facts, options)
-    origins |= plan.origins | dict.fromkeys(limited, Origin(Source.DERIVED, why))
+    origins |= plan.origins | dict.fromkeys(limited, Origin(OptionSource.DERIVED, why))
     plan = replace(plan, origins=origins, warnings=tuple(f"{text}; see `slipstream check`" for text in warnings))
     options |= limited
     facts = replace(facts, most_copies=plan.access.most_copies, waits=False if facts.vector_size else facts.waits)
@@ -351,16 +353,16 @@ def _derive_for_algorithm(plan: Plan, facts: Facts, options: Json, algorithm: st
     derived = defaults.derive(algorithm, facts, options, plan.access.own_torso)
     own = flatten_options(find_preset("", algorithm))  # what the algorithm says of any environment
     below = own
-    below_origins = dict.fromkeys(own, Origin(Source.PRESET, "from the algorithm's file"))
+    below_origins = dict.fromkeys(own, Origin(OptionSource.PRESET, "from the algorithm's file"))
     above = derived.options
-    above_origins = {name: Origin(Source.DERIVED, why) for name, why in derived.reasons.items()}
+    above_origins = {name: Origin(OptionSource.DERIVED, why) for name, why in derived.reasons.items()}
     if defaults.find_defaults_rule(algorithm) is None:  # the general rules know less than the algorithm's own preset
         below, above = above, below
         below_origins, above_origins = above_origins, below_origins
     unset = {name for name in ("waits", "step_cost") if options.get(name) is None}
     values = below | above | {name: value for name, value in options.items() if name not in unset}
     run = run_from_dict(nest_options(values | {"env": plan.request.env, "algorithm": algorithm}))
-    plan = _set_run(plan, run, below_origins | above_origins | {"algorithm": Origin(Source.DERIVED, reason)})
+    plan = _set_run(plan, run, below_origins | above_origins | {"algorithm": Origin(OptionSource.DERIVED, reason)})
     tuned_workers, workers = (below | above).get("workers"), count_reference_workers(options)
     division = BatchPlan(
         plan.run,
@@ -408,6 +410,8 @@ def _divide_batch(plan: Plan, division: BatchPlan) -> Plan:
         run, notes, warnings = fit_into_memory(division, cores, plan.facts, free_mib)
     plan = replace(plan, warnings=(*plan.warnings, *warnings))
     before = list_values(plan.run)
-    origin = Origin(Source.DERIVED, "a process for each simulator" if run.waits else f"the layout on {cores} cores")
+    origin = Origin(
+        OptionSource.DERIVED, "a process for each simulator" if run.waits else f"the layout on {cores} cores"
+    )
     changed = {name: origin for name, value in list_values(run).items() if name not in KWARGS and value != before[name]}
     return replace(plan, run=run, origins=plan.origins | changed, layout_notes=tuple(notes))

@@ -25,7 +25,7 @@ MIN_LOG_RATIO = 10  # high / low from which a range is logarithmic
 
 
 @dataclass(frozen=True)
-class Range:
+class SearchRange:
     """The numbers from `low` to `high`; integers if both are."""
 
     low: float
@@ -41,11 +41,11 @@ class Range:
         """Whether the range is logarithmic."""
         return self.low > 0 and self.high >= MIN_LOG_RATIO * self.low
 
-    def with_value(self, value: object) -> Range:
+    def with_value(self, value: object) -> SearchRange:
         """The range widened to include a value; on a logarithmic scale 0 counts as the lower end."""
         if not isinstance(value, int | float) or (self.log and value <= 0):
             return self
-        return Range(min(self.low, value), max(self.high, value))
+        return SearchRange(min(self.low, value), max(self.high, value))
 
     def find_nearest(self, value: Any) -> Any:
         """The nearest value in the range, as Optuna stores it."""
@@ -104,7 +104,7 @@ class Choice:
         return json.loads(str(trial.suggest_categorical(name, [json.dumps(v) for v in self.values])))
 
 
-def get_search_space(run: Run, provided: dict[str, Any], widen: bool = True) -> dict[str, Range | Choice]:
+def get_search_space(run: Run, provided: dict[str, Any], widen: bool = True) -> dict[str, SearchRange | Choice]:
     """The search space by dotted option names: the user's, else the algorithm's.
 
     `widen` extends the algorithm's ranges to the run's current values, which are tried first.
@@ -118,20 +118,20 @@ def get_search_space(run: Run, provided: dict[str, Any], widen: bool = True) -> 
             f"ranges: {run.algorithm!r} has no search space (SEARCH); give some with --ranges, each {FORM}"
         )
     options = flatten_options(run_to_dict(run))
-    ranges: dict[str, Range | Choice] = {}
+    ranges: dict[str, SearchRange | Choice] = {}
     for name, value in stated.items():
         name = name.replace("-", "_")
         whole = name if name in options else f"algo.{name}"
         range_ = parse_range(name, value)
-        ends = [range_.low, range_.high] if isinstance(range_, Range) else range_.values
+        ends = [range_.low, range_.high] if isinstance(range_, SearchRange) else range_.values
         # as the option has them (0..1 of a float is no choice of two); says what is wrong with a name or a value
         ends = [flatten_options(run_to_dict(run_from_dict(nest_options({whole: end}), run)))[whole] for end in ends]
-        range_ = Range(*ends) if isinstance(range_, Range) else Choice(tuple(ends))
+        range_ = SearchRange(*ends) if isinstance(range_, SearchRange) else Choice(tuple(ends))
         ranges[whole] = range_.with_value(options[whole]) if widen and not provided else range_
     return ranges
 
 
-def get_changeable_ranges(run: Run) -> dict[str, Range | Choice]:
+def get_changeable_ranges(run: Run) -> dict[str, SearchRange | Choice]:
     """The algorithm's search space, limited to the options that can change during a run.
 
     Raises:
@@ -139,7 +139,7 @@ def get_changeable_ranges(run: Run) -> dict[str, Range | Choice]:
     """
     space = {}
     for name, range_ in get_search_space(run, {}, widen=False).items():
-        values = [range_.low, range_.high] if isinstance(range_, Range) else range_.values
+        values = [range_.low, range_.high] if isinstance(range_, SearchRange) else range_.values
         try:
             for value in values:
                 check_resumed(run, run_from_dict(nest_options({name: value}), run))
@@ -153,7 +153,7 @@ def get_changeable_ranges(run: Run) -> dict[str, Range | Choice]:
     return space
 
 
-def parse_range(name: str, value: object) -> Range | Choice:
+def parse_range(name: str, value: object) -> SearchRange | Choice:
     """Parse a search range from a Python value, a YAML value or a text.
 
     Raises:
@@ -168,7 +168,7 @@ def parse_range(name: str, value: object) -> Range | Choice:
         low, high = value
         if not low < high:
             raise ConfigError(f"ranges: {name}: nothing lies between {low} and {high}; write the lower end first")
-        return Range(low, high)
+        return SearchRange(low, high)
     if isinstance(value, list) and value:
         return Choice(tuple(value))
     raise ConfigError(f"ranges: {name}: {abbreviate_value(value)} is not {FORM}")

@@ -23,8 +23,8 @@ from slipstream.envs.core.spaces import (
     make_action_decoder,
     make_observation_encoder,
 )
-from slipstream.envs.multi_agent.policy_mapping import Part
-from slipstream.envs.multi_agent.rows import Agents, Seen
+from slipstream.envs.families.multi_agent.policy_mapping import Part
+from slipstream.envs.families.multi_agent.rows import Agents, InputOptions
 from slipstream.errors import format_one_line
 from slipstream.nets.distributions import Head
 from slipstream.nets.images import choose_default_torso, is_large_image
@@ -45,7 +45,7 @@ class Team:
 
     ids: tuple[Any, ...]
     spaces: tuple[tuple[Space, Space], ...]
-    seen: Seen
+    seen: InputOptions
     groups: tuple[Part, ...]
     network: tuple[int, ...]
     levels: tuple[int, float] | None = None
@@ -269,7 +269,7 @@ def _team_from_dict(data: dict[str, Any]) -> Team:
     return Team(
         ids=tuple(arguments.decode(data["ids"])),
         spaces=tuple(kinds[i] for i in data["kind"]),
-        seen=Seen(**data["seen"]),
+        seen=InputOptions(**data["seen"]),
         groups=tuple(Part(name, tuple(shape), own, _head_from_dict(head)) for name, shape, own, head in data["groups"]),
         network=tuple(data["network"]),
         levels=None if data["levels"] is None else (data["levels"][0], data["levels"][1]),

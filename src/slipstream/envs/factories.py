@@ -120,7 +120,7 @@ class Named:
 
     def target(self, shown: str = "") -> Any:
         """Return the named class or function, or the `gym.Maker` of an id."""
-        from slipstream.envs.gym import EnvFactory
+        from slipstream.envs.families.gym import EnvFactory
 
         module, name = import_env_module(shown or self.place, self.text), self.__name__
         with suppress(AttributeError):

@@ -12,20 +12,22 @@ from typing import Any, NoReturn, cast
 import gymnasium
 import numpy as np
 
-from slipstream.envs import atari, envpool, external, factories, gym, jax_envs, traffic
-from slipstream.envs.board_games import rows as boards
+from slipstream.envs import external, factories
 from slipstream.envs.core import instances
+from slipstream.envs.core.instances import is_pettingzoo_env
 from slipstream.envs.core.native_vector import FirstOfBatch, Native
 from slipstream.envs.core.sequences import PaddedAgents, PaddedEnv
 from slipstream.envs.core.sync_vector import Copies, close
 from slipstream.envs.factories import Distinct, Named
-from slipstream.envs.multi_agent import pettingzoo_envs, simple_spread, tuples
-from slipstream.envs.multi_agent import rows as agents
-from slipstream.envs.traffic import scenes
-from slipstream.envs.turn_based import aec, spiel
-from slipstream.envs.turn_based.alternating import Alternating, DeclaredGame
-from slipstream.envs.turn_based.game import TurnGame
-from slipstream.envs.turn_based.rows import Turns
+from slipstream.envs.families import atari, envpool, gym, jax_envs, traffic
+from slipstream.envs.families.board_games import rows as boards
+from slipstream.envs.families.multi_agent import pettingzoo_envs, simple_spread, tuples
+from slipstream.envs.families.multi_agent import rows as agents
+from slipstream.envs.families.traffic import scenes
+from slipstream.envs.families.turn_based import aec, spiel
+from slipstream.envs.families.turn_based.alternating import Alternating, DeclaredGame
+from slipstream.envs.families.turn_based.game import TurnGame
+from slipstream.envs.families.turn_based.rows import Turns
 from slipstream.envs.wrappers.time_limit import Shortened
 from slipstream.errors import ConfigError, EnvArgumentError
 from slipstream.rollout import Environment
@@ -46,7 +48,7 @@ class Wrapping:
 
 
 @dataclass(frozen=True)
-class Request:
+class BatchRequest:
     """A batch of environments to make.
 
     Attributes:
@@ -72,7 +74,7 @@ class Request:
     seeds: np.random.SeedSequence
     kwargs: dict[str, Any] = field(default_factory=dict)
     failures: int = 0
-    seen: agents.Seen = agents.Seen()  # noqa: RUF009
+    seen: agents.InputOptions = agents.InputOptions()  # noqa: RUF009
     images_apart: bool = False
     first_index: int = 0
     exclusive: bool = False
@@ -108,8 +110,8 @@ class Family:
     name: str
     owns: Callable[[Any], bool]
     check: Callable[[Any], object]
-    make: Callable[[Request], Environment]
-    render: Callable[[Request, str], Rendered]
+    make: Callable[[BatchRequest], Environment]
+    render: Callable[[BatchRequest, str], Rendered]
     wraps: bool = False
     episodes: int = 100
     copies: int | None = None
@@ -144,7 +146,7 @@ def get_env_name(factory: object) -> str:
     return getattr(factory, "__name__", None) or getattr(getattr(factory, "func", None), "__name__", "callable")
 
 
-def make(request: Request) -> Environment:
+def make(request: BatchRequest) -> Environment:
     """Make the environments that a request describes.
 
     Raises:
@@ -164,12 +166,12 @@ def make(request: Request) -> Environment:
     return made
 
 
-def render(request: Request, mode: str) -> Rendered:
+def render(request: BatchRequest, mode: str) -> Rendered:
     """Make one environment that renders in `mode`, `rgb_array` or `human`; raise ConfigError if it cannot."""
     return find_family(request.env).render(replace(request, copies=1, failures=0), mode)
 
 
-def _make_time_limit_error(r: Request) -> ConfigError:
+def _make_time_limit_error(r: BatchRequest) -> ConfigError:
     return ConfigError(
         f"time_limit: {r.time_limit} is for Gymnasium environments of one agent, other than Atari's; for {r.name} set "
         "it to 0, and give its own limit in env_kwargs"
@@ -205,14 +207,14 @@ def takes_index(env: str | Factory) -> bool:
     return find_family(env).name in ("python", "gymnasium") and factories.takes_index(find_factory(env))
 
 
-def _make_gymnasium(r: Request) -> Environment:
+def _make_gymnasium(r: BatchRequest) -> Environment:
     if r.time_limit or r.max_rows or r.same_step or r.single or factories.takes_index(find_factory(r.env)):
         return make_single(r)
     made = gym.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart)
     return _adapt_tuple_agents(r, made, find_factory(r.env))
 
 
-def _adapt_tuple_agents(r: Request, made: Any, factory: Factory) -> Environment:
+def _adapt_tuple_agents(r: BatchRequest, made: Any, factory: Factory) -> Environment:
     """Wrap environments that hold several agents as tuples; return any others unchanged."""
     if not (isinstance(made, Copies) and tuples.holds_agents(made.envs[0], may_step=not r.exclusive)):
         return cast(Environment, made)
@@ -229,7 +231,7 @@ def _adapt_tuple_agents(r: Request, made: Any, factory: Factory) -> Environment:
         raise
 
 
-def make_single(r: Request) -> Environment:
+def make_single(r: BatchRequest) -> Environment:
     """Environments that are made one by one; the first one tells whether they are multi-agent."""
     one, first = agents.peek_first_environment(Distinct(find_factory(r.env), r.first_index, r.exclusive), r.kwargs)
     if isinstance(first, gymnasium.vector.VectorEnv):
@@ -241,7 +243,7 @@ def make_single(r: Request) -> Environment:
             raise ConfigError(f"{option}: is not for a vectorized environment")
         batch = Native(lambda: one(**r.kwargs), first.num_envs, r.seeds, r.failures, r.images_apart)
         return FirstOfBatch(batch) if r.copies == 1 else batch
-    several = pettingzoo_envs.is_pettingzoo_env(first)
+    several = is_pettingzoo_env(first)
     if r.time_limit:
         if several:
             raise _make_time_limit_error(r)
@@ -264,14 +266,14 @@ def _make_padded(factory: Factory, rows: int, /, **kwargs: object) -> PaddedEnv:
     return PaddedEnv(factory(**kwargs), rows)
 
 
-def _make_aec(r: Request, build: Callable[[], aec.AecGame], alternating: bool) -> Environment:
+def _make_aec(r: BatchRequest, build: Callable[[], aec.AecGame], alternating: bool) -> Environment:
     """A declared game has one row for both players, unless they have networks of their own or it exists once."""
-    if alternating and r.seen == agents.Seen() and not r.exclusive:
+    if alternating and r.seen == agents.InputOptions() and not r.exclusive:
         return Alternating(DeclaredGame(build), r.copies, r.seeds, r.failures)
     return Turns(build, r.copies, r.seeds, r.failures, r.seen)
 
 
-def make_turn_game(r: Request) -> TurnGame:
+def make_turn_game(r: BatchRequest) -> TurnGame:
     """Make one turn-based game; raise ConfigError if the environment is not one."""
     if spiel.owns(r.env):
         return spiel.SpielGame(r.name)
@@ -284,11 +286,11 @@ def make_turn_game(r: Request) -> TurnGame:
     raise ConfigError(f"env: {r.name} is not a game in turns; openspiel:NAME and PettingZoo's AEC environments are")
 
 
-def _render_single(r: Request, mode: str) -> Rendered:
+def _render_single(r: BatchRequest, mode: str) -> Rendered:
     return _make_with_render_mode(make_single, r, mode)
 
 
-def _make_with_render_mode(make: Callable[[Request], Environment], r: Request, mode: str) -> Rendered:
+def _make_with_render_mode(make: Callable[[BatchRequest], Environment], r: BatchRequest, mode: str) -> Rendered:
     """Make it once to learn how it renders, and again with `render_mode` unless it renders so already."""
     rows = cast(Copies, make(r))
     first = rows.game.made[0] if isinstance(rows, Alternating) else rows.envs[0]
@@ -316,29 +318,29 @@ def _make_with_render_mode(make: Callable[[Request], Environment], r: Request, m
 # -- the other families ------------------------------------------------------------------------------
 
 
-def _adapt_plain_maker(make: Callable[..., Any]) -> Callable[[Request], Environment]:
+def _adapt_plain_maker(make: Callable[..., Any]) -> Callable[[BatchRequest], Environment]:
     return lambda r: cast(Environment, make(r.env, r.copies, r.seeds, r.kwargs, r.failures))
 
 
-def _make_traffic(r: Request) -> Environment:
+def _make_traffic(r: BatchRequest) -> Environment:
     kwargs = {"choices": r.discrete} | r.kwargs
     return traffic.make(r.name, r.seeds, kwargs, r.failures, r.seen, r.former_signals, r.outputs, r.revised_adapters)
 
 
-def _make_pettingzoo(r: Request) -> Environment:
+def _make_pettingzoo(r: BatchRequest) -> Environment:
     factory = pettingzoo_envs.find(r.name)
     if r.env != simple_spread.NAME:
         return make_single(replace(r, env=factory))
     return simple_spread.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.seen)
 
 
-def _render_atari(r: Request, mode: str) -> Rendered:
+def _render_atari(r: BatchRequest, mode: str) -> Rendered:
     """Whole games behind Gymnasium's wrappers, which give the observations of the vectorized environment."""
     kwargs = atari.make_render_kwargs(r.kwargs, mode)
     return cast(Copies, atari.make(r.name, 1, r.seeds, kwargs, 0)), ATARI_FPS / kwargs.get("frame_skip", 4)
 
 
-def _render_envpool(r: Request, mode: str) -> Rendered:
+def _render_envpool(r: BatchRequest, mode: str) -> Rendered:
     name = r.name.removeprefix(envpool.PREFIX)
     try:
         gym.find(name)
@@ -347,19 +349,19 @@ def _render_envpool(r: Request, mode: str) -> Rendered:
     return _render_single(replace(r, env=name, kwargs={}), mode)
 
 
-def _render_board(r: Request, mode: str) -> Rendered:
+def _render_board(r: BatchRequest, mode: str) -> Rendered:
     if mode != "rgb_array":
         raise ConfigError(f"env: {r.name} has no window; without --live a video of its text is written")
     return cast(boards.Boards | Turns, find_family(r.env).make(r)), 1.0
 
 
-def _make_spiel(r: Request) -> Environment:
+def _make_spiel(r: BatchRequest) -> Environment:
     boards.reject_arguments(r.name, r.kwargs)
     return Turns(lambda: spiel.SpielGame(r.name, r.revised_adapters), r.copies, r.seeds, r.failures, r.seen)
 
 
-def _make_jax(r: Request) -> Environment:
-    from slipstream.envs.jax_envs import gymnax_envs, jaxmarl_envs
+def _make_jax(r: BatchRequest) -> Environment:
+    from slipstream.envs.families.jax_envs import gymnax_envs, jaxmarl_envs
 
     jax_envs.check(r.name)
     if r.name.startswith("gymnax:"):
@@ -367,14 +369,14 @@ def _make_jax(r: Request) -> Environment:
     return jaxmarl_envs.JaxAgents(r.name, r.copies, r.seeds, r.kwargs, r.failures, r.seen, r.revised_adapters)
 
 
-def _render_jax(r: Request, mode: str) -> Rendered:
-    from slipstream.envs.jax_envs import jaxmarl_envs
+def _render_jax(r: BatchRequest, mode: str) -> Rendered:
+    from slipstream.envs.families.jax_envs import jaxmarl_envs
 
     jax_envs.check(r.name)
     return jaxmarl_envs.make_rendered_battle(r.name, r.seeds, r.kwargs, r.seen, mode)
 
 
-def _refuse_external(r: Request, mode: str = "") -> NoReturn:
+def _refuse_external(r: BatchRequest, mode: str = "") -> NoReturn:
     raise external.make_no_environment_error()
 
 

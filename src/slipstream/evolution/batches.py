@@ -25,7 +25,7 @@ PURPOSES = 8  # room for them in a batch's identity
 
 
 @dataclass
-class Batch:
+class EpisodeBatch:
     """Each policy of `weights [policies, size]` plays each of the `seeds`; the last `kept` are of earlier failures."""
 
     purpose: int
@@ -46,11 +46,11 @@ class Batch:
 
 
 @dataclass(frozen=True)
-class Episode:
+class BatchEpisode:
     """A played episode of a batch.
 
     Attributes:
-        batch: `Batch.identity`.
+        batch: `EpisodeBatch.identity`.
         total: its return; NaN if the environment raised.
         is_cut: it has not ended by itself.
         moments: those of the policy's inputs, if the batch is for the units; see `space.count_moment_rows`.
@@ -67,16 +67,16 @@ class Episode:
 class Results:
     """The episodes of one batch, as they arrive."""
 
-    def __init__(self, batch: Batch) -> None:
+    def __init__(self, batch: EpisodeBatch) -> None:
         self.batch = batch
-        self.episodes: dict[int, Episode] = {}
+        self.episodes: dict[int, BatchEpisode] = {}
 
     @property
     def is_complete(self) -> bool:
         """Whether all have arrived."""
         return len(self.episodes) == self.batch.episodes
 
-    def list_episodes(self) -> list[Episode]:
+    def list_episodes(self) -> list[BatchEpisode]:
         """List the episodes of a complete batch in their order."""
         return [self.episodes[index] for index in range(self.batch.episodes)]
 

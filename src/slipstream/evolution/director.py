@@ -11,7 +11,7 @@ import numpy as np
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.evolution import calibration
-from slipstream.evolution.batches import Batch, Purpose, Results
+from slipstream.evolution.batches import EpisodeBatch, Purpose, Results
 from slipstream.evolution.failures import MAX_KEPT, Failures
 from slipstream.evolution.incumbent import Incumbent
 from slipstream.evolution.noise import Effort
@@ -30,7 +30,7 @@ AVERAGED_FRACTION = 0.15  # of a stage's generations, over which the challenger 
 
 
 @dataclass
-class Progress:
+class SearchProgress:
     """The position of the search.
 
     Attributes:
@@ -69,25 +69,25 @@ class Director:
         """`weights` are the first ones of the small policy."""
         self.run = run
         self.blocks = blocks
-        self.progress = Progress()
+        self.progress = SearchProgress()
         self.incumbent = Incumbent(weights.copy())
         self.failures = Failures()
         self.effort = Effort()
         self.space = Space(count_used_units(blocks, weights), np.zeros(blocks.inputs), np.zeros(blocks.inputs))
         self.search: Any = None
-        self.test: Batch | None = None
+        self.test: EpisodeBatch | None = None
         purpose = Purpose.UNITS if run.init else Purpose.RANDOM_UNITS
         self.main = self._make_batch(purpose, weights[None].copy(), UNIT_EPISODES)
 
-    def list_batches(self) -> list[Batch]:
+    def list_batches(self) -> list[EpisodeBatch]:
         """List the open batches, the most urgent first."""
         if self.test is None:
             return [self.main]
         return [self.main, self.test]
 
-    def make_audit(self, number: int, episodes: int) -> Batch:
+    def make_audit(self, number: int, episodes: int) -> EpisodeBatch:
         """Make a batch of the incumbent on new seeds. It may be completed as long as that stays the incumbent."""
-        audit = Batch(Purpose.AUDIT, number, self.incumbent.weights[None], np.zeros(0))
+        audit = EpisodeBatch(Purpose.AUDIT, number, self.incumbent.weights[None], np.zeros(0))
         audit.seeds = self._make_rng(0, audit.identity).integers(2**31, size=episodes)
         return audit
 
@@ -110,12 +110,12 @@ class Director:
     def _make_rng(self, *key: int) -> np.random.Generator:
         return np.random.default_rng(derive_seeds(self.run, Role.SEARCH, *key))
 
-    def _make_batch(self, purpose: Purpose, weights: Array, episodes: int, failures: int = 0) -> Batch:
+    def _make_batch(self, purpose: Purpose, weights: Array, episodes: int, failures: int = 0) -> EpisodeBatch:
         self.progress.batches += 1
         rng = self._make_rng(1, self.progress.batches)
         kept = self.failures.choose(failures, rng)
         seeds = np.concatenate([rng.integers(2**31, size=episodes), kept])
-        return Batch(purpose, self.progress.batches, weights, seeds, len(kept))
+        return EpisodeBatch(purpose, self.progress.batches, weights, seeds, len(kept))
 
     # -- a stage
 

@@ -10,7 +10,7 @@ import safetensors.numpy
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 from slipstream.evolution import calibration
-from slipstream.evolution.batches import Batch
+from slipstream.evolution.batches import EpisodeBatch
 from slipstream.evolution.director import Director
 from slipstream.evolution.failures import MAX_KEPT
 from slipstream.evolution.incumbent import MAX_SEEDS
@@ -69,9 +69,9 @@ def restore_state(director: Director, room: Array) -> None:
     for key, array in safetensors.numpy.load(memory[8 : 8 + length]).items():
         part, name = key.split(".", 1)
         parts.setdefault(part, {})[name] = array.copy() if array.ndim else array.item()
-    director.main = Batch(**parts.pop("main"))
+    director.main = EpisodeBatch(**parts.pop("main"))
     if "test" in parts:
-        director.test = Batch(**parts.pop("test"))
+        director.test = EpisodeBatch(**parts.pop("test"))
     if "search" in parts:
         assert director.run.traits.Search is not None
         director.search = director.run.traits.Search(director.run.algo, parts["search"]["mean"], 1.0)

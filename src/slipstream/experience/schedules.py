@@ -15,7 +15,7 @@ SPEED_WINDOW = 64  # rollouts of an average actor over which speeds are estimate
 MAX_ACTOR_WEIGHT = 10.0  # the largest weight of a slow actor's steps
 
 
-class Rounds(RolloutQueue):
+class RoundSchedule(RolloutQueue):
     """Batch n has rollout n of every actor, collected with the weights after batch n - 1 - `split.queue`.
 
     Learning overlaps collection, and timing decides nothing: a seed gives the same run.
@@ -74,4 +74,8 @@ class Independent(RolloutQueue):
         return batch
 
 
-SCHEDULES: dict[str | None, type[RolloutQueue]] = {None: RolloutQueue, "rounds": Rounds, "independent": Independent}
+SCHEDULES: dict[str | None, type[RolloutQueue]] = {
+    None: RolloutQueue,
+    "rounds": RoundSchedule,
+    "independent": Independent,
+}

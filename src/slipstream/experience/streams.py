@@ -16,7 +16,7 @@ from slipstream.rollout import Array, Environment, Rollout, Step
 NO, YES = FLAGS = np.broadcast_to(False, 1), np.broadcast_to(True, 1)
 
 
-class Message(NamedTuple):
+class Report(NamedTuple):
     """A program's checked report. `raw` is its observation; `obs` and `mask` are encoded, as a batch of one."""
 
     raw: object
@@ -41,7 +41,7 @@ class Stream:
     def __init__(
         self,
         env: Description,
-        first: Message,
+        first: Report,
         make_collector: Callable[[Environment], Collector],
         begin: Callable[[Collector], int],
         deliver: Callable[[Rollout], None],
@@ -60,7 +60,7 @@ class Stream:
             self.rollouts += 1
             deliver(self.collector.rollout)
 
-    def advance(self, m: Message) -> None:
+    def advance(self, m: Report) -> None:
         """Record the outcome of the last action."""
         reward, ended = np.array([m.reward], np.float32), m.terminated or m.truncated
         if m.info:
@@ -70,13 +70,13 @@ class Stream:
         fields = self.infos.take() or {"uneventful": not ended}
         self._take(Step(m.obs, reward, FLAGS[m.terminated], FLAGS[m.truncated], YES, NO, mask=m.mask, **fields))
 
-    def restart(self, first: Message) -> None:
+    def restart(self, first: Report) -> None:
         """Begin an episode. If one is open, its last action has no outcome, and it is not reported."""
         self._take(_restart(first))
 
     def flush(self) -> None:
         """Deliver the rollout that is open, filled up with invalid steps."""
-        before, padding = self.rollouts, Message(None, self.latest.obs)
+        before, padding = self.rollouts, Report(None, self.latest.obs)
         while self.intact and self.rollouts == before:
             self.restart(padding)
 
@@ -100,5 +100,5 @@ class Stream:
         return self.latest
 
 
-def _restart(first: Message) -> Step:
+def _restart(first: Report) -> Step:
     return Step(first.obs, np.zeros(1, np.float32), NO, NO, NO, YES, mask=first.mask)

@@ -62,7 +62,7 @@ def make_compiled_forward(library: Library, weights: Array, policy: Policy) -> t
     pieces = [Piece(name, tuple(p.shape), (p.data_ptr() - address) // 4) for name, p in policy.named_parameters()]
     flat = Parameters.from_module(library, pieces, weights)
     hidden, head = plan_of(flat, "torso.", torso.activation_name), plan_of(flat, "pi.")
-    core = None if policy.core is None else lstm.LSTM(library, [flat.get_weight(name) for name in lstm.NAMES])
+    core = None if policy.core is None else lstm.CompiledLSTM(library, [flat.get_weight(name) for name in lstm.NAMES])
     before_core = Layers(flat, hidden) if core and hidden else None
     last = Layers(flat, head if core else hidden + head)
     log_std = None if policy.deviations is None else policy.deviations.detach().numpy()

@@ -17,10 +17,10 @@ from slipstream.rollout import Array
 
 def _forward(
     weights: list[Tensor], x: Tensor, state: Tensor, starts: Tensor, keep: bool
-) -> tuple[lstm.LSTM, Tensor, Array]:
+) -> tuple[lstm.CompiledLSTM, Tensor, Array]:
     kernels = library.get_library()
     assert kernels is not None
-    core = lstm.LSTM(kernels, [w.detach().numpy() for w in weights])
+    core = lstm.CompiledLSTM(kernels, [w.detach().numpy() for w in weights])
     rows = x.detach().flatten(0, 1).contiguous().numpy()
     outputs, after = core.forward(rows, state.detach().numpy(), starts.numpy(), keep)
     return core, torch.from_numpy(outputs.reshape(*starts.shape, -1)), after
@@ -39,7 +39,7 @@ class Recurrence(torch.autograd.Function):
     @torch.autograd.function.once_differentiable  # type: ignore[untyped-decorator]
     def backward(ctx: Any, grad: Tensor) -> tuple[Tensor | None, ...]:
         """The gradients. The kernels overwrite the gates and `grad`, and a graph may be differentiated again."""
-        core: lstm.LSTM = ctx.core
+        core: lstm.CompiledLSTM = ctx.core
         x, starts, gates, before = kept = core.kept
         core.kept = x, starts, gates.copy(), before
         core.grads = [np.empty_like(w) for w in (core.w_in, core.w_rec, core.b_in, core.b_rec)]

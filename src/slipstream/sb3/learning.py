@@ -17,6 +17,7 @@ from slipstream.config.values import Json
 from slipstream.envs.core.instances import Instance
 from slipstream.envs.external import StandIn
 from slipstream.errors import ArgumentError, Interrupted
+from slipstream.examination.planning import make_plan, make_request
 from slipstream.sb3.callbacks import CallbackList, Polled, is_periodic
 from slipstream.sb3.stepping import ScriptEnvironments
 from slipstream.sb3.vec_env import DummyVecEnv, can_copy_to_workers
@@ -26,7 +27,6 @@ from slipstream.training.calling_thread import CallingThread
 from slipstream.training.new_run import finalize_plan, open_run
 from slipstream.training.pending import Pending, finish
 from slipstream.training.segments import Segments
-from slipstream.training.session.planning import make_plan, make_request
 from slipstream.training.session.result import summarize
 
 MAY_CHANGE = (

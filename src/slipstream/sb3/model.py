@@ -19,6 +19,7 @@ from zlib import crc32
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.assembly.fine_tuning import sb3_zip
 from slipstream.config.completion import complete_run
 from slipstream.config.devices import list_working_gpus
 from slipstream.config.machine import describe_machine
@@ -28,7 +29,10 @@ from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.envs.core.spaces import list_leaf_paths
 from slipstream.envs.external import StandIn
 from slipstream.errors import ArgumentError, ConfigError, explain_read_errors
+from slipstream.examination.planning import make_plan
 from slipstream.nets.policy_file import PolicyFile
+from slipstream.policies.loading import load, make_untrained_policy
+from slipstream.policies.policy import Policy
 from slipstream.sb3 import callbacks, original, saving
 from slipstream.sb3.learning import Learning
 from slipstream.sb3.networks import get_policy_name
@@ -36,12 +40,8 @@ from slipstream.sb3.policy_view import PolicyView
 from slipstream.sb3.unsupported import explain_unknown_arguments, make_unsupported_error, refuse, refuse_any
 from slipstream.sb3.vec_env import DummyVecEnv, to_vec_env
 from slipstream.schedule import POINTS, sample_schedule
-from slipstream.training.assembly.fine_tuning import sb3_zip
 from slipstream.training.callbacks import Progress
-from slipstream.training.session.planning import make_plan
 from slipstream.training.session.result import Result
-from slipstream.training.trained.loading import load, make_untrained_policy
-from slipstream.training.trained.policy import Policy
 
 Schedule = float | Callable[[float], float]
 NEVER_CALLED = {"train", "collect_rollouts", "_setup_model", "_store_transition", "_sample_action", "_on_step"}

@@ -7,13 +7,13 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.assembly.fine_tuning import sb3_zip
 from slipstream.config.machine import is_installed
 from slipstream.envs.core.spaces import is_image, list_leaves
+from slipstream.policies.policy import Policy
 from slipstream.sb3 import original
 from slipstream.sb3.unsupported import Unsupported
 from slipstream.store.checkpoint import Arrays
-from slipstream.training.assembly.fine_tuning import sb3_zip
-from slipstream.training.trained.policy import Policy
 
 PACKAGES = {"a3c": "stable_baselines3.a2c", "tqc": "sb3_contrib.tqc"}
 ACTORS = {  # the names of the hidden layers, and of the outputs where these are no further layer among them

@@ -9,6 +9,8 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.assembly.fine_tuning import sb3_zip
+from slipstream.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.config.files import write_file
 from slipstream.config.values import Json, flatten_options
 from slipstream.envs.description import Description, space_from_dict
@@ -16,10 +18,8 @@ from slipstream.envs.external import StandIn
 from slipstream.nets import policy_file
 from slipstream.nets.policy_file import SUFFIX, PolicyFile
 from slipstream.nets.policy_limits import BASE_ALLOWANCE, LAYER_OVERHEAD, MAX_RATIO
+from slipstream.policies.policy import Policy
 from slipstream.schedule import sample_schedule, scheduled
-from slipstream.training.assembly.fine_tuning import sb3_zip
-from slipstream.training.assembly.fine_tuning.inheritance import inherit_options
-from slipstream.training.trained.policy import Policy
 
 NOTE = "slipstream.sb3"
 OF_NETWORK = ("net.", "normalize_", "observation_", "unit_", "algo.critics", "algo.quantiles", "algo.dueling")

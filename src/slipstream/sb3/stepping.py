@@ -12,7 +12,7 @@ from slipstream.envs.core.failures import Stopped
 from slipstream.envs.description import Description
 from slipstream.rollout import Array, Saved, Step
 from slipstream.sb3.callbacks import CallbackList
-from slipstream.training.workers.job import Job
+from slipstream.workers.job import Job
 
 
 class ScriptEnvironments:

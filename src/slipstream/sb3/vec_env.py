@@ -22,7 +22,7 @@ from slipstream.envs.core import instances
 from slipstream.envs.core.fingerprint import list_layers
 from slipstream.envs.core.infos import as_reward
 from slipstream.envs.core.old_gym import convert_old_gym
-from slipstream.envs.gym import EnvFactory
+from slipstream.envs.families.gym import EnvFactory
 from slipstream.errors import ArgumentError
 from slipstream.sb3 import original
 

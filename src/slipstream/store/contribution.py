@@ -128,7 +128,7 @@ class Contribution:
         return self.samples if self.weight < 0 else self.weight
 
 
-@compiled_twin("training/workers/updates/bursts.py")
+@compiled_twin("workers/updates/bursts.py")
 def count(row: Any, contribution: Contribution, staleness: int) -> None:
     """Book one push in its worker's row."""
     row[Counter.STEPS] += contribution.samples

@@ -41,7 +41,7 @@ def get_trace_path(directory: Path, index: int, incarnation: int) -> Path:
     return directory / "workers" / f"{index}-{incarnation}.spans"
 
 
-class Ring:
+class SpanRing:
     """The file of one incarnation of a worker, for its one writer."""
 
     def __init__(self, path: Path) -> None:
@@ -79,7 +79,7 @@ class Spans:
     def __init__(self, row: memoryview[float] | NDArray[np.float64]) -> None:
         """`row` has the worker's counters, to which the spans add their seconds."""
         self.row = row
-        self.ring: Ring | None = None
+        self.ring: SpanRing | None = None
 
     def add(self, what: int, begun: float, version: int = 0, amount: int = 0) -> float:
         """Add the time since `begun` to the counter `what`, and return the current time.
@@ -97,7 +97,7 @@ class Spans:
     def keep(self, file: Path, log: Callable[..., None]) -> None:
         """Write all further spans to `file`. If the disk is full, the run continues without a trace."""
         try:
-            self.ring = Ring(file)
+            self.ring = SpanRing(file)
         except OSError as e:
             log("warning", f"no trace of this worker, which needs {MAX_SPANS * SPAN.itemsize >> 20} MiB: {e.strerror}")
 

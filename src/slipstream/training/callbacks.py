@@ -7,16 +7,16 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from slipstream.assembly.environment import assign_env_indices
 from slipstream.config.checks import check_resumed
 from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.values import Json, nest_options
 from slipstream.errors import ConfigError, abbreviate_value, nearest
-from slipstream.training.assembly.environment import assign_env_indices
 from slipstream.training.session.context import Context, Service, UserCodeRaised
 
 if TYPE_CHECKING:
-    from slipstream.training.trained.policy import Policy
+    from slipstream.policies.policy import Policy
 
 EVENTS = ("on_update", "on_episode", "on_evaluation", "on_checkpoint")
 Callback = Callable[..., object]
@@ -97,7 +97,7 @@ class Progress:
 
     def policy(self) -> Policy:
         """A copy of the current policy."""
-        from slipstream.training.trained.policy import Policy
+        from slipstream.policies.policy import Policy
 
         run, objects = self.context.run, self.context.objects
         objects = replace(

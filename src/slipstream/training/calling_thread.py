@@ -16,10 +16,10 @@ from slipstream.training.callbacks import Progress
 from slipstream.training.live_run import LiveRun
 from slipstream.training.pending import Pending
 from slipstream.training.session.result import Result
-from slipstream.training.workers.actor import Actor, act
-from slipstream.training.workers.job import Job
-from slipstream.training.workers.lifecycle import Life, run_lifecycle
-from slipstream.training.workers.worker import Worker, run_under_rule
+from slipstream.workers.actor import Actor, act
+from slipstream.workers.job import Job
+from slipstream.workers.lifecycle import Life, run_lifecycle
+from slipstream.workers.worker import Worker, run_under_rule
 
 
 class CallingThread:

@@ -25,7 +25,7 @@ from slipstream.training.session.result import Result
 from slipstream.watch.digits import format_figure
 
 if TYPE_CHECKING:
-    from slipstream.training.trained.policy import Policy
+    from slipstream.policies.policy import Policy
 
 
 def start(
@@ -171,7 +171,7 @@ class LiveRun:
         """The policy as it is now; after the end, that of the last checkpoint."""
         if self.running:
             return self._progress.policy()
-        from slipstream.training.trained.loading import load
+        from slipstream.policies.loading import load
 
         return load(self if self._result is None else self._result)
 

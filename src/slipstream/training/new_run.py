@@ -8,26 +8,26 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from slipstream.assembly.features import list_features
+from slipstream.assembly.user_objects import write_user_objects
 from slipstream.config.completion import complete_run
 from slipstream.config.files import save_config
-from slipstream.config.plan import Origin, Plan, Source, list_values
+from slipstream.config.plan import OptionSource, Origin, Plan, list_values
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.time_limits import parse_duration
 from slipstream.config.values import KWARGS
-from slipstream.training.assembly.features import list_features
-from slipstream.training.assembly.user_objects import write_user_objects
+from slipstream.examination.planning import make_plan, make_request
+from slipstream.examination.precision import decide_precision
+from slipstream.processes.keeper import Keeper
+from slipstream.processes.launcher import Launcher, reclaim
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.pending import Pending
 from slipstream.training.population import Population
-from slipstream.training.processes.keeper import Keeper
-from slipstream.training.processes.launcher import Launcher, reclaim
+from slipstream.training.race.budget import TimeBudget
+from slipstream.training.race.ledger import Ledger
 from slipstream.training.segments import Segments, choose_fastest_workers, join_cluster
-from slipstream.training.session.planning import make_plan, make_request
-from slipstream.training.session.precision import decide_precision
 from slipstream.training.session.run_directory import make_directory
-from slipstream.training.time_budget.budget import TimeBudget
-from slipstream.training.time_budget.ledger import Ledger
 
 
 def begin(
@@ -73,7 +73,7 @@ def finalize_plan(plan: Plan, objects: UserObjects, launcher: Launcher | None) -
     origins = dict(plan.origins)
     for name, value in list_values(run).items():
         if name not in KWARGS and value != before[name]:
-            origins[name] = Origin(Source.DERIVED, "for this machine")
+            origins[name] = Origin(OptionSource.DERIVED, "for this machine")
     return replace(plan, run=run, origins=origins)
 
 

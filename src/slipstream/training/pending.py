@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 from slipstream.errors import Interrupted
 from slipstream.training.population import Population
+from slipstream.training.race.budget import TimeBudget
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard
-from slipstream.training.time_budget.budget import TimeBudget
 from slipstream.watch import notify as notifying
 from slipstream.watch.digits import format_figure
 

@@ -21,19 +21,19 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.assembly.environment import assign_env_indices
+from slipstream.assembly.user_objects import write_user_objects
 from slipstream.config.files import run_from_dict, run_to_dict, save_config
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.search_ranges import get_changeable_ranges
 from slipstream.config.values import flatten_options, nest_options
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
+from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.system.files import replace_path
-from slipstream.training.assembly.environment import assign_env_indices
-from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.callbacks import Callbacks
-from slipstream.training.evaluation.fresh_episodes import VerdictLimits
 from slipstream.training.session.conclusion import add_verdict, allot_seconds
 from slipstream.training.session.result import Result, from_summary
 from slipstream.training.trials.runner import TrialRunner

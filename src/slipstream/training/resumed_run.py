@@ -12,6 +12,7 @@ from pathlib import Path
 
 from gymnasium.vector import VectorEnv
 
+from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs, write_user_objects
 from slipstream.config.arguments import External
 from slipstream.config.checks import check_resumed
 from slipstream.config.files import load_config, save_config
@@ -23,18 +24,17 @@ from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, explain_read_errors, quote_shell_word
+from slipstream.examination.planning import describe_machine, find_access, name_opponent
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.training import requeue
-from slipstream.training.assembly.user_objects import load_user_objects, override_env_kwargs, write_user_objects
 from slipstream.training.pending import Pending
 from slipstream.training.population import Population
+from slipstream.training.race.budget import TimeBudget
+from slipstream.training.race.ledger import Ledger, read_ledger
 from slipstream.training.segments import Segments, apply_overrides, join_cluster
 from slipstream.training.session.conclusion import TIME_FRACTION
-from slipstream.training.session.planning import describe_machine, find_access, name_opponent
 from slipstream.training.session.result import Result
-from slipstream.training.time_budget.budget import TimeBudget
-from slipstream.training.time_budget.ledger import Ledger, read_ledger
 
 
 def repeat_request(

@@ -8,6 +8,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from slipstream.assembly import compute_path
+from slipstream.assembly.user_objects import capture_modules, override_env_kwargs, separate_large_arguments
 from slipstream.config.batch import raise_limits_for_workers
 from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.completion import complete_run
@@ -21,13 +23,11 @@ from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
+from slipstream.evaluation.fresh_episodes import VerdictLimits
+from slipstream.processes.launcher import Launcher
 from slipstream.store import checkpoint
-from slipstream.training.assembly import compute_path
-from slipstream.training.assembly.user_objects import capture_modules, override_env_kwargs, separate_large_arguments
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.connection import connect, count_required_gpus
-from slipstream.training.evaluation.fresh_episodes import VerdictLimits
-from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session.conclusion import add_verdict, allot_seconds
 from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result
@@ -35,7 +35,7 @@ from slipstream.training.session.resumption import Resumption
 from slipstream.training.session.session import Session
 from slipstream.training.session.start import Start
 from slipstream.training.session.worker_trials import choose_workers
-from slipstream.training.workers.job import Job
+from slipstream.workers.job import Job
 
 START_SECONDS = 2.0  # of a call's start that do not count towards `limits.max_seconds`
 

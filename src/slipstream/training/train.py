@@ -11,14 +11,14 @@ from slipstream.config.request import read_request
 from slipstream.config.run import Run
 from slipstream.config.typed_options import TrainOptions
 from slipstream.errors import ConfigError
+from slipstream.examination.planning import make_request
+from slipstream.processes.launcher import Launcher
 from slipstream.training import requeue
 from slipstream.training.callbacks import Callback, Callbacks
 from slipstream.training.new_run import begin
 from slipstream.training.pending import finish
-from slipstream.training.processes.launcher import Launcher
 from slipstream.training.resumed_run import reopen_run, repeat_request
 from slipstream.training.segments import Segments
-from slipstream.training.session.planning import make_request
 from slipstream.training.session.result import Result
 
 

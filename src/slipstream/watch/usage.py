@@ -30,7 +30,7 @@ def _measure_rss_mib(pids: Iterable[int]) -> float | None:
     return total / MIB if total else None
 
 
-class Usage:
+class ResourceUsage:
     """The resource usage of a run's processes: parent, launcher, workers, and learner or servers."""
 
     def __init__(self, actors: int = 0, hubs: tuple[str, ...] = ()) -> None:

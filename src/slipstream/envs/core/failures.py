@@ -24,7 +24,7 @@ class Stopped(BaseException):
     """The run has stopped, so the worker leaves its rollout and closes its environments."""
 
 
-class Failures:
+class EnvFailures:
     """The recent failures of a batch of environments.
 
     Attributes:

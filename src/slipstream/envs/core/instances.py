@@ -15,7 +15,6 @@ import gymnasium as gym
 from gymnasium.utils import EzPickle
 
 from slipstream.config.values import Json
-from slipstream.envs.multi_agent.pettingzoo_envs import is_pettingzoo_env
 from slipstream.errors import ConfigError
 
 BORROWED = "_slipstream_borrowed"  # attribute of an environment that its owner closes
@@ -153,3 +152,8 @@ def find_captured_environment(factory: Callable[..., Any], kwargs: dict[str, Any
     with suppress(Exception):
         made.close()
     return None
+
+
+def is_pettingzoo_env(made: object) -> bool:
+    """Tell whether an object follows one of PettingZoo's interfaces."""
+    return callable(getattr(made, "observation_space", None)) and callable(getattr(made, "action_space", None))

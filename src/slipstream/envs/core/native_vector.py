@@ -11,7 +11,7 @@ from gymnasium.vector import AutoresetMode
 
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, snapshot
-from slipstream.envs.core.failures import Failures
+from slipstream.envs.core.failures import EnvFailures
 from slipstream.envs.core.kept_env import KEPT
 from slipstream.envs.core.spaces import Actions, Observations, make_action_decoder, make_observation_encoder
 from slipstream.envs.core.sync_vector import close
@@ -46,7 +46,7 @@ class Native:
         self.rng = np.random.Generator(np.random.PCG64(seeds))
         self.ended = np.zeros(copies, bool)
         self.afresh = False
-        self.steps, self.recent = 0, Failures()
+        self.steps, self.recent = 0, EnvFailures()
         self.infos = infos.Infos(copies)
         self.masked = infos.has_action_mask(self.env.single_observation_space, self.head)
 
@@ -170,7 +170,7 @@ class Native:
         try:
             values, arrays = snapshot.capture(self.env)
             values = {"env": values, "rng": snapshot.get_generator_state(self.rng), "afresh": self.afresh}
-        except snapshot.Unsupported:
+        except snapshot.UnreadableState:
             return None
         arrays["ended"] = self.ended.copy()
         return values, arrays

@@ -20,7 +20,7 @@ Arrays = dict[str, Array]
 CONSTANT = (gym.Space, EnvSpec, Enum)
 
 
-class Unsupported(Exception):
+class UnreadableState(Exception):
     """The environment holds something whose state cannot be read."""
 
 
@@ -71,7 +71,7 @@ def _encode_value(value: object, where: str, arrays: Arrays) -> Any:
     if isinstance(value, dict) and all(isinstance(k, str) for k in value):
         kept = {k: v for k, v in value.items() if not isinstance(v, CONSTANT)}
         return {"dict": {k: _encode_value(v, f"{where}.{k}", arrays) for k, v in kept.items()}}
-    raise Unsupported(f"{where} is a {type(value).__name__}")
+    raise UnreadableState(f"{where} is a {type(value).__name__}")
 
 
 def _decode_value(value: object, arrays: Arrays) -> Any:
@@ -98,7 +98,7 @@ def get_generator_state(rng: np.random.Generator) -> Json:
     """
     state = rng.bit_generator.state
     if state["bit_generator"] != "PCG64":
-        raise Unsupported(f"random generator {state['bit_generator']}")
+        raise UnreadableState(f"random generator {state['bit_generator']}")
     return dict(state)
 
 

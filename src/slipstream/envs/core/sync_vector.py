@@ -15,7 +15,7 @@ import numpy as np
 
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, instances, open_envs, snapshot
-from slipstream.envs.core.failures import HEARTBEAT, Failures
+from slipstream.envs.core.failures import HEARTBEAT, EnvFailures
 from slipstream.envs.core.kept_env import KEPT
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.errors import ConfigError, RunFailed
@@ -95,7 +95,7 @@ class Kept(Protocol):
     obs: Array
     restarts: int
     max_restarts: int
-    recent: Failures
+    recent: EnvFailures
     failures: list[str]
 
     def _begin(self, b: int) -> None: ...  # an episode, with a new seed
@@ -177,7 +177,7 @@ class Copies:
         self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, parts: bool = False
     ) -> None:
         self.build, self.copies, self.max_restarts, self.restarts = build, copies, failures, 0
-        self.envs, self.recent = build_all(build, copies), Failures()
+        self.envs, self.recent = build_all(build, copies), EnvFailures()
         first = self.envs[0]
         try:
             for name in ("observation_space", "action_space"):

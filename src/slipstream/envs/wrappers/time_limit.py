@@ -7,7 +7,7 @@ from typing import Any
 
 import gymnasium as gym
 
-from slipstream.envs.gym import EnvFactory
+from slipstream.envs.families.gym import EnvFactory
 
 
 class Shortened:

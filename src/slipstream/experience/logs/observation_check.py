@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from slipstream.envs.description import describe
-from slipstream.envs.random_play import list_features
+from slipstream.envs.observed_ranges import list_observed_ranges
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array, Environment
 
@@ -22,7 +22,7 @@ def check_observations(obs: Array, env: Environment, subject: str) -> list[str]:
     warnings = []
     values = _restore_units(obs, env)
     first = None
-    for feature in list_features(describe(env)):
+    for feature in list_observed_ranges(describe(env)):
         low, high = (bound.ravel().astype(np.float64) for bound in (feature.space.low, feature.space.high))
         scale = np.nan_to_num([high - low, np.abs(low), np.abs(high)], posinf=0).max(0)
         lowest = low - BOUND_TOLERANCE * scale

@@ -204,7 +204,7 @@ class ReplayBatches:
             self.memory, cells, self.heads, chain=chain, steps=self.run.n_step, gamma=hyper.gamma, weight=weight
         )
 
-    @compiled_twin("training/workers/updates/bursts.py")
+    @compiled_twin("workers/updates/bursts.py")
     def collect(self, version: int, stopped: Callable[[], bool]) -> Drawn | None:
         """Sample the next batch, which is empty if it only counts steps. Return None on a stop or a pause."""
         row = self.row

@@ -35,7 +35,7 @@ FIELDS = {
 FIELD = "replay.demonstrations"
 
 
-class Episodes:
+class DemonstrationEpisodes:
     """Collects whole episodes for a file of demonstrations."""
 
     def __init__(self) -> None:
@@ -69,7 +69,7 @@ class Episodes:
 
 def keep(arrays: dict[str, Array], directory: Path) -> None:
     """Write what `load` has returned into a run's directory."""
-    episodes = Episodes()
+    episodes = DemonstrationEpisodes()
     episodes.done = {name: [arrays[name]] for name in FIELDS}
     episodes.save(directory / FILE)
 
@@ -151,7 +151,7 @@ def _check_actions(action: Array, decoder: Actions, source: str) -> Array:
 
 
 def read(file: Path) -> dict[str, Array]:
-    """The arrays of a file that `Episodes` or the user wrote.
+    """The arrays of a file that `DemonstrationEpisodes` or the user wrote.
 
     Raises:
         ConfigError: it is no such file, is damaged or too large, or holds nothing.
@@ -204,7 +204,7 @@ def from_minari(name: str, encoder: Observations) -> dict[str, Array]:
         ) from None
     try:
         data = minari.load_dataset(name)
-        made = Episodes()
+        made = DemonstrationEpisodes()
         for e in data.iterate_episodes():
             seen = encoder.encode(e.observations, (len(e.rewards) + 1,))
             made.end(seen, np.asarray(e.actions), np.asarray(e.rewards, np.float32), bool(e.terminations[-1]))

@@ -18,7 +18,7 @@ def list_parameter_shapes(inputs: int, size: int) -> Shapes:
     return list(zip(NAMES, [(4 * size, inputs), (4 * size, size), (4 * size,), (4 * size,)], strict=True))
 
 
-class LSTM:
+class CompiledLSTM:
     """The input projections of all steps are one matrix multiplication; the recurrence is one kernel."""
 
     def __init__(self, library: Library, weights: Sequence[Array], grads: Sequence[Array] = ()) -> None:

@@ -96,7 +96,7 @@ class CompiledPolicy:
         self.state_size = 0
         if net.core == "lstm":
             weights = [*map(flat.get_weight, lstm.NAMES)]
-            self.lstm = lstm.LSTM(self.library, weights, [*map(flat.get_gradient, lstm.NAMES)])
+            self.lstm = lstm.CompiledLSTM(self.library, weights, [*map(flat.get_gradient, lstm.NAMES)])
             self.state_size = 2 * net.core_size
 
         self.encoder = self.kind.make_compiled(flat, "torso", of_actor, net)

@@ -52,11 +52,11 @@ class Channel(Protocol):
 def make_channel(store: Store, worker: int, memory: Json | None) -> Channel:
     """Make a worker's channel; `memory` describes the replay buffer, if there is one."""
     if store.layout.replicas:
-        return Silent()
-    return Ring(store, worker) if memory is None else Rows(store, worker, memory)
+        return EmptyChannel()
+    return MessageChannel(store, worker) if memory is None else ReplayRows(store, worker, memory)
 
 
-class Silent:
+class EmptyChannel:
     """The empty channel of a worker that learns by itself and sends only weights (see replicas.py)."""
 
     waiting = False
@@ -97,7 +97,7 @@ class Messages:
         return sum(map(len, self.data))
 
 
-class Ring:
+class MessageChannel:
     """Messages of a worker, of either kind."""
 
     def __init__(self, store: Store, worker: int) -> None:
@@ -179,7 +179,7 @@ class Written:
         return self.journal.nbytes + sum(a.nbytes for a in self.fields.values())
 
 
-class Rows:
+class ReplayRows:
     """Rows of the replay buffer that an actor has written."""
 
     def __init__(self, store: Store, worker: int, described: Json) -> None:

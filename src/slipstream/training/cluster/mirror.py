@@ -95,7 +95,7 @@ def list_slot_arrays(slot: Slot) -> dict[str, Array]:
     return parts
 
 
-class Source:
+class LearningStore:
     """The run's end: the store that learns."""
 
     def __init__(self, store: Store, parts: Json) -> None:

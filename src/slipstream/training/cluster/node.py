@@ -16,6 +16,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.config.values import Json
+from slipstream.processes.process_pool import Ended, ProcessPool
 from slipstream.store import parameters
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Layout
@@ -23,8 +24,7 @@ from slipstream.store.parameters import Store
 from slipstream.system.wakeup import Bell
 from slipstream.training.cluster.mirror import Copy, Down, Up
 from slipstream.training.cluster.replicas import Changes
-from slipstream.training.processes.process_pool import Ended, ProcessPool
-from slipstream.training.workers.job import Job
+from slipstream.workers.job import Job
 
 OUTPUT_POLL_SECONDS = 0.5  # seconds between polls at what workers print and at numbers that have names
 
@@ -53,7 +53,7 @@ def read_versions() -> dict[str, str]:
     return {"Python": platform.python_version().rpartition(".")[0], "torch": version("torch").partition("+")[0]}
 
 
-class Node:
+class ClusterNode:
     """The Ray actor of one node. Ray calls its methods sequentially."""
 
     def __init__(self, layout: Layout, path: list[str], parts: Json, first: Any) -> None:

@@ -13,14 +13,14 @@ from typing import Any
 
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.processes.jobs import leave_error
+from slipstream.processes.launcher import Launcher
+from slipstream.processes.process_pool import Ended, ProcessPool
 from slipstream.store.parameters import Store
 from slipstream.training.cluster.connection import count_node_cores
-from slipstream.training.cluster.mirror import Source
-from slipstream.training.cluster.node import Node, Reply, read_versions
-from slipstream.training.processes.jobs import leave_error
-from slipstream.training.processes.launcher import Launcher
-from slipstream.training.processes.process_pool import Ended, ProcessPool
-from slipstream.training.workers.job import Job
+from slipstream.training.cluster.mirror import LearningStore
+from slipstream.training.cluster.node import ClusterNode, Reply, read_versions
+from slipstream.workers.job import Job
 
 WAIT = 0.05  # seconds until a node answers that has nothing to say: each exchange costs both sides some milliseconds
 SETTLE_SECONDS = 0.005  # seconds for what a node has sent to be consumed
@@ -47,7 +47,7 @@ class Relay(threading.Thread):
         from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
         handle: Any = None
-        source: Source | None = None
+        source: LearningStore | None = None
         try:
             while not self.over:
                 while not self.tasks.empty() or source is None:
@@ -55,9 +55,9 @@ class Relay(threading.Thread):
                     if name == "close":
                         return
                     if source is None:
-                        source = Source(Store(args[2].store_path), self.parts)
+                        source = LearningStore(Store(args[2].store_path), self.parts)
                         place = NodeAffinitySchedulingStrategy(self.node, soft=False)
-                        made = ray.remote(Node).options(
+                        made = ray.remote(ClusterNode).options(
                             num_cpus=0, num_gpus=self.gpus, scheduling_strategy=place, max_restarts=0
                         )
                         first = source.replicas.first if source.replicas else None
@@ -97,7 +97,7 @@ class Relay(threading.Thread):
             if there[name] != version:
                 raise ConfigError(f"cluster: node {self.node[:8]} has {name} {there[name]}, this machine {version}")
 
-    def _take(self, source: Source, reply: Reply) -> None:
+    def _take(self, source: LearningStore, reply: Reply) -> None:
         for name, data in reply.files.items():
             file = self.room.parent / name
             file.parent.mkdir(exist_ok=True)

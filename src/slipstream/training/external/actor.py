@@ -10,22 +10,22 @@ from pathlib import Path
 
 import numpy as np
 
+from slipstream.assembly.environment import get_description
+from slipstream.assembly.exploration import compute_epsilons
+from slipstream.assembly.pipeline import make_collector, make_sink
+from slipstream.assembly.policy_copy import PolicyCopy
+from slipstream.assembly.worker_context import WorkerContext, get_arrays
 from slipstream.config.values import Json
 from slipstream.errors import ArgumentError
 from slipstream.experience.collector import Collector
 from slipstream.experience.rollout_queue import RolloutRing
-from slipstream.experience.streams import Message, Stream
+from slipstream.experience.streams import Report, Stream
 from slipstream.exploration.action_noise import ActionNoise
 from slipstream.rollout import Array, Environment, Rollout, Saved
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
-from slipstream.training.assembly.environment import get_description
-from slipstream.training.assembly.exploration import compute_epsilons
-from slipstream.training.assembly.pipeline import make_collector, make_sink
-from slipstream.training.assembly.policy_copy import PolicyCopy
-from slipstream.training.assembly.worker_context import WorkerContext, get_arrays
-from slipstream.training.workers.actor import report_episodes
+from slipstream.workers.actor import report_episodes
 
 MAX_OPEN_EPISODES = 4096  # that are open at once
 MAX_BACKLOG_STEPS = 512  # steps that may wait for room in the replay buffer
@@ -61,7 +61,7 @@ class ExternalActor:
 
     # -- in the program's threads, one at a time ---------------------------------------------------
 
-    def open(self, first: Message, total_reward: float, length: int) -> Stream:
+    def open(self, first: Report, total_reward: float, length: int) -> Stream:
         """See `Controller.open`."""
         if self.idle and not length:
             (stream := self.idle.pop()).restart(first)

@@ -17,6 +17,9 @@ from weakref import WeakSet
 
 import gymnasium as gym
 
+from slipstream.assembly.architecture import resolve_architecture
+from slipstream.assembly.fine_tuning import source
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.files import load_config
 from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.envs.core.sequences import pad_sequences
@@ -24,28 +27,25 @@ from slipstream.envs.core.spaces import Space, list_leaves
 from slipstream.envs.description import describe
 from slipstream.envs.external import StandIn
 from slipstream.errors import ArgumentError, ConfigError, abbreviate_value
+from slipstream.examination import probe
+from slipstream.policies.loading import load
+from slipstream.policies.policy import Policy, check_spaces
 from slipstream.store.parameters import Store
 from slipstream.training import requeue
-from slipstream.training.assembly.architecture import resolve_architecture
-from slipstream.training.assembly.fine_tuning import source
-from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.callbacks import EVENTS, Callbacks
 from slipstream.training.external import program_end
 from slipstream.training.external.actor import ExternalActor
-from slipstream.training.external.episode import AgentEpisode, Controller, Trained
+from slipstream.training.external.episode import AgentEpisode, Controller, FrozenController
 from slipstream.training.external.first_episodes import FirstEpisodes
 from slipstream.training.external.options import make_external_plan, read_external_request
 from slipstream.training.live_run import LiveRun
 from slipstream.training.new_run import finalize_plan, open_run
 from slipstream.training.pending import Pending
 from slipstream.training.segments import Segments
-from slipstream.training.session import probe
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import make_directory
-from slipstream.training.trained.loading import load
-from slipstream.training.trained.policy import Policy, check_spaces
-from slipstream.training.workers.job import Job
-from slipstream.training.workers.lifecycle import Life, run_lifecycle
+from slipstream.workers.job import Job
+from slipstream.workers.lifecycle import Life, run_lifecycle
 
 if TYPE_CHECKING:
     from slipstream.training.features.cloning.external_episodes import CloningEpisodes
@@ -106,7 +106,7 @@ class Agent:
         self._cloning: CloningEpisodes | None = None
         self._actor: ExternalActor | None = None
         self._live: LiveRun | None = None
-        self._trained: Trained | None = None
+        self._trained: FrozenController | None = None
         self._starting: tuple[futures.Future[object], Controller] | None = None
         self._starter = futures.ThreadPoolExecutor(1)
         self._episodes = WeakSet[AgentEpisode]()
@@ -210,11 +210,11 @@ class Agent:
             return current
         if (actor := self._await_actor()) is not None:
             return actor
-        self._trained = self._trained or Trained(policy := self.policy(), policy.deterministic)
+        self._trained = self._trained or FrozenController(policy := self.policy(), policy.deterministic)
         return self._trained
 
     def _make_stored_controller(self) -> Controller | None:
-        return None if (policy := self._stored_policy) is None else Trained(policy, policy.deterministic)
+        return None if (policy := self._stored_policy) is None else FrozenController(policy, policy.deterministic)
 
     def _await_start(self) -> None:
         if self._starting is not None:

@@ -13,9 +13,9 @@ from slipstream.config.values import Json
 from slipstream.envs.core import infos
 from slipstream.envs.description import Description
 from slipstream.errors import ArgumentError, ConfigError, abbreviate_value, format_one_line
-from slipstream.experience.streams import Message
+from slipstream.experience.streams import Report
+from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
-from slipstream.training.trained.policy import Policy
 
 LARGEST = float(np.finfo(np.float32).max)
 
@@ -25,7 +25,7 @@ class Play(Protocol):
 
     action: Array
 
-    def advance(self, m: Message) -> None:
+    def advance(self, m: Report) -> None:
         """Record the outcome of the last action."""
 
 
@@ -34,7 +34,7 @@ class Controller(Protocol):
 
     description: Description
 
-    def open(self, first: Message, total_reward: float, length: int) -> Play:
+    def open(self, first: Report, total_reward: float, length: int) -> Play:
         """Take over an episode, which another controller may have begun."""
 
     def release(self, play: Any) -> None:
@@ -125,7 +125,7 @@ class AgentEpisode:
         info: Json | None,
         ends: bool = False,
         terminal: bool = False,
-    ) -> Message:
+    ) -> Report:
         if self._ended:
             raise ArgumentError("act: the episode has ended; agent.episode() begins another")
         if (reward is None) != (self._play is None):
@@ -148,7 +148,7 @@ class AgentEpisode:
             allowed = None if mask is None else _encode_mask(env, mask)
         except (ConfigError, OverflowError) as e:
             raise ArgumentError(format_one_line(e, 600).removeprefix("env: ").removeprefix("its ")) from None
-        return Message(obs, rows, allowed, earned, terminal, ends and not terminal, info)
+        return Report(obs, rows, allowed, earned, terminal, ends and not terminal, info)
 
 
 def _encode_observation(env: Description, obs: object) -> Array:
@@ -174,13 +174,13 @@ def _encode_mask(env: Description, mask: object) -> Array:
     return allowed
 
 
-class Trained:
+class FrozenController:
     """A controller that acts by a trained policy and learns nothing."""
 
     def __init__(self, policy: Policy, deterministic: bool = True) -> None:
         self.policy, self.description, self.deterministic = policy, policy.description, deterministic
 
-    def open(self, first: Message, total_reward: float, length: int) -> Play:
+    def open(self, first: Report, total_reward: float, length: int) -> Play:
         """See `Controller.open`."""
         return _TrainedPlay(self, first)
 
@@ -189,12 +189,12 @@ class Trained:
 
 
 class _TrainedPlay:
-    def __init__(self, controller: Trained, first: Message) -> None:
+    def __init__(self, controller: FrozenController, first: Report) -> None:
         self.controller = controller
         self.state: Array | None = None
         self.advance(first)
 
-    def advance(self, m: Message) -> None:
+    def advance(self, m: Report) -> None:
         policy = self.controller.policy
         policy.state = self.state
         self.action = policy.choose(m.obs, self.controller.deterministic, m.mask)

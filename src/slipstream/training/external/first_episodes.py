@@ -15,14 +15,14 @@ from slipstream.config.batch import MIN_SIMULATORS
 from slipstream.config.facts import EXPENSIVE_SECONDS, Facts
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
-from slipstream.envs import random_play
 from slipstream.envs.core.infos import MASK
 from slipstream.envs.description import Description, describe
-from slipstream.envs.random_play import RandomPlay, sample_random_actions
-from slipstream.envs.step_cost import MIN_TIMED_STEPS, StepCost
-from slipstream.experience.streams import Message
+from slipstream.envs.random_actions import sample_random_actions
+from slipstream.examination import probe, random_play
+from slipstream.examination.random_play import RandomPlay
+from slipstream.examination.step_cost import MIN_TIMED_STEPS, StepCost
+from slipstream.experience.streams import Report
 from slipstream.rollout import Array
-from slipstream.training.session import probe
 
 MAX_BYTES = 2**26  # of the observations that are kept
 EXAMPLES = 50  # observations from which a CNN's background is taken
@@ -40,7 +40,7 @@ class FirstEpisodes:
         size = 8 * int(np.prod(description.shape))
         self.most = min(probe.MAX_STEPS, max(MIN_TIMED_STEPS, run.total_steps // 20), max(EXAMPLES, MAX_BYTES // size))
 
-    def open(self, first: Message, total_reward: float, length: int) -> _Episode:
+    def open(self, first: Report, total_reward: float, length: int) -> _Episode:
         """See `Controller.open`."""
         self.begun = self.begun or time.perf_counter()
         self.episodes.append(_Episode(self, first))
@@ -89,19 +89,19 @@ class FirstEpisodes:
 
 
 class _Episode:
-    def __init__(self, first_episodes: FirstEpisodes, first: Message) -> None:
+    def __init__(self, first_episodes: FirstEpisodes, first: Report) -> None:
         self.owner = first_episodes
-        self.messages: list[Message] = []
+        self.messages: list[Report] = []
         self.actions: list[Array] = []
         self._answer(first)
 
-    def advance(self, m: Message) -> None:
+    def advance(self, m: Report) -> None:
         owner, seconds = self.owner, time.perf_counter() - self.answered
         owner.cost.samples.append((0.0, seconds))
         owner.steps, owner.ended = owner.steps + 1, owner.ended + (m.terminated or m.truncated)
         self._answer(m)
 
-    def _answer(self, m: Message) -> None:
+    def _answer(self, m: Report) -> None:
         self.messages.append(m._replace(raw=self.messages[-1].raw if m.terminated else copy.deepcopy(m.raw)))
         self.action = sample_random_actions(self.owner.description.head, 1, self.owner.rng, m.mask)
         self.actions.append(self.action)
@@ -115,7 +115,7 @@ class _Recording(gym.Env[Any, Any]):
         self.observation_space, self.action_space = first.description.observation_space, first.description.action_space
         self.choices = first.description.head.choices
         self.episodes = iter(first.episodes)
-        self.left: deque[tuple[Array, Message]] = deque()
+        self.left: deque[tuple[Array, Report]] = deque()
 
     def reset(self, *, seed: int | None = None, options: Any = None) -> tuple[Any, dict[str, Any]]:
         episode = next(self.episodes)
@@ -126,7 +126,7 @@ class _Recording(gym.Env[Any, Any]):
         m = self.left.popleft()[1]
         return m.raw, m.reward, m.terminated, m.truncated, self._make_info(m)
 
-    def _make_info(self, message: Message) -> dict[str, Any]:
+    def _make_info(self, message: Report) -> dict[str, Any]:
         if message.mask is None or message.terminated or message.truncated:
             return {}
         return {MASK: message.mask[0, : self.choices]}

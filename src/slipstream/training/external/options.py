@@ -15,7 +15,7 @@ from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.time_limits import parse_duration
 from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.errors import ConfigError, abbreviate_value
-from slipstream.training.session.planning import Examine, make_plan
+from slipstream.examination.planning import Examine, make_plan
 
 OF_THE_PROGRAM = {
     "the program decides how many episodes are open": ("workers", "copies", "exclusive", "keep_open", "waits"),

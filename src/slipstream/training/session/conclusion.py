@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from slipstream.assembly.features import list_features
 from slipstream.config.files import load_config, write_file
 from slipstream.errors import Interrupted
-from slipstream.training.assembly.features import list_features
-from slipstream.training.evaluation.finished_run import FinishedRun
-from slipstream.training.evaluation.fresh_episodes import VerdictLimits
-from slipstream.training.evaluation.judge import pass_verdict
+from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.fresh_episodes import VerdictLimits
+from slipstream.evaluation.judge import pass_verdict
 from slipstream.training.session.result import Result
 from slipstream.training.session.stop_signals import catch_stop_signals
 

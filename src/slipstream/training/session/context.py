@@ -10,21 +10,21 @@ from pathlib import Path
 
 import numpy as np
 
+from slipstream.assembly.run_parts import RunParts
 from slipstream.config.facts import Facts
 from slipstream.config.files import FORMAT, run_to_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
+from slipstream.processes.supervisor import Supervisor
 from slipstream.store.checkpoint import Loaded, SavedPolicy
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
-from slipstream.training.assembly.run_parts import RunParts
-from slipstream.training.processes.supervisor import Supervisor
-from slipstream.training.workers.job import Job
 from slipstream.watch.log import Log
 from slipstream.watch.metrics import Meter
 from slipstream.watch.terminal import View
 from slipstream.watch.warnings import Warnings
+from slipstream.workers.job import Job
 
 
 class Service:

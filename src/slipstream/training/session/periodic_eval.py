@@ -8,20 +8,20 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from slipstream.assembly.environment import assign_env_indices, seed_worker
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.evaluation.estimate import Rate, fails_more_often
+from slipstream.evaluation.evaluate import compare_with_training, measure
+from slipstream.evaluation.result import Evaluation
+from slipstream.policies.policy import Policy
+from slipstream.processes.process_pool import Ended
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.system.processes import lower_priority
-from slipstream.training.assembly.environment import assign_env_indices, seed_worker
-from slipstream.training.evaluation.estimate import Rate, fails_more_often
-from slipstream.training.evaluation.evaluate import compare_with_training, measure
-from slipstream.training.evaluation.result import Evaluation
-from slipstream.training.processes.process_pool import Ended
 from slipstream.training.session.context import Context, Service
-from slipstream.training.trained.policy import Policy
 from slipstream.watch.digits import format_figure
 
 MAX_FAILURES = 3  # in a row, after which evaluation is given up

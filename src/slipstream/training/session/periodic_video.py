@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 
+from slipstream.processes.launcher import get_inherited_state
 from slipstream.store.checkpoint import VIDEO_POLICY
 from slipstream.system.files import remove_file
 from slipstream.system.processes import PythonChild, lower_priority
-from slipstream.training.processes.launcher import get_inherited_state
 from slipstream.training.session.context import Context, Service
 
 FINAL_WAIT_SECONDS = 120.0  # seconds that the end of a run waits for the last video

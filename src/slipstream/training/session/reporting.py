@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import time
 
+from slipstream.assembly.updates import get_rate_factor
 from slipstream.config.registry import find_algorithm
 from slipstream.config.values import Json
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
-from slipstream.training.assembly.updates import get_rate_factor
 from slipstream.training.session.context import Context
 from slipstream.watch.health import Health
-from slipstream.watch.usage import Usage
+from slipstream.watch.usage import ResourceUsage
 from slipstream.watch.writer import Writer
 
 
@@ -21,7 +21,7 @@ class Reporting:
     def __init__(self, context: Context) -> None:
         run, loaded = context.run, context.loaded
         self.context = context
-        self.usage = Usage(run.worker_count, run.processes.hub_kinds)
+        self.usage = ResourceUsage(run.worker_count, run.processes.hub_kinds)
         self.health = Health(run, context.parts.actions)
         first = loaded.state["steps"] + 1 if loaded is not None else None
         self.writer = Writer(context.directory, run.watch, context.parts.pieces, first, context.log)

@@ -11,9 +11,9 @@ from pathlib import Path
 from slipstream.config.files import write_file
 from slipstream.config.run import UserObjects
 from slipstream.config.values import Json
-from slipstream.training.evaluation.verdict import Verdict
+from slipstream.evaluation.verdict import Verdict
+from slipstream.policies.kind import describe_policy
 from slipstream.training.session.context import Context
-from slipstream.training.trained.kind import describe_policy
 
 
 @dataclasses.dataclass(frozen=True)

@@ -6,6 +6,8 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
+from slipstream.assembly.updates import make_kl_control
+from slipstream.assembly.user_objects import locate_callables, write_user_objects
 from slipstream.config.files import list_differences, run_from_dict, save_config
 from slipstream.config.registry import find_algorithm
 from slipstream.config.values import Json
@@ -17,8 +19,6 @@ from slipstream.experience.replay_buffer.buffer import refill
 from slipstream.store import checkpoint, step_size
 from slipstream.store.checkpoint import Loaded
 from slipstream.system.files import replace_path
-from slipstream.training.assembly.updates import make_kl_control
-from slipstream.training.assembly.user_objects import locate_callables, write_user_objects
 from slipstream.training.session.context import Context
 from slipstream.training.session.start import Start, begin_recording
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 import time
 from functools import partial
 
+from slipstream.assembly.features import list_features
+from slipstream.assembly.remedies import list_causes_of_no_progress
 from slipstream.config.run import Run
 from slipstream.config.values import Json
-from slipstream.training.assembly.features import list_features
-from slipstream.training.assembly.remedies import list_causes_of_no_progress
+from slipstream.processes.keeper import KeeperPool
+from slipstream.processes.launcher import Launcher
+from slipstream.processes.process_pool import MixedPool, ProcessPool, ThreadPool
 from slipstream.training.cluster.connection import count_required_gpus
 from slipstream.training.cluster.pool import ClusterPool
-from slipstream.training.processes.keeper import KeeperPool
-from slipstream.training.processes.launcher import Launcher
-from slipstream.training.processes.process_pool import MixedPool, ProcessPool, ThreadPool
 from slipstream.training.session.context import Context, Service
 from slipstream.training.session.periodic_eval import PeriodicEvaluation
 from slipstream.training.session.periodic_video import PeriodicVideo

@@ -8,17 +8,17 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+from slipstream.assembly.run_parts import RunParts
 from slipstream.config.machine import use_one_thread
 from slipstream.config.registry import shorten_name
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
+from slipstream.processes.launcher import Launcher
+from slipstream.processes.supervisor import Supervisor
 from slipstream.store import parameters
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word, layout_from_dict
 from slipstream.store.run_lock import claim, note_sigterm_handler, release
 from slipstream.system.shared_memory import list_segment_directories
-from slipstream.training.assembly.run_parts import RunParts
-from slipstream.training.processes.launcher import Launcher
-from slipstream.training.processes.supervisor import Supervisor
 from slipstream.training.session.checkpoint_pauses import Checkpointing
 from slipstream.training.session.context import Service, UserCodeRaised
 from slipstream.training.session.prepare import prepare
@@ -27,13 +27,13 @@ from slipstream.training.session.result import Result, summarize
 from slipstream.training.session.services import make_pool, make_services
 from slipstream.training.session.start import Start
 from slipstream.training.session.stop_signals import catch_stop_signals
-from slipstream.training.workers.entry_points import KINDS
-from slipstream.training.workers.job import Job
 from slipstream.watch import terminal
 from slipstream.watch.log import Log
 from slipstream.watch.metrics import Meter
 from slipstream.watch.trackers import Outcome
 from slipstream.watch.warnings import Warnings
+from slipstream.workers.entry_points import KINDS
+from slipstream.workers.job import Job
 
 POLL_SECONDS = 0.02  # seconds between polls
 

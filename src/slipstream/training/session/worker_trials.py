@@ -23,7 +23,7 @@ Train = Callable[[Run, Path], Result]
 
 
 @dataclass(frozen=True)
-class Trial:
+class SpeedMeasurement:
     """The measurements of a short training, from the start of its last worker until it was stopped."""
 
     workers: int
@@ -63,7 +63,7 @@ class Trial:
         return {**dataclasses.asdict(self), "samples_per_update": self.samples, "progress_per_second": self.progress}
 
 
-def read_trial(lines: list[Json], workers: int, copies: int, critical_batch: float) -> Trial | None:
+def read_trial(lines: list[Json], workers: int, copies: int, critical_batch: float) -> SpeedMeasurement | None:
     """Read a trial from the lines of its metrics.jsonl; return None if its workers ran too briefly.
 
     What counts is from the first line after every worker had begun to the line before the last, which is written when
@@ -84,7 +84,7 @@ def read_trial(lines: list[Json], workers: int, copies: int, critical_batch: flo
     shares = {k: sum(x.get(k, 0.0) * s for x, s, _ in spans) / seconds for k in sorted(names)}
     sent = "bytes_trajectories" if end.get("bytes_trajectories") else "bytes_up"
     stale = sum(x["staleness_mean"] * u for x, _, u in spans) / max(1, updates)
-    return Trial(
+    return SpeedMeasurement(
         workers=workers,
         copies=copies,
         steps_per_second=(end["steps"] - start["steps"]) / seconds,
@@ -97,7 +97,7 @@ def read_trial(lines: list[Json], workers: int, copies: int, critical_batch: flo
     )
 
 
-def measure_trial(train: Train, run: Run, seconds: float, critical_batch: float) -> Trial | None:
+def measure_trial(train: Train, run: Run, seconds: float, critical_batch: float) -> SpeedMeasurement | None:
     """Train for some seconds in a temporary directory; return None if the environment is too slow to show anything."""
     watch = dataclasses.replace(
         run.watch, every=min(METRICS_SECONDS, seconds / 5), tensorboard=False, wandb="", mlflow="", checkpoint_every=0.0
@@ -128,7 +128,7 @@ def estimate_critical_batch(run: Run) -> float:
     return float(count_usable_cores() * run.copies * getattr(run.algo, "rollout_steps", 1))
 
 
-def recommend(trials: list[Trial]) -> Trial:
+def recommend(trials: list[SpeedMeasurement]) -> SpeedMeasurement:
     """Choose the trial with the most progress. Near ties go to fewer workers, then to fewer copies."""
     best = max(t.progress for t in trials)
     return min((t for t in trials if t.progress >= NEAR_BEST_FRACTION * best), key=lambda t: (t.workers, t.copies))

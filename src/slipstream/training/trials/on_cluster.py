@@ -21,7 +21,7 @@ from slipstream.training.trials.trial import Trial
 REPORT_SECONDS = 0.5  # seconds between a trial's progress reports
 
 
-class Desk:
+class TrialMailbox:
     """The mailbox through which a trial reports progress and receives a stop request."""
 
     def __init__(self) -> None:
@@ -99,7 +99,7 @@ def train_on_node(trial: Trial, gpus: float = 0.0) -> Result:
     """
     import ray
 
-    desk = ray.remote(Desk).options(num_cpus=0).remote()
+    desk = ray.remote(TrialMailbox).options(num_cpus=0).remote()
     options, should_stop = replace(trial.run, device="cuda") if gpus else trial.run, trial.should_stop
     earlier = _read_files(trial.directory) if list_checkpoints(trial.directory) else {}
     bare = Trial(trial.name, options, trial.directory, trial.objects, changes=trial.changes)

@@ -6,6 +6,7 @@ import math
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from slipstream.assembly.user_objects import write_user_objects
 from slipstream.config.completion import complete_run
 from slipstream.config.files import save_config
 from slipstream.config.plan import Plan
@@ -13,7 +14,6 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.callbacks import Callbacks, StopRule
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result

@@ -1,4 +1,4 @@
-/* Threads that each compute shards of one gradient; `training/workers/updates/shards.py` starts them.
+/* Threads that each compute shards of one gradient; `workers/updates/shards.py` starts them.
  *
  * `signals` has a cache line for each thread. The first thread's holds the number of the update that is wanted, and
  * each other one's the number that it has finished. A negative number ends the others, or reports a failure.

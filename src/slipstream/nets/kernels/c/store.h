@@ -1,6 +1,6 @@
 /* The parameter store's protocol for ordinary updates, so that many can follow each other without Python.
  *
- * `store/parameters.py` defines the protocol, and `training/workers/updates/bursts.py` says what is ordinary. At anything else
+ * `store/parameters.py` defines the protocol, and `workers/updates/bursts.py` says what is ordinary. At anything else
  * these kernels stop before they change the store, and Python makes that update.
  */
 

@@ -37,7 +37,7 @@ def covers_layers(layers: tuple[tuple[int, int, int], ...]) -> bool:
 
 
 @dataclass
-class Stage:
+class ConvolutionStage:
     """One layer in one pass; c/convolution.h describes rows and windows."""
 
     side: int
@@ -67,7 +67,9 @@ class CompiledConvolutions(CompiledTorso):
         stored = "torso.background" in parameters.places
         self.background = parameters.get_weight("torso.background") if stored else np.zeros(planar, F32)
         self.patches = allocate_aligned((PATCH_BLOCK_FLOATS,), F32)
-        self.kept: tuple[Array, Array, list[Stage]] | None = None  # images, their channels' means, and the layers
+        self.kept: tuple[Array, Array, list[ConvolutionStage]] | None = (
+            None  # images, their channels' means, and the layers
+        )
 
     def to_planar(self, obs: Array) -> Array:
         """Observations `[N, *shape]` as contiguous `[N, channels, height, width]`."""
@@ -97,7 +99,7 @@ class CompiledConvolutions(CompiledTorso):
         n = len(pixels)
         changed, mean = np.empty((n, *pixels.shape[2:]), np.uint8), np.zeros(pixels.shape[:2], F32)
         library.compare_pixels(pixels, self.background, changed, mean if self.centre else None)
-        stages: list[Stage] = []
+        stages: list[ConvolutionStage] = []
         for i, (channels, side, stride) in enumerate(self.convolutions):
             size = n, (changed.shape[1] - side) // stride + 1, (changed.shape[2] - side) // stride + 1
             active, rows = np.empty(size, np.uint8), np.empty(size, np.int32)
@@ -105,7 +107,7 @@ class CompiledConvolutions(CompiledTorso):
             count = int(library.select_windows(changed, side, stride, active, rows, windows))
             weights, bias = (self.parameters.get_weight(f"torso.layers.{i}.{name}") for name in ("weight", "bias"))
             weights = (weights.transpose(0, 2, 3, 1) if i else weights).reshape(channels, -1)
-            stage = Stage(side, rows, windows[:count], weights, np.empty((count, channels), F32))
+            stage = ConvolutionStage(side, rows, windows[:count], weights, np.empty((count, channels), F32))
             stages.append(stage)
             for part, patches in self._gather_patches(pixels, mean, stages, count):
                 library.product(patches, weights.T, bias, False, stage.outputs[part])
@@ -118,7 +120,7 @@ class CompiledConvolutions(CompiledTorso):
         return maps.reshape(n, -1)
 
     def _gather_patches(
-        self, pixels: Array, mean: Array, stages: list[Stage], count: int
+        self, pixels: Array, mean: Array, stages: list[ConvolutionStage], count: int
     ) -> Iterator[tuple[slice, Array]]:
         """The first `count` windows of the last of `stages`, in parts: their rows, and their patches `[rows, K]`."""
         stage, width = stages[-1], stages[-1].weights.shape[1]

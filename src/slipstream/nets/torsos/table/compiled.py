@@ -33,7 +33,7 @@ class PackedRows:
     by_acting: Array = field(init=False)
 
 
-class RowLayer:
+class CompiledRowLayer:
     """`module.RowLayer` and its activation function."""
 
     def __init__(self, flat: Parameters, name: str, activation: str) -> None:
@@ -82,9 +82,9 @@ class CompiledTableTorso(CompiledTorso):
         self.rows = []
         for t in range(len(self.tables.each)):
             depths = range(len(widths.row_hidden))
-            self.rows.append([RowLayer(flat, f"{prefix}.rows.{t}.{depth}", activation) for depth in depths])
+            self.rows.append([CompiledRowLayer(flat, f"{prefix}.rows.{t}.{depth}", activation) for depth in depths])
         acted = [t for t, table in enumerate(self.tables.each) if table.width]
-        self.acting = {t: RowLayer(flat, f"{prefix}.acting.{i}", activation) for i, t in enumerate(acted)}
+        self.acting = {t: CompiledRowLayer(flat, f"{prefix}.acting.{i}", activation) for i, t in enumerate(acted)}
         self.pooled = None
         if widths.hidden:
             self.pooled = Layers(flat, plan_of(flat, f"{prefix}.pooled.", activation))
@@ -154,7 +154,7 @@ class CompiledTableTorso(CompiledTorso):
             self.library.pool_backward(hidden, starts[t], pools, by_pools[:, place], t in self.acting, grad)
             self._backpropagate_rows(self.rows[t], grad, starts[t])
 
-    def _backpropagate_rows(self, layers: list[RowLayer], grad: Array, starts: Array) -> None:
+    def _backpropagate_rows(self, layers: list[CompiledRowLayer], grad: Array, starts: Array) -> None:
         for layer in layers[:0:-1]:
             by_rows = np.empty((len(grad), layer.weight.shape[1]), F32)
             layer.context.backward(layer.backward(grad, starts, by_rows))

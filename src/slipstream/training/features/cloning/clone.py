@@ -10,6 +10,11 @@ from pathlib import Path
 import numpy as np
 import torch
 
+from slipstream.assembly.architecture import is_value_based
+from slipstream.assembly.fine_tuning import source
+from slipstream.assembly.normalization import get_moment_sizes, make_normalizer
+from slipstream.assembly.policy_contents import collect_policy_contents
+from slipstream.assembly.torch_network import make_network, show_first
 from slipstream.config.files import FORMAT, run_to_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
@@ -21,18 +26,13 @@ from slipstream.nets.distributions import compute_mode
 from slipstream.nets.policy import Policy as Network
 from slipstream.nets.policy import flatten, locate_parameters
 from slipstream.nets.torsos.mlp.module import MLP
+from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
 from slipstream.store import checkpoint
-from slipstream.training.assembly.architecture import is_value_based
-from slipstream.training.assembly.fine_tuning import source
-from slipstream.training.assembly.normalization import get_moment_sizes, make_normalizer
-from slipstream.training.assembly.policy_contents import collect_policy_contents
-from slipstream.training.assembly.torch_network import make_network, show_first
 from slipstream.training.features.cloning.fidelity import list_missed_actions
 from slipstream.training.features.cloning.losses import Examples, compute_cloning_loss, compute_outputs, split_outputs
 from slipstream.training.features.cloning.options import LOG_STD, MAX_GREEDY_PROBABILITY, Q_TEMPERATURE
 from slipstream.training.features.cloning.whitening import compute_whitening
-from slipstream.training.trained.policy import Policy
 
 LEARNING_RATE, IMAGE_LEARNING_RATE, WEIGHT_DECAY = 1e-2, 1e-3, 0.1
 MIN_FINAL_UPDATES, MAX_FINAL_UPDATES = 1_000, 5_000

@@ -7,15 +7,15 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
+from slipstream.assembly.architecture import is_value_based
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.time_limits import get_time_limit
 from slipstream.envs.description import Description
+from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
-from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.features.cloning.clone import Clone
 from slipstream.training.features.cloning.losses import Examples
 from slipstream.training.features.cloning.options import MAX_TIME_FRACTION
-from slipstream.training.trained.policy import Policy
 
 ROUNDS = 4  # the controller itself acts in the first
 ROUND_UPDATES = 250

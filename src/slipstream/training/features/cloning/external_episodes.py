@@ -7,7 +7,7 @@ import numpy as np
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.controllers import ControlledEpisode, import_controller
 from slipstream.envs.description import Description
-from slipstream.experience.streams import Message
+from slipstream.experience.streams import Report
 from slipstream.training.features.cloning.dagger import Dagger, LabelledEpisode
 from slipstream.training.features.cloning.teachers import get_controller
 
@@ -19,7 +19,7 @@ class CloningEpisodes:
         self.description, self.dagger = description, Dagger(run, objects, description)
         self.controller = import_controller(get_controller(run, objects))
 
-    def open(self, first: Message, total_reward: float, length: int) -> _Episode:
+    def open(self, first: Report, total_reward: float, length: int) -> _Episode:
         """See `Controller.open`."""
         return _Episode(self, first)
 
@@ -28,13 +28,13 @@ class CloningEpisodes:
 
 
 class _Episode:
-    def __init__(self, owner: CloningEpisodes, first: Message) -> None:
+    def __init__(self, owner: CloningEpisodes, first: Report) -> None:
         self.dagger, self.labelled, self.total = owner.dagger, LabelledEpisode(), 0.0
         self.controller = ControlledEpisode(owner.controller, owner.description.decoder)
         self.has_outlasted_cloning = False  # the controller acts again while the learner starts
         self.advance(first)
 
-    def advance(self, m: Message) -> None:
+    def advance(self, m: Report) -> None:
         if m.terminated or m.truncated:
             if not self.has_outlasted_cloning:
                 self.dagger.end_episode(self.labelled, self.total + m.reward)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import numpy as np
 
+from slipstream.assembly.remedies import doubt_network, list_remedies, offer_memory
 from slipstream.config.run import Run
 from slipstream.envs.description import Description
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Array
-from slipstream.training.assembly.remedies import doubt_network, list_remedies, offer_memory
 
 MIN_EXPLAINED = 0.8  # of the variance of a continuous action
 MIN_RECALL = 0.7  # of the states in which the teacher takes a discrete action

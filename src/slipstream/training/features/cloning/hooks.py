@@ -9,22 +9,22 @@ from weakref import WeakKeyDictionary
 
 import numpy as np
 
+from slipstream.assembly.features import Feature, GradientHook, LearningPolicy, Setup
+from slipstream.assembly.fine_tuning import source
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.facts import Facts
 from slipstream.config.plan import Plan
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.description import Description, describe
+from slipstream.envs.random_actions import Act
 from slipstream.envs.sampled_steps import Samples
-from slipstream.envs.shared_state import Act
 from slipstream.errors import ConfigError
+from slipstream.evaluation.players import ConstantPlayer, ControllerPlayer
 from slipstream.experience.logs.observation_check import check_observations
 from slipstream.exploration.action_noise import ActionNoise, EpsilonGreedy
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
-from slipstream.training.assembly.features import Feature, GradientHook, LearningPolicy, Setup
-from slipstream.training.assembly.fine_tuning import source
-from slipstream.training.assembly.worker_context import WorkerContext
-from slipstream.training.evaluation.players import ConstantPlayer, ControllerPlayer
 from slipstream.training.features.cloning import shared_clone
 from slipstream.training.features.cloning.fidelity import describe_poor_clone
 from slipstream.training.features.cloning.options import Q_TEMPERATURE, choose_cloning_options
@@ -32,7 +32,7 @@ from slipstream.training.features.cloning.peak import PeakPolicy
 from slipstream.training.features.cloning.teacher_steps import sample_controlled_steps, sample_logged_steps
 from slipstream.training.features.cloning.teachers import clone_teacher, get_controller, read_logged_actions
 from slipstream.training.session.conclusion import CLOSE_SECONDS, SHORT_RUN_SECONDS
-from slipstream.training.workers.entry_points import use_heartbeat_file
+from slipstream.workers.entry_points import use_heartbeat_file
 
 _first_actions = WeakKeyDictionary[Environment, Array]()  # so that a long log is read once
 

@@ -10,15 +10,15 @@ from __future__ import annotations
 import numpy as np
 import torch
 
+from slipstream.assembly.architecture import is_value_based
+from slipstream.assembly.features import LearningPolicy
+from slipstream.assembly.fine_tuning.source import EXAMPLES_FILE
+from slipstream.assembly.torch_network import make_network
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.description import Description
 from slipstream.nets.policy import Policy, adopt, flatten
 from slipstream.store import checkpoint
-from slipstream.training.assembly.architecture import is_value_based
-from slipstream.training.assembly.features import LearningPolicy
-from slipstream.training.assembly.fine_tuning.source import EXAMPLES_FILE
-from slipstream.training.assembly.torch_network import make_network
-from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.features.cloning.losses import Examples, compute_distillation_loss, compute_outputs
 from slipstream.training.features.cloning.options import Q_TEMPERATURE
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
-from slipstream.training.trained.policy import Policy
 
 
 class PolicyTeacher:

@@ -7,12 +7,12 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from slipstream.assembly.fine_tuning import source
 from slipstream.config.plan import Plan, list_values
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run, UserObjects
+from slipstream.evaluation.jobs import run_jobs
 from slipstream.store import checkpoint
-from slipstream.training.assembly.fine_tuning import source
-from slipstream.training.evaluation.jobs import run_jobs
 from slipstream.training.features.cloning.teachers import clone_teacher
 
 SHARED_OPTIONS = (

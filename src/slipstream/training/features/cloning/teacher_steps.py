@@ -11,11 +11,11 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.time_limits import get_time_limit
 from slipstream.envs.description import describe
-from slipstream.envs.random_play import sample_random_actions
+from slipstream.envs.random_actions import sample_random_actions
 from slipstream.envs.sampled_steps import Samples
-from slipstream.envs.tables.evidence import AMPLE_STEPS
+from slipstream.evaluation.players import ControllerPlayer
+from slipstream.examination.tables.evidence import AMPLE_STEPS
 from slipstream.rollout import Array, Environment
-from slipstream.training.evaluation.players import ControllerPlayer
 from slipstream.training.features.cloning.options import LOG_STD, MAX_GREEDY_PROBABILITY
 from slipstream.training.features.cloning.teachers import get_controller, read_logged_actions
 

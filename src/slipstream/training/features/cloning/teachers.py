@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
+from slipstream.assembly.environment import make_environment, seed_worker
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.controllers import Controller, is_controller
@@ -20,15 +21,14 @@ from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.description import Description, describe
 from slipstream.envs.remote import Local, Remote
 from slipstream.errors import ConfigError
+from slipstream.evaluation.episodes import ENDLESS, EpisodeLoop, list_returns
+from slipstream.evaluation.players import ControllerPlayer
 from slipstream.experience.logs.observation_check import check_observations
 from slipstream.experience.logs.steps import is_table, read_steps
 from slipstream.experience.replay_buffer import demonstrations
+from slipstream.policies.loading import load
 from slipstream.rollout import Array
-from slipstream.training.assembly.environment import make_environment, seed_worker
-from slipstream.training.evaluation.episodes import ENDLESS, EpisodeLoop, list_returns
-from slipstream.training.evaluation.players import ControllerPlayer
 from slipstream.training.features.cloning.policy_teacher import PolicyTeacher
-from slipstream.training.trained.loading import load
 
 if TYPE_CHECKING:
     from slipstream.training.features.cloning.dagger import Dagger

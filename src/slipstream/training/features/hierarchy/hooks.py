@@ -10,14 +10,14 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.assembly.features import Feature, Setup
 from slipstream.envs.description import Description
-from slipstream.envs.multi_agent.rows import Agents
-from slipstream.envs.registry import Request, Wrapping
+from slipstream.envs.families.multi_agent.rows import Agents
+from slipstream.envs.registry import BatchRequest, Wrapping
 from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.nets.pieces import Piece
 from slipstream.rollout import Array
-from slipstream.training.assembly.features import Feature, Setup
 from slipstream.training.features.hierarchy import levels, low_level_policy
 from slipstream.training.features.hierarchy.relabelling import LOWER
 
@@ -45,7 +45,7 @@ class Hooks(Feature):
             return None
         return low_level_policy.load_moments(low_level_policy.read(self.run, directory), sizes)
 
-    def adapt_request(self, request: Request) -> Request:
+    def adapt_request(self, request: BatchRequest) -> BatchRequest:
         make = partial(levels.make, every=self.run.hierarchy.every, reach=self.run.hierarchy.reach)
         return replace(request, wrapping=Wrapping("hierarchy.every", make))
 

@@ -17,8 +17,8 @@ from slipstream.config.values import Json
 from slipstream.envs.core.goals import REACHED, WANTED
 from slipstream.envs.core.infos import SUCCESS, as_reward
 from slipstream.envs.core.spaces import Space, make_observation_encoder
-from slipstream.envs.gym import EnvFactory
-from slipstream.envs.multi_agent.rows import Agents, Episode, Seen
+from slipstream.envs.families.gym import EnvFactory
+from slipstream.envs.families.multi_agent.rows import Agents, Episode, InputOptions
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
@@ -194,4 +194,4 @@ def make(
         ConfigError: there is no such environment, or it is not one for subgoals.
     """
     one = env if callable(env) else EnvFactory(env)
-    return Levels(lambda: TwoLevels(one(**kwargs), every, reach), copies, seeds, failures, Seen("per-agent"))
+    return Levels(lambda: TwoLevels(one(**kwargs), every, reach), copies, seeds, failures, InputOptions("per-agent"))

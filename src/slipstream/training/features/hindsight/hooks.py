@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from slipstream.assembly.features import Feature, Setup
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.core.goals import (
     find_goals,
@@ -19,8 +21,6 @@ from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.rollout import Environment, RolloutTransform
-from slipstream.training.assembly.features import Feature, Setup
-from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.features.hierarchy.levels import Levels
 from slipstream.training.features.hierarchy.relabelling import LevelsHindsight
 from slipstream.training.features.hindsight import reward_model

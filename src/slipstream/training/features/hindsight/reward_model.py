@@ -8,6 +8,8 @@ from typing import Any, cast
 
 import numpy as np
 
+from slipstream.assembly.environment import assign_env_indices, make_environment
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.core import instances
@@ -20,8 +22,6 @@ from slipstream.envs.core.goals import (
 from slipstream.envs.core.kept_env import KEPT
 from slipstream.errors import ConfigError
 from slipstream.rollout import Environment
-from slipstream.training.assembly.environment import assign_env_indices, make_environment
-from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.features.hierarchy.levels import Levels
 
 

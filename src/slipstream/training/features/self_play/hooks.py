@@ -6,18 +6,18 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from slipstream.assembly.features import BeforeRollout, Feature, Setup
+from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.run import Run
 from slipstream.config.values import Json
-from slipstream.envs.board_games.programs import make_program
-from slipstream.envs.board_games.rows import Boards
-from slipstream.envs.turn_based.alternating import Alternating
-from slipstream.envs.turn_based.rows import Turns, count_players
+from slipstream.envs.families.board_games.programs import make_program
+from slipstream.envs.families.board_games.rows import Boards
+from slipstream.envs.families.turn_based.alternating import Alternating
+from slipstream.envs.families.turn_based.rows import Turns, count_players
 from slipstream.errors import ConfigError
 from slipstream.rollout import Environment
-from slipstream.training.assembly.features import BeforeRollout, Feature, Setup
-from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.features.self_play.opponents import Opponents
-from slipstream.training.features.self_play.pool import Pool
+from slipstream.training.features.self_play.pool import PoolKeeper
 from slipstream.training.session.context import Context, Service
 
 
@@ -42,7 +42,7 @@ class OpponentPool(Service):
 
     def start(self, context: Context) -> None:
         """See `Service.start`."""
-        self.context, self.pool = context, Pool(context.run, context.directory, context.store, context.log)
+        self.context, self.pool = context, PoolKeeper(context.run, context.directory, context.store, context.log)
         context.meter.episodes.pooled = True
 
     def poll(self) -> None:

@@ -12,22 +12,22 @@ from pathlib import Path
 
 import numpy as np
 
+from slipstream.assembly.architecture import is_value_based
+from slipstream.assembly.network import make_flat_network
+from slipstream.assembly.normalization import make_normalizer
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
-from slipstream.envs.board_games.positions import Position
-from slipstream.envs.board_games.programs import make_program
-from slipstream.envs.board_games.rows import Boards
 from slipstream.envs.core.snapshot import get_generator_state, restore_generator
-from slipstream.envs.random_play import sample_random_actions
-from slipstream.envs.turn_based.rows import Turns, count_players
+from slipstream.envs.families.board_games.positions import Position
+from slipstream.envs.families.board_games.programs import make_program
+from slipstream.envs.families.board_games.rows import Boards
+from slipstream.envs.families.turn_based.rows import Turns, count_players
+from slipstream.envs.random_actions import sample_random_actions
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Saved
 from slipstream.store import checkpoint
-from slipstream.training.assembly.architecture import is_value_based
-from slipstream.training.assembly.network import make_flat_network
-from slipstream.training.assembly.normalization import make_normalizer
 from slipstream.training.features.self_play.pool import DECAY_GAMES, get_snapshot_interval, list_files, result_to_score
 
 OPPONENTS_PER_ROLLOUT = 4  # opponents that new games of a rollout are played against
@@ -35,7 +35,7 @@ MIN_WEIGHT_FRACTION = 0.02  # least fraction of an opponent's even weight under 
 
 
 @dataclass
-class Member:
+class PoolMember:
     """An opponent that never changes, and how this worker does against it.
 
     Attributes:
@@ -71,13 +71,13 @@ class Opponents:
         self.shortlist: list[int] = []
         self.catch_up(0)
 
-    def _make_program_member(self, spec: str) -> Member:
+    def _make_program_member(self, spec: str) -> PoolMember:
         if isinstance(self.env, Turns):  # which has only `random`
-            return Member(
+            return PoolMember(
                 spec, lambda positions, obs, mask: sample_random_actions(self.env.head, len(obs), self.rng, mask)
             )
         played = make_program(spec, self.env.game, self.rng, "pool.anchors")
-        return Member(spec, lambda positions, obs, mask: played(positions))
+        return PoolMember(spec, lambda positions, obs, mask: played(positions))
 
     def catch_up(self, steps: int, stopped: Callable[[], bool] = lambda: False) -> None:
         """Load all members up to `steps`, and sample the opponents of the next games.
@@ -98,7 +98,7 @@ class Opponents:
                 time.sleep(0.005)
         self.shortlist = [self._sample_opponent() for _ in range(OPPONENTS_PER_ROLLOUT)] if self.members else []
 
-    def _load_version(self, number: int, file: Path) -> Member:
+    def _load_version(self, number: int, file: Path) -> PoolMember:
         """Load a past version of the policy as an opponent."""
         run, env = self.run, self.env
         _, arrays = checkpoint.read_part(file)
@@ -120,7 +120,7 @@ class Opponents:
             choose.epsilon[:] = run.pool.epsilon
             return choose(params, self.rng, mask)
 
-        return Member(str(number), choose_moves)
+        return PoolMember(str(number), choose_moves)
 
     def begin(self, row: int) -> None:
         """Choose the opponent of a new game."""

@@ -43,7 +43,7 @@ def result_to_score(result: float) -> float:
 
 
 @dataclass
-class Tally:
+class DiscountedScore:
     """Games against one member, older ones for less."""
 
     rating: float
@@ -56,7 +56,7 @@ class Tally:
         self.points, self.games = keep * self.points + score, keep * self.games + 1
 
 
-class Pool:
+class PoolKeeper:
     """The parent's side: writes members, and rates the policy by the games that workers report."""
 
     def __init__(self, run: Run, directory: Path, store: Store, log: Callable[..., None]) -> None:
@@ -64,14 +64,14 @@ class Pool:
         self.room, self.store, self.log, self.every = directory / "pool", store, log, get_snapshot_interval(run)
         self.room.mkdir(exist_ok=True)
         self.anchors = run.pool.anchors
-        self.tallies = [Tally(0.0) for _ in self.anchors]
+        self.tallies = [DiscountedScore(0.0) for _ in self.anchors]
         _, steps = store.progress()
         for number, file in list_files(self.room):
             if number > steps:
                 remove_file(file)
                 continue
             values, _ = checkpoint.read_part(file)
-            self.tallies.append(Tally(values["rating"]))
+            self.tallies.append(DiscountedScore(values["rating"]))
         self.newest = max((n for n, _ in list_files(self.room)), default=-1)
         self.points = self.games = 0.0  # since the last metrics
         self.failed = False
@@ -97,7 +97,7 @@ class Pool:
             self.failed = True
             return
         self.newest, self.failed = number, False
-        self.tallies.append(Tally(rating))
+        self.tallies.append(DiscountedScore(rating))
 
     def take(self, results: list[tuple[int, float]]) -> None:
         """Record finished games, each as (the opponent's number from 1, the return)."""

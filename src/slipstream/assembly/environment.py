@@ -1,0 +1,257 @@
+"""A run's environments, made from its options by the registry, and their description. Nothing here imports torch."""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.assembly.features import list_features
+from slipstream.config import arguments
+from slipstream.config.contracts import Critics
+from slipstream.config.files import load_config
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.envs import registry
+from slipstream.envs.core import generators, instances, module_state, registrations
+from slipstream.envs.core.infos import KeptInfo
+from slipstream.envs.core.spaces import Space, find_bounded_components, list_leaves
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.description import Description, describe
+from slipstream.envs.families.multi_agent.policy_mapping import join_action_spaces
+from slipstream.envs.families.multi_agent.rows import Agents, InputOptions
+from slipstream.errors import ConfigError
+from slipstream.nets.distributions import Head
+from slipstream.nets.torsos.kind import list_image_torsos
+from slipstream.rollout import Environment
+
+EVALUATION_COPIES = 16
+
+if TYPE_CHECKING:
+    from slipstream.envs.families.traffic.rows import AgentKind
+    from slipstream.envs.families.traffic.simulation import Simulation
+
+Described = Environment | Description
+
+
+def build_request(
+    run: Run, objects: UserObjects, copies: int, sequence: np.random.SeedSequence, first: int = 0
+) -> registry.BatchRequest:
+    """Build the registry's request; `first` is the `env_index` of its first environment."""
+    registrations.register(objects.registered)
+    module_state.apply(objects.module_state)
+    env = objects.env or run.env
+    request = registry.BatchRequest(
+        env=env,
+        copies=copies,
+        seeds=sequence,
+        kwargs={}
+        if isinstance(env, instances.Instance)
+        else arguments.join_arguments(run.env_kwargs, objects.arguments),
+        failures=run.limits.max_env_failures,
+        seen=InputOptions(run.policies, run.agent_id, run.net.critic == "central"),
+        images_apart=bool(run.net.parts)
+        and not run.net.tables
+        and objects.torso is None
+        and run.net.torso in ("auto", *list_image_torsos()),
+        first_index=objects.first_index + first,
+        exclusive=bool(run.exclusive),
+        max_rows=run.max_rows,
+        discrete=find_algorithm(run.algorithm).by_value,
+        former_signals=None if run.revised_traffic else _make_former_signals,
+        revised_adapters=bool(run.revised_adapters),
+    )
+    for feature in list_features(run):
+        request = feature.adapt_request(request)
+    return request
+
+
+def make_stand_in(run: Run, env: Description) -> Description | Agents:
+    """Make what encodes observations and decodes actions for a trained policy, without an environment."""
+    if env.team is None:
+        return env
+    for feature in list_features(run):
+        stand_in = feature.make_stand_in(env)
+        if stand_in is not None:
+            return stand_in
+    return env.make_stand_in()
+
+
+def _make_former_signals(simulation: Simulation) -> AgentKind:
+    from slipstream.compat.signals_by_lane import SignalsByLane
+
+    return SignalsByLane(simulation)
+
+
+def make_environment(
+    run: Run,
+    objects: UserObjects,
+    copies: int,
+    sequence: np.random.SeedSequence,
+    training: bool = False,
+    first: int = 0,
+    outputs: Path | None = None,
+) -> Environment:
+    """Make `copies` of the run's environment. `training` applies its `time_limit`; for `first`, see `build_request`.
+
+    `outputs`: see `registry.BatchRequest`.
+
+    Raises:
+        ConfigError: as its family does, or options that are for multi-agent environments where there is one agent.
+    """
+    asked = build_request(run, objects, copies, sequence, first)
+    asked = replace(
+        asked,
+        time_limit=run.time_limit if training else 0,
+        outputs=outputs,
+        same_step=training and run.autoreset == "same_step",
+        single=run.is_search or (training and run.group_size > 1),
+    )
+    if training and objects.stand_in is not None:
+        asked = replace(asked, env=objects.stand_in, kwargs={})
+    family = registry.find_family(asked.env)
+    if family.copies is not None and run.copies > family.copies:
+        raise ConfigError(
+            f"copies: {run.copies}: a worker has one simulation of {family.name}; more --workers simulate more"
+        )
+    if not training:
+        asked = choose_env_indices(asked, run, objects, first)
+    made: Environment = objects.opened or registry.make(asked)
+    if run.revised_adapters and isinstance(asked.env, instances.Instance) and not asked.env.borrowed:
+        generators.seed_copies(sequence, list_single_environments(made))
+    try:
+        if training and made.copies != copies and family.copies is None:
+            raise ConfigError(f"copies: {copies} is not the {made.copies} of the vectorized environment")
+        if not isinstance(made, Agents) and asked.seen != InputOptions():
+            name = "policies" if run.policies != "shared" else "agent_id" if run.agent_id else "net.critic"
+            value = {"policies": run.policies, "agent_id": run.agent_id}.get(name, run.net.critic)
+            raise ConfigError(f"{name}: {value} is for multi-agent environments (pettingzoo:...), not for {run.env}")
+        adapt_spaces(run, made)
+    except ConfigError:
+        made.close()
+        raise
+    if training and isinstance(made, Copies) and objects.description is not None and objects.description.info:
+        made.kept_info = KeptInfo(objects.description.info, copies)
+    return made
+
+
+def list_single_environments(env: Environment) -> list[object]:
+    """List the user's environment objects in a batch, unless it is natively vectorized."""
+    return list(env.envs) if isinstance(env, Copies | Agents) else []
+
+
+def seed_worker(
+    run: Run, objects: UserObjects, sequence: np.random.SeedSequence, env: Environment | None = None
+) -> None:
+    """Seed a worker's global generators: before it makes `env`, and afterwards, as an import may reseed them."""
+    if run.backend == "process" and run.revised_adapters and objects.opened is None:
+        generators.seed_process(sequence, *(() if env is None else (list_single_environments(env), objects.arguments)))
+
+
+def get_description(run: Run, objects: UserObjects) -> Description:
+    """Return the run's stored description, or else open an environment briefly to describe it."""
+    if objects.description is not None:
+        return describe(objects.description)
+    with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0))) as env:
+        return describe(env)
+
+
+def assign_env_indices(run: Run) -> dict[str, int]:
+    """The first `env_index` of each user of environments; workers have those from 0."""
+    if run.exclusive:
+        return dict.fromkeys(("learners", "evaluation", "video", "end"), 0)
+    learners = run.worker_count * run.copies
+    evaluation = learners + run.processes.hub_kinds.count("learner")
+    video = evaluation + (min(EVALUATION_COPIES, run.evaluate_episodes) if run.evaluate_every else 0)
+    return {"learners": learners, "evaluation": evaluation, "video": video, "end": video + bool(run.watch.video_every)}
+
+
+def find_spare_index(run: Run, directory: Path) -> int:
+    """Return the first `env_index` that neither a run nor the other runs in its directory have used."""
+    runs = [run]
+    for file in directory.glob("attempts/*/config.yaml"):
+        with suppress(ConfigError):
+            runs.append(load_config(file))
+    with suppress(ConfigError):
+        runs.append(load_config(directory / "config.yaml"))  # that of a population
+    return max(assign_env_indices(each)["end"] * each.population for each in runs)
+
+
+def choose_env_indices(
+    asked: registry.BatchRequest, run: Run, objects: UserObjects, first: int
+) -> registry.BatchRequest:
+    """Give an evaluation the spare `env_index`, so that it overwrites no file that training has named by its own.
+
+    An index may also name one of a few simulators. So an environment that waits keeps training's indices, and so does
+    one that cannot be made and reset with the highest spare one.
+    """
+    if not objects.spare_index or run.waits or asked.exclusive or not registry.takes_index(asked.env):
+        return asked
+    spare = replace(asked, first_index=objects.spare_index + first)
+    last = spare.first_index + asked.copies - 1
+    try:
+        with closing(
+            registry.make(replace(asked, first_index=last, copies=1, failures=0, seeds=np.random.SeedSequence(0)))
+        ) as env:
+            env.reset()
+    except Exception:  # the user's code may refuse an index in any way
+        return asked
+    return spare
+
+
+def adapt_spaces(run: Run, env: Any) -> None:
+    """Adapt an environment's observations and actions to the run's options; raises as `check_bounds`."""
+    if run.observation_offset:
+        if isinstance(env, Agents) or len(run.observation_offset) != env.encoder.floats:
+            raise ConfigError(
+                f"observation_offset: its {len(run.observation_offset)} numbers are not one for each feature of a "
+                f"single agent's observations in {run.env}"
+            )
+        env.encoder = replace(env.encoder, offset=run.observation_offset, scale=run.observation_scale)
+    critics = describe_critics(run)
+    if critics is None:
+        return
+    if isinstance(env, Agents):
+        for decoder in env.decoders:
+            check_bounds(run, decoder.head, decoder.space)
+        env.parts = tuple(replace(part, head=make_squashed_head(part.head, critics)) for part in env.parts)
+        env.head = join_action_spaces(env.parts)
+    else:
+        check_bounds(run, env.head, env.decoder.space)
+        env.head = make_squashed_head(env.head, critics)
+
+
+def describe_critics(run: Run) -> Critics | None:
+    """Describe the Q-networks for continuous actions, if the algorithm has them."""
+    made = find_algorithm(run.algorithm).critics
+    return None if made is None else made(run.algo)
+
+
+def check_bounds(run: Run, head: Head, space: Space) -> None:
+    """Reject actions that a policy cannot keep within bounds.
+
+    Raises:
+        ConfigError: the actions are not continuous, or have no bounds.
+    """
+    others = "a3c, ppo, impala and appo take them"
+    if head.kind != "gaussian":
+        raise ConfigError(
+            f"algorithm: {run.algorithm!r} needs continuous actions (a Box); those of {run.env} are "
+            f"{head.kind} ({others}{', and dqn' if head.kind == 'categorical' else ''})"
+        )
+    for leaf in list_leaves(space):
+        if isinstance(leaf, spaces.Box) and not find_bounded_components(leaf).all():
+            raise ConfigError(
+                f"algorithm: {run.algorithm!r} needs actions with finite bounds, those of {run.env} are {leaf}; wrap "
+                "the environment in gymnasium.wrappers.TransformAction, or use a3c, ppo, impala or appo"
+            )
+
+
+def make_squashed_head(head: Head, critics: Critics) -> Head:
+    """Return the head of the same action space for the policies of SAC, TD3 and TQC."""
+    return Head("squashed" if critics.noise is None else "noisy", head.sizes)

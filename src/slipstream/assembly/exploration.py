@@ -1,0 +1,88 @@
+"""The exploration method of a run, and its schedule of random actions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.assembly.architecture import is_value_based
+from slipstream.assembly.environment import Described
+from slipstream.assembly.features import Feature, list_features
+from slipstream.assembly.network import AnyNetwork, Compiled
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Run
+from slipstream.envs.description import Description, describe
+from slipstream.errors import ConfigError
+from slipstream.experience.collector import count_stacked_frames
+from slipstream.exploration.action_noise import ActionNoise, CorrelatedNoise, EpsilonGreedy
+from slipstream.exploration.counts import Counts
+from slipstream.exploration.interface import Exploration, Sample
+from slipstream.exploration.rnd import RND
+from slipstream.exploration.rnd_inputs import InputStatistics
+from slipstream.exploration.state_hash import StateHash, is_discrete
+from slipstream.exploration.ucb import UCB
+from slipstream.nets import distributions
+
+
+def make_exploration(run: Run, source: Described) -> Exploration:
+    """The run's exploration method.
+
+    Raises:
+        ConfigError: the environment has several agents.
+    """
+    env, algorithm = describe(source), find_algorithm(run.algorithm)
+    if run.explore == "none":
+        return Exploration()
+    if env.team is not None or env.two_players:
+        raise ConfigError(f"explore: {run.explore} needs a single-agent environment; it does not support {run.env}")
+    if run.explore == "ucb":
+        return UCB(env.head.outputs, run.bonus)
+    width = int(np.prod(env.shape)) // count_stacked_frames(env, run.normalize_observations)
+    if run.explore == "counts":
+        pairs = algorithm.by_value and algorithm.REPLAY and algorithm.BONUS
+        actions = env.head.outputs if pairs else 0
+        return Counts(env.encoder, width, run.bonus, actions, run.explore_until, run.total_steps, run.explore_ranges)
+    standardize = run.net.standardize_rnd and not run.normalize_observations
+    return RND(
+        run.bonus,
+        to_advantages=algorithm.BONUS,
+        workers=run.worker_count,
+        buckets=StateHash(env.encoder, width) if marks_revisits(run, env) else None,
+        inputs=InputStatistics(env.shape, env.encoder.parts) if standardize else None,
+    )
+
+
+def make_sampler(run: Run, network: AnyNetwork, head: distributions.Head, envs: int) -> Sample:
+    """Make the function that samples actions from the network's outputs."""
+    sample: Sample = partial(distributions.sample, head)
+    if isinstance(network, Compiled):
+        sample = network.distribution.sample
+    if run.traits.explore is None:
+        if run.correlated_noise and head.kind in ("gaussian", "mixed"):
+            return CorrelatedNoise(head, run.correlated_noise, run.algo.rollout_steps, sample)
+        return sample
+    noise = EpsilonGreedy(head, envs) if is_value_based(run) else ActionNoise(head, envs, sample)
+    for feature in list_features(run):
+        feature.adapt_action_noise(noise)
+    return noise
+
+
+def marks_revisits(run: Run, env: Description) -> bool:
+    """Whether rollouts mark states that were visited earlier in the episode."""
+    return run.explore == "rnd" and not run.has_replay and is_discrete(env.observation_space)
+
+
+def compute_epsilons(
+    run: Run, steps: int, rows: NDArray[np.int64], total: int, features: Sequence[Feature] | None = None
+) -> NDArray[np.float32]:
+    """Compute epsilon for the environments `rows`, out of `total` in the run."""
+    assert run.traits.explore is not None
+    epsilons = np.asarray(run.traits.explore(run.algo, steps, run.total_steps, rows, total))
+    if features is None:
+        features = list_features(run)
+    for feature in features:
+        epsilons = feature.adjust_epsilons(epsilons, rows)
+    return epsilons

@@ -1,0 +1,53 @@
+"""The policy that a run starts from: where it is read, and the copy that the run keeps."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from slipstream.assembly.fine_tuning import sb3_zip
+from slipstream.assembly.policy_contents import collect_policy_contents
+from slipstream.config.files import run_from_dict
+from slipstream.config.request import START_FILE
+from slipstream.config.run import UserObjects
+from slipstream.errors import ConfigError
+from slipstream.nets import policy_file
+from slipstream.nets.pieces import Piece
+from slipstream.nets.policy_file import PolicyFile
+from slipstream.store import checkpoint
+
+FILE = START_FILE
+EXAMPLES_FILE = "cloning.safetensors"  # in a run's directory: the states of cloning, with the clone's outputs
+
+
+def read(name: str, directory: Path | None = None) -> PolicyFile:
+    """Read the policy of a run, checkpoint, policy file or Stable-Baselines3 zip, preferring a copy in `directory`.
+
+    Raises:
+        ConfigError: there is none.
+    """
+    path = directory / FILE if directory is not None and (directory / FILE).exists() else Path(name).expanduser()
+    if not path.exists():
+        raise ConfigError(f"init: {name} does not exist; it names a run, a policy, a log or file.py:controller")
+    if path.is_file() and path.suffix == ".zip" and not policy_file.is_marked(path):
+        if what := (file := sb3_zip.read(path)).notes["lacking"]:
+            raise ConfigError(f"init: {path} cannot be imported, as it has {what}; `load` of slipstream.sb3 takes it")
+        return file
+    try:
+        file = policy_file.read(path) if policy_file.is_policy_file(path) else _read_run_policy(path)
+    except ConfigError as e:
+        raise ConfigError(f"init: {e}") from None
+    if policy_file.FLAT in file.weights:
+        raise ConfigError(f"init: {name} was copied out of a run; `slipstream export --format policy` converts it")
+    return file
+
+
+def _read_run_policy(path: Path) -> PolicyFile:
+    loaded = checkpoint.read_stored_policy(path)
+    parts = loaded.state.get("parts", {})
+    if "pieces" not in parts:  # the best policy has only the description
+        parts = checkpoint.load_newest(checkpoint.find_run_directory(path)).state["parts"]
+    pieces = [Piece(name, tuple(shape), offset) for name, shape, offset in parts["pieces"]]
+    run = run_from_dict(loaded.state["config"])
+    stored = collect_policy_contents(run, UserObjects(), pieces, loaded.arrays["weights"], loaded.arrays["moments"])
+    stored.steps, stored.description = int(loaded.state["steps"]), parts.get("environment")
+    return stored

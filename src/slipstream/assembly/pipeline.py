@@ -1,0 +1,173 @@
+"""The data path of a run: collectors, the rollout queue or replay buffer, and transforms of experience."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from slipstream.assembly.environment import Described
+from slipstream.assembly.exploration import make_sampler, marks_revisits
+from slipstream.assembly.features import list_features, needs_raw_observations
+from slipstream.assembly.network import AnyNetwork, Compiled, TorchFree
+from slipstream.assembly.normalization import get_moment_sizes
+from slipstream.assembly.policy_copy import PolicyCopy
+from slipstream.assembly.worker_context import WorkerContext
+from slipstream.config.registry import find_sampler
+from slipstream.config.run import Run
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.envs.description import describe
+from slipstream.experience import inference_client
+from slipstream.experience.collector import Collector, count_stacked_frames
+from slipstream.experience.normalizer import Normalizer, Normalizers
+from slipstream.experience.replay_buffer import demonstrations
+from slipstream.experience.replay_buffer.batches import Inserter, ReplayBatches
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer, describe_row
+from slipstream.experience.replay_buffer.demonstrations import Demonstrations
+from slipstream.experience.replay_buffer.transforms import Transform
+from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing
+from slipstream.experience.schedules import SCHEDULES
+from slipstream.rollout import Environment, Rollout, RolloutTransform, Shapes, allocate_aligned, get_rollout_shapes
+from slipstream.store.parameters import Store
+
+
+def get_ring_shapes(run: Run, source: Described, policy: AnyNetwork) -> tuple[Shapes, int]:
+    """The arrays of a rollout in an actor's ring, and the frames stacked in an observation."""
+    env = describe(source)
+    stack = count_stacked_frames(env, run.normalize_observations)
+    dtype = np.float32 if run.normalize_observations else env.dtype
+    behaviour = not run.has_replay
+    columns = run.columns * env.agents
+    made = get_rollout_shapes(
+        env,
+        run.algo.rollout_steps,
+        columns,
+        state=policy.state_size,
+        stack=stack,
+        dtype=dtype,
+        behaviour=behaviour,
+        again=marks_revisits(run, env),
+    )
+    return made, stack
+
+
+def describe_buffer_row(run: Run, env: Described, policy: AnyNetwork) -> tuple[Shapes, int]:
+    """Return the arrays of a replay buffer row, and the number of frames in an observation."""
+    arrays, stack = get_ring_shapes(run, env, policy)
+    return describe_row(arrays, stack, env.head.choices), stack
+
+
+def get_inference_shapes(run: Run, env: Described, policy: AnyNetwork) -> Shapes:
+    """Return the array shapes of a request to the inference server and of its response."""
+    dtype = np.float32 if run.normalize_observations else env.dtype
+    return inference_client.get_mailbox_shapes(describe(env), run.columns * env.agents, policy.state_size, dtype)
+
+
+def make_sink(run: Run, store: Store, env: Described, policy: AnyNetwork, actor: int) -> RolloutRing | Inserter:
+    """Make an actor's end of its rollout ring or of the replay buffer."""
+    arrays, stack = get_ring_shapes(run, env, policy)
+    if not run.has_replay:
+        return RolloutRing(store, actor, arrays, stack)
+    memory = ReplayBuffer(store, describe_buffer_row(run, env, policy)[0], stack)
+    return Inserter(run, memory, actor, {name: allocate_aligned(*form) for name, form in arrays.items()})
+
+
+def make_source(
+    context: WorkerContext, store: Store, env: Described, policy: AnyNetwork
+) -> RolloutQueue | ReplayBatches:
+    """Make the learner's end of the rollout rings or of the replay buffer."""
+    run, index, incarnation = context.run, context.index, context.incarnation
+    rng = np.random.Generator(np.random.PCG64(derive_seeds(run, Role.ACTIONS, index, incarnation)))
+    sizes = get_moment_sizes(run, env)
+    if run.has_replay:
+        planar = isinstance(policy, Compiled) or run.device != "cpu"
+        memory = ReplayBuffer(store, *describe_buffer_row(run, env, policy), planar=planar)
+        sampler = find_sampler(run.replay.kind).Sampler(memory.cells, run.replay)
+        transforms = tuple(_make_batch_transforms(context, env, memory))
+        return ReplayBatches(run, store, memory, sampler, rng, sizes=sizes, index=index, transforms=transforms)
+    arrays, stack = get_ring_shapes(run, env, policy)
+    return SCHEDULES[run.split.schedule](run, store, arrays, stack, env.shape, sizes=sizes, rng=rng)
+
+
+def _make_batch_transforms(context: WorkerContext, env: Described, buffer: ReplayBuffer) -> Iterator[Transform]:
+    """Make the transforms of batches from the replay buffer, in their order."""
+    run, described = context.run, describe(env)
+    for feature in list_features(run):
+        yield from feature.make_batch_transforms(env, buffer)
+    if run.replay.demonstrations:
+        yield Demonstrations(
+            context.home / demonstrations.FILE,
+            described.decoder,
+            run.replay.demonstrated,
+            steps=run.n_step,
+            gamma=run.algo.gamma,
+            scale=run.reward_scale,
+            clip=described.reward_clip and bool(run.replay.clip_demonstrations),
+        )
+
+
+def make_rollout_transforms(run: Run, env: Described, normalizer: Normalizer | Normalizers) -> list[RolloutTransform]:
+    """Make the transforms that a rollout passes before its gradients are computed, in their order."""
+    transforms: list[RolloutTransform] = []
+    for feature in list_features(run):
+        transforms += feature.make_rollout_transforms(env)
+
+    def normalize_rollout(rollout: Rollout, rng: np.random.Generator) -> Rollout:
+        obs = rollout.obs.reshape(-1, *rollout.obs.shape[2:])
+        normalizer.observations(obs, out=obs)
+        return rollout
+
+    if transforms and normalizer.obs and needs_raw_observations(run):
+        transforms.append(normalize_rollout)
+    return transforms
+
+
+def keeps_behaviour(run: Run) -> bool:
+    """Whether rollouts hold the probabilities of the actions taken: they are learned from by another policy."""
+    if run.has_replay:
+        return False
+    return run.processes.has_learner or run.decoupled or needs_raw_observations(run)
+
+
+def normalizes_late(run: Run) -> bool:
+    """Whether rollouts stay raw until the statistics of their whole batch are known; see `Normalizer.include`."""
+    if run.forgets:
+        return True
+    if not (run.unit_invariant and (run.normalize_observations or run.normalize_rewards)):
+        return False
+    if needs_raw_observations(run) or run.explore == "counts":  # these add to normalized rewards
+        return False
+    return run.processes.is_scheduled or (run.processes.joint_batch and run.traits.prepare is not None)
+
+
+def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment, number: int = 0) -> Collector:
+    """Make one of a worker's collectors; `number` distinguishes them."""
+    run, network, envs = context.run, policy.network, env.copies * env.agents
+    act, value = policy.flat.make_acting_functions()
+    if run.explore == "ucb" and not isinstance(network, TorchFree):  # the ensemble's members, too
+        from slipstream.nets.acting import make_torch_forward
+
+        act = make_torch_forward(network, whole=True)[0]
+    key = (context.index, context.incarnation, *((number,) if number else ()))
+    deferred = run.has_replay or needs_raw_observations(run)  # the learner normalizes
+    sampler = make_sampler(run, network, env.head, envs)
+    selector = policy.exploration.selector(sampler, run.algo.rollout_steps, envs, deferred)
+    return Collector(
+        env,
+        run.algo.rollout_steps,
+        act=act,
+        value=value,
+        selector=selector,
+        rng=np.random.Generator(np.random.PCG64(derive_seeds(run, Role.ACTIONS, *key))),
+        state_size=network.state_size,
+        normalizer=policy.normalizer,
+        row=context.row,
+        behaviour=keeps_behaviour(run),
+        reward_scale=1.0 if normalizes_late(run) else run.reward_scale,
+        raw=deferred or normalizes_late(run),
+        forgets=run.forgets,
+        spans=context.spans,
+        numbers=context.numbers,
+        warn=lambda text: context.log("warning", text),
+        log_prob=network.distribution.log_prob if isinstance(network, Compiled) else None,
+    )

@@ -1,0 +1,112 @@
+"""Converts between a run and the contents of a policy file."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from slipstream.assembly.environment import describe_critics
+from slipstream.assembly.user_objects import locate_callables, resolve_environment
+from slipstream.config import arguments
+from slipstream.config.files import run_from_dict, run_to_dict
+from slipstream.config.registry import find_algorithm, list_built_in_names, shorten_name
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.source_files import drop_folder
+from slipstream.config.values import Json
+from slipstream.envs import factories, registry
+from slipstream.envs.core import registrations
+from slipstream.envs.families.multi_agent import pettingzoo_envs
+from slipstream.errors import ConfigError
+from slipstream.nets.pieces import Piece
+from slipstream.nets.policy_file import LEFT_OUT, OPTIONS, PolicyFile
+from slipstream.rollout import Array
+
+# Names that only select an environment of an installed library; any other with a colon may import a module.
+REGISTERED = re.compile(
+    rf"[^:]*|(openspiel|envpool|gymnax|jaxmarl):[^:]*|pettingzoo:({'|'.join(pettingzoo_envs.FAMILIES)})/\w+_v\d+"
+)
+
+
+def collect_policy_contents(
+    run: Run, objects: UserObjects, pieces: list[Piece], weights: Array, moments: Array
+) -> PolicyFile:
+    """The policy of a run, without its description and its counts."""
+    config = run_to_dict(run)
+    options = {name: config[name] for name in OPTIONS} | _find_equivalent_algorithm(run)
+    custom = run.net.torso if not run.net.torso.isalnum() else ""
+    options["net"]["torso"] = "auto" if custom else run.net.torso
+    for (section, name), default in LEFT_OUT.items():
+        options[section][name] = default
+    if objects.torso is not None:
+        custom = locate_callables(objects)["torso"]["defined"]
+    stored = objects.env is None and not any(isinstance(v, arguments.External) for v in run.env_kwargs.values())
+    return PolicyFile(
+        options,
+        weights={piece.name: piece.view_in(weights).copy() for piece in pieces},
+        moments=moments.copy(),
+        env=drop_folder(run.env).rpartition("/")[2] if registry.is_python(run.env) and ":" in run.env else run.env,
+        env_kwargs=config["env_kwargs"] if stored else None,
+        custom_torso=custom,
+    )
+
+
+def _find_equivalent_algorithm(run: Run) -> Json:
+    """Find the built-in algorithm with the same network and the same way of acting as a custom one."""
+    if run.algorithm in list_built_in_names("algorithm"):
+        return {}
+    if run.is_search:
+        return {"algorithm": "cmaes", "algo": {}}
+    algo: Json = {"gamma": run.algo.gamma}
+    if (critics := describe_critics(run)) is not None:
+        if critics.support:
+            shape = {"critic_hidden": list(critics.hidden or run.net.hidden), "atoms": critics.quantiles}
+            return {"algorithm": "xqc", "algo": algo | shape | {"critics": critics.count, "support": critics.support}}
+        algo |= {"critics": critics.count, "layer_norm": critics.layer_norm}
+        if critics.noise is not None:
+            return {"algorithm": "td3", "algo": algo | {"noise": critics.noise}}
+        return {"algorithm": "tqc", "algo": algo | {"quantiles": critics.quantiles, "dropped": 0}}
+    if find_algorithm(run.algorithm).by_value:
+        return {
+            "algorithm": "dqn",
+            "algo": algo | {"dueling": run.dueling, "quantiles": vars(run.algo).get("quantiles", 0)},
+        }
+    return {"algorithm": "a3c", "algo": algo}
+
+
+class NotIncluded:
+    """A placeholder for an environment that a policy file names but cannot make."""
+
+    def __init__(self, path: Path, name: str) -> None:
+        self.path, self.__name__ = path, name
+
+    def __call__(self, **_: object) -> Any:
+        raise ConfigError(
+            f"{self.path} was trained on {self.__name__!r}, and a policy file runs no code that it names; give the "
+            "environment as env= in Python, or with --env"
+        )
+
+
+def restore_run(file: PolicyFile, path: Path, env: object, torso: Callable[..., Any] | None) -> tuple[Run, UserObjects]:
+    """The options and objects with which a file's policy acts; `env` and `torso` are the user's.
+
+    Raises:
+        ConfigError: it needs a torso, or its options are not valid.
+    """
+    if file.custom_torso and torso is None:
+        raise ConfigError(f"{path} has the custom torso {file.custom_torso!r}; give it as torso= in Python")
+    name = str(file.env)
+    by_name = file.env_kwargs is not None and REGISTERED.fullmatch(name) and not factories.is_file(name)
+    options = {**file.options, "env": name if by_name else shorten_name(name.replace(":", ".")), "workers": 1}
+    try:
+        run = run_from_dict(options | ({"env_kwargs": file.env_kwargs} if by_name else {}))
+    except ConfigError as e:
+        raise ConfigError(f"{path}: {e}") from None
+    given = registry.find(env) if isinstance(env, str) else resolve_environment(env, borrow=bool(run.exclusive))
+    if given is not None and given != run.env:  # the arguments were those of the other environment
+        run = replace(run, env_kwargs={})
+    return run, UserObjects(
+        given or (None if by_name else NotIncluded(path, name)), torso, registrations.list_user_registrations()
+    )

@@ -1,0 +1,45 @@
+"""A worker's own copy of the policy: its network, the weights pulled last, and the statistics it normalizes by."""
+
+from __future__ import annotations
+
+from slipstream.assembly.environment import Described
+from slipstream.assembly.exploration import make_exploration
+from slipstream.assembly.features import list_features
+from slipstream.assembly.network import AnyNetwork, magnet_update, make_flat_network, target_update
+from slipstream.assembly.normalization import make_normalizer
+from slipstream.config.run import Run, UserObjects
+from slipstream.store.layout import Snapshot
+
+
+class PolicyCopy:
+    """A process's copy of the policy. A pull fills `snapshot.weights`, on which `network` computes."""
+
+    def __init__(self, run: Run, objects: UserObjects, env: Described, learns: bool) -> None:
+        """If it `learns`, the copy also has gradients, and the algorithm's target network."""
+        self.flat = make_flat_network(run, objects, env, learns)
+        self.network = self.flat.network
+        self.pieces = self.flat.pieces
+        self.gradient = self.flat.gradient
+        self.normalizer = make_normalizer(run, env)
+        self.exploration = make_exploration(run, env)
+
+        self.target: AnyNetwork | None = None
+        self.magnets: tuple[AnyNetwork, ...] = ()  # for `prepare`, where the loss gets a target
+        followed = None
+        if learns and target_update(run) is not None:
+            follower = make_flat_network(run, objects, env, learns)
+            followed = follower.weights
+            if magnet_update(run) is None:
+                self.target = follower.network
+            else:
+                self.magnets = (follower.network,)
+        self.snapshot = Snapshot(self.flat.weights, self.normalizer.size + self.exploration.size, followed)
+
+        self.trainable = len(self.gradient)  # the weights from this offset on are frozen
+        for feature in list_features(run):
+            self.trainable = feature.count_trainable_weights(self.pieces) or self.trainable
+
+    def use_statistics(self) -> None:
+        """Normalize and explore with the statistics that were pulled with the weights."""
+        self.normalizer.use(self.snapshot.moments)
+        self.exploration.use(self.snapshot.moments[self.normalizer.size :])

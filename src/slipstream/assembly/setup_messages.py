@@ -1,0 +1,84 @@
+"""What the user is told at the start of a run about its environment, its network and its options."""
+
+from __future__ import annotations
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.assembly import compute_path
+from slipstream.assembly.features import Setup
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs import registry
+from slipstream.envs.core import module_state
+from slipstream.envs.core.native_vector import UNDECLARED_MODE, FirstOfBatch, Native
+from slipstream.envs.core.spaces import is_image, list_leaves
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.description import Description
+from slipstream.errors import format_one_line
+from slipstream.nets.kernels.definitions import find_edited_update_path
+from slipstream.nets.kernels.library import Library
+from slipstream.rollout import Environment
+
+
+def add_module_messages(run: Run, setup: Setup) -> None:
+    """Say which settings of the environment's modules the workers share with the user's program."""
+    state = setup.objects.module_state
+    taken, left = module_state.apply(state)
+    if taken:
+        names = format_one_line(", ".join(taken))
+        setup.messages.append(f"the workers take {names} from this program; only env_kwargs are stored with the run")
+    if left:
+        setup.warnings.append(
+            f"{format_one_line(', '.join(left))}: this program has another value than the workers, where the module's "
+            "own code sets it; if it is a setting, pass it in env_kwargs"
+        )
+    if run.backend == "process" and state and state.edited:
+        setup.warnings.append(
+            f"{', '.join(state.edited)}: the file has changed since this program imported it. Workers train the new "
+            "code, and this program evaluates the old; reload the module, or restart the program"
+        )
+
+
+def list_environment_warnings(run: Run, objects: UserObjects, env: Environment) -> list[str]:
+    """List what a vectorized or multi-agent environment does not support or declare."""
+    warnings = []
+    if run.stagger and not isinstance(env, Copies):
+        warnings.append(f"stagger: {run.stagger} changes nothing, as the environment is vectorized or multi-agent")
+    if isinstance(env, FirstOfBatch):
+        env = env.batch
+    if isinstance(env, Native) and not env.declares_mode and registry.find_family(objects.env or run.env).wraps:
+        warnings.append(UNDECLARED_MODE)
+    return warnings
+
+
+def describe_unusual_compute_path(run: Run, path: Library | str) -> list[str]:
+    """Say what computes the run, if code has been edited or the machine has no kernels."""
+    lines = []
+    if compute_path.is_modified(run):
+        lines.append(compute_path.describe_compute_path(path))
+    elif run.kernels and compute_path.get_kernels(run) is None:
+        lines.append(f"this run is slower than it could be: {compute_path.describe_compute_path(path)}")
+    if isinstance(path, Library) and (file := find_edited_update_path()):
+        lines.append(f"every update is made in Python, as {file} has been edited")
+    return lines
+
+
+def describe_scaling(run: Run, env: Description) -> list[str]:
+    """Describe how observations are scaled for the network, if they are."""
+    if env.images_apart:
+        return ["images among the observations go through convolutions, the rest through an MLP"]
+    if env.dtype == np.uint8:
+        return [f"observations {tuple(env.shape)} are bytes: the network sees them divided by 255"]
+    space = env.observation_space
+    if env.team is None and isinstance(space, spaces.Dict | spaces.Tuple) and any(map(is_image, list_leaves(space))):
+        return ["images among the observations are divided by 255, and joined to the rest as numbers"]
+    if run.normalize_observations and not run.unit_invariant:  # else the derived configuration says so
+        return ["observations are normalized by their running mean and deviation"]
+    return []
+
+
+def describe_shortened_episodes(run: Run) -> list[str]:
+    """Explain that training returns do not cover whole episodes, if that is so."""
+    if not run.time_limit:
+        return []
+    return [f"returns and successes are of episodes cut off after {run.time_limit} steps; evaluations play whole ones"]

@@ -1,0 +1,109 @@
+"""The network of a run as a torch module, with its initial weights."""
+
+from __future__ import annotations
+
+import threading
+
+import numpy as np
+import torch
+
+from slipstream.assembly.architecture import (
+    derive_weights_seed,
+    is_value_based,
+    make_relative_goals,
+    resolve_architecture,
+)
+from slipstream.assembly.compute_path import get_kernels
+from slipstream.assembly.environment import Described, describe_critics
+from slipstream.assembly.tables import locate_network_tables
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs.description import Description, describe
+from slipstream.nets import compiled_lstm
+from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets.cores import LSTM, Accelerator
+from slipstream.nets.kernels.definitions import find_edited_file
+from slipstream.nets.multi_policy import MultiPolicy, Network
+from slipstream.nets.policy import Policy, initialize
+from slipstream.nets.small.module import SmallPolicy
+from slipstream.nets.torsos.joined import remember_background
+from slipstream.nets.torsos.mlp.module import MLP
+from slipstream.nets.torsos.module import TorsoModule
+from slipstream.rollout import Array
+
+GENERATOR = threading.RLock()  # torch has one for all threads
+
+
+def make_network(run: Run, objects: UserObjects, source: Described, only_base: bool = False) -> Network:
+    """The run's network, with the weights every run of this seed begins with; or the networks of its agents.
+
+    `only_base`: without the small policy of a search.
+    """
+    with GENERATOR, torch.random.fork_rng(devices=[]):  # a torso of the user's draws from it
+        return _build_seeded_network(run, objects, describe(source), run.is_search and not only_base)
+
+
+def _build_seeded_network(run: Run, objects: UserObjects, env: Description, is_small: bool) -> Network:
+    seed, net = derive_weights_seed(run), resolve_architecture(run, env)
+    torch.default_generator.manual_seed(seed)  # `torch.manual_seed` would seed the devices too
+    parts = env.groups
+    quantiles = getattr(run.algo, "quantiles", 0) if is_value_based(run) else 0
+    critics = describe_critics(run)
+    kinds = env.encoder.parts if env.team is None else None
+    each: dict[str, Policy] = {}
+    for part in parts:
+        if is_small:
+            each[part.name] = SmallPolicy(part.shape, part.head, net, objects.torso, locate_network_tables(run, env))
+        elif critics is None:
+            each[part.name] = Policy(
+                part.shape,
+                part.head,
+                net,
+                torso=objects.torso,
+                own=part.own,
+                quantiles=quantiles,
+                parts=kinds,
+                explore=run.explore,
+                tables=locate_network_tables(run, env),
+            )
+        else:
+            each[part.name] = ActorCritic(
+                part.shape, part.head, net, critics=critics, torso=objects.torso, parts=kinds, explore=run.explore
+            )
+    for i, one in enumerate(each.values()):
+        initialize(one, seed + i)
+        one.set_training_mode(False)
+        for core in one.modules() if net.fast_lstm and not find_edited_file() else ():
+            if isinstance(core, LSTM):
+                core.accelerator = _choose_accelerator(run)
+        if net.relative_goals:
+            for torso in (one.torso, one.value_torso or one.torso):
+                torso.relative = make_relative_goals(env, isinstance(torso, MLP))
+    return MultiPolicy(each, env.shape, env.head) if len(each) > 1 else each[parts[0].name]
+
+
+def _choose_accelerator(run: Run) -> Accelerator | None:
+    if run.autograd:
+        return compiled_lstm.run_lstm if get_kernels(run) else None
+    from slipstream.compat import lstm_backprop
+
+    return lstm_backprop.run_lstm
+
+
+def has_torso(policy: Network, *kinds: type) -> bool:
+    """Whether any of the networks has a torso of these classes."""
+    each = policy.each if isinstance(policy, MultiPolicy) else [policy]
+    return any(isinstance(one.torso, kinds) for one in each)
+
+
+def has_dense_torso(policy: Network) -> bool:
+    """Whether any of the networks has a built-in torso that `is_dense`."""
+    each = policy.each if isinstance(policy, MultiPolicy) else [policy]
+    return any(isinstance(one.torso, TorsoModule) and one.torso.is_dense for one in each)
+
+
+def show_first(policy: Network, obs: Array) -> None:
+    """Set the CNNs' backgrounds from the first observations of an episode."""
+    each = policy.each if isinstance(policy, MultiPolicy) else [policy]
+    for one, mine in zip(each, policy.networks(obs[None]), strict=True):
+        seen = policy.select_features(one, obs[mine]) if isinstance(policy, MultiPolicy) else obs
+        remember_background(one, torch.from_numpy(np.ascontiguousarray(seen)))

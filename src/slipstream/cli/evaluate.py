@@ -1,0 +1,145 @@
+"""`slipstream eval`."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field, replace
+
+from slipstream.cli.json_output import put
+from slipstream.cli.parsing import parse_options
+from slipstream.config.argument_types import Mapping, RunPath
+from slipstream.evaluation import traffic_baselines
+from slipstream.evaluation.comparison import Comparison
+from slipstream.evaluation.estimate import describe_interval, describe_seed
+from slipstream.evaluation.evaluate import evaluate
+from slipstream.evaluation.result import Evaluation, keep_evaluation
+from slipstream.watch.digits import format_figure
+from slipstream.watch.intervals import Interval
+
+MAX_SHOWN_INFOS = 20
+
+
+@dataclass(frozen=True)
+class Eval:
+    """Evaluate a run's latest policy, or your own controller, in fresh environments."""
+
+    run: RunPath
+    """A run directory, a checkpoint in it, a policy file, or a controller as `file.py:NAME`, which needs --env."""
+    episodes: int | None = None
+    """Number of episodes; default: 100, or 5 for traffic."""
+    sample: bool = False
+    """Sample actions instead of taking the deterministic action."""
+    deterministic: bool = False
+    """Take the deterministic action, also where the policy samples by default."""
+    copies: int | None = None
+    """Parallel environments; default: 16, but no more simulators than training had."""
+    seed: int | None = None
+    """Seed of the episodes; default: the run's."""
+    env: str | None = None
+    """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
+    env_kwargs: Mapping = field(default_factory=dict)
+    """Environment arguments that override the run's, such as test data."""
+    save: str | None = None
+    """Save every step to this .csv or .npz file; `--init` and `--replay.demonstrations` read both."""
+    baselines: bool = False
+    """Also play the same episodes at random and with constant actions; in traffic, with SUMO's controllers."""
+    against: str | None = None
+    """A controller, run or policy file that plays the same episodes, for a paired comparison."""
+    json: bool = False
+    """Print one JSON object."""
+
+
+def run_command(arguments: list[str]) -> int:
+    """Evaluate, print, and leave the result for the run's report."""
+    asked = parse_options(Eval, arguments, "slipstream eval")
+    evaluation = evaluate(
+        asked.run,
+        asked.episodes,
+        deterministic=False if asked.sample else asked.deterministic or None,
+        copies=asked.copies,
+        seed=asked.seed,
+        env=asked.env,
+        save=asked.save,
+        env_kwargs=asked.env_kwargs,
+        baselines=asked.baselines,
+        against=asked.against,
+    )
+    if not asked.env_kwargs:  # the report shows it as the run's own
+        keep_evaluation(asked.run, evaluation)
+    if asked.json:
+        put(evaluation.to_dict())
+    else:
+        parts = [_format_returns(evaluation), _format_info(evaluation), _format_comparisons(evaluation)]
+        print("\n\n".join("\n".join(lines) for lines in parts if lines))
+    return 0
+
+
+def _format_returns(e: Evaluation) -> list[str]:
+    how = "deterministic actions" if e.deterministic else "sampled actions"
+    player = f"{how}, checkpoint {e.checkpoint} ({e.steps:,} steps)" if e.checkpoint else f"controller {e.run}"
+    spread = {"mean": e.mean, "std": e.std, "min": e.minimum, "max": e.maximum}
+    lines = [f"{e.episodes} episodes, {player}"]
+    if e.env_kwargs:
+        lines.append("env     " + ", ".join(f"{name}={value}" for name, value in e.env_kwargs.items()))
+    lines.append("return  " + "  ".join(f"{name} {format_figure(value, 2)}" for name, value in spread.items()))
+    if interval := describe_interval(e.low, e.high):
+        if e.catastrophe is not None:
+            interval += f", which allows for rare returns as low as {format_figure(e.catastrophe)}"
+        lines.append(f"mean    {interval}")
+    lines += [
+        f"IQM     {format_figure(e.iqm, 2)}  (95 % bootstrap interval {format_figure(e.iqm_low, 2)} "
+        f"to {format_figure(e.iqm_high, 2)})",
+        f"length  mean {e.length:.1f}",
+    ]
+    if e.worst_seed is not None and e.counted > 1:
+        lines.append(f"worst   {format_figure(e.minimum, 2)}{describe_seed(e.worst_seed)}")
+    if e.successes is not None:
+        lines.append(f"success {100 * e.successes.fraction:.1f} % of episodes: {e.successes}")
+    if e.failures is not None and e.failures.count:
+        lines.append(f"failed  {e.failures}, first with {e.first_error}")
+    lines += [f"of {name}  mean return {format_figure(mean, 2)}" for name, mean in e.agents.items()]
+    if e.cut:
+        lines.append(f"{e.cut} episodes were truncated at the step limit and count with their return so far")
+    return lines
+
+
+def _format_info(e: Evaluation) -> list[str]:
+    rows = {}
+    for name in list(e.info_ranges)[:MAX_SHOWN_INFOS]:
+        rows[name] = e.info_ranges[name]
+        if e.against is not None and name in e.against_info_ranges:
+            rows[f"{name}, of {e.against.name}"] = e.against_info_ranges[name]
+    lines = [
+        f"info {name:<{max(map(len, rows))}}  "
+        + "  ".join(f"{key} {format_figure(value, 2)}" for key, value in row.items())
+        for name, row in rows.items()
+    ]
+    if len(e.info_ranges) > MAX_SHOWN_INFOS:
+        lines.append("--json has the other numbers of info")
+    return lines
+
+
+def _format_comparisons(e: Evaluation) -> list[str]:
+    lines = [] if e.against is None else [str(e.against)]
+    lines += [_format_info_difference(name, row) for name, row in list(e.against_infos.items())[:MAX_SHOWN_INFOS]]
+    if any("delay" in figures for figures in e.baselines.values()):
+        return [*lines, traffic_baselines.format_table(e.baselines)]
+    return lines + [_format_baseline(name, row, e.counted) for name, row in e.baselines.items()]
+
+
+def _format_info_difference(name: str, row: dict[str, float | None]) -> str:
+    mean, other, difference = (format_figure(row[key] or 0.0, 2) for key in ("mean", "other_mean", "difference"))
+    interval = describe_interval(row["low"], row["high"]) or "no interval"
+    return f"  info {name}, mean of an episode: {mean} against {other}, difference {difference}, {interval}"
+
+
+def _format_baseline(name: str, row: dict[str, float], episodes: int) -> str:
+    if "mean" not in row:
+        return f"{name}: the environment failed in all {row['failures']:.0f} episodes"
+    difference = Interval(row["difference"], row.get("low", -math.inf), row.get("high", math.inf))
+    comparison = Comparison.from_interval(name, row["mean"], episodes, difference)
+    comparison = replace(comparison, paired="unpaired" not in row, failures=int(row.get("failures", 0)))
+    if "withheld" in row:
+        comparison = comparison.withhold("episodes have failed or were all the same")
+    cut = f"; its episodes were cut at {row['cut_at']:,} steps" if "cut_at" in row else ""
+    return f"{comparison}{cut}"

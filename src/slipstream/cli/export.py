@@ -1,0 +1,57 @@
+"""`slipstream export`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Literal
+
+from slipstream.cli.json_output import put
+from slipstream.cli.parsing import parse_options
+from slipstream.config.argument_types import RunPath
+from slipstream.exporting.export import TOLERANCE, export
+
+if TYPE_CHECKING:
+    pass
+
+
+@dataclass(frozen=True)
+class ExportArguments:
+    """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original."""
+
+    run: RunPath
+    """A run directory, a checkpoint in it, or a policy file."""
+    format: Literal["onnx", "torchscript", "torch.export", "numpy", "c", "policy"] | None = None
+    """File format; default: by the suffix of --out, or else onnx. numpy and c take no convolutions;
+    policy is the file that Slipstream itself loads."""
+    out: str | None = None
+    """The file; default: exports/<env>-step<steps> with the format's suffix in the run directory."""
+    tolerance: float = TOLERANCE
+    """Largest difference from the original on 1,000 observations, relative to numbers above 1."""
+    env: str | None = None
+    """The environment's factory, `module:name` or `file.py:name`, for a run trained with a callable."""
+    opset: int | None = None
+    """The ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter."""
+    json: bool = False
+    """Print one JSON object."""
+
+
+def run_command(arguments: list[str]) -> int:
+    """Run `slipstream export`, and return the exit code."""
+    a = parse_options(ExportArguments, arguments, "slipstream export")
+    e = export(a.run, a.format, out=a.out, tolerance=a.tolerance, env=a.env, opset=a.opset)
+    if a.json:
+        put(e.to_dict())
+        return 0
+    print(f"{e.file}: {e.bytes / 1024:,.0f} KiB, {e.format}, checkpoint {e.checkpoint} ({e.steps:,} steps)")
+    if e.format == "policy":
+        return 0
+    for file, agents in e.files.items():
+        print(f"  {file} is for {', '.join(agents[:8])}{', ...' if len(agents) > 8 else ''}")
+    for i in e.inputs:
+        print(f"  takes  {i['name']:<12} {i['dtype']} {['rows', *i['shape']]}".replace("'", ""))
+    print(f"  gives  {', '.join(e.outputs)}")
+    print(
+        f"as the original on {e.observations:,} observations of {e.episodes} episodes: largest difference "
+        f"{e.difference:.2g}, tolerance {e.tolerance:g}"
+    )
+    return 0

@@ -1,0 +1,147 @@
+"""`slipstream train` and `slipstream resume`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from slipstream.cli.json_output import put
+from slipstream.cli.train_options import (
+    expand_alias,
+    move_subject_to_front,
+    parse,
+    parse_train_arguments,
+    select_options,
+    split_env_argument,
+)
+from slipstream.config.files import load_config
+from slipstream.config.run import EXTERNAL
+from slipstream.config.values import Json
+from slipstream.errors import ConfigError, quote_shell_word
+from slipstream.processes.launcher import Launcher
+from slipstream.watch.digits import format_figure
+
+RESUME = """usage: slipstream resume RUN [options]
+
+Continue a run from its newest intact checkpoint, with its own options. Options given here replace them:
+
+  slipstream resume RUN --total-steps 2_000_000    with a larger budget
+  slipstream resume RUN --workers 4                with other workers
+  slipstream resume RUN --env-kwargs '{level: 2}'  in a changed environment; --env FILE.py:NAME names another
+
+All options are those of `slipstream train`; `slipstream resume RUN --help all` lists them with the run's values.
+The spaces, the algorithm, the network and whatever else the weights were trained with stay as they are.
+"""
+
+
+def train_command(arguments: list[str], launcher: Launcher | None) -> int:
+    from slipstream.training.train import train
+
+    asked = parse_train_arguments(arguments)
+    parsed, show = asked.parsed, "json" if asked.parsed.json else asked.parsed.show
+    result = train(
+        asked.env,
+        preset=asked.preset,
+        run=parsed.run,
+        show=show,
+        launcher=launcher,
+        notify=parsed.notify,
+        resume=parsed.resume,
+        **asked.settings,
+    )
+    return print_result(result, parsed.json, show != "none")
+
+
+def resume_command(arguments: list[str], launcher: Launcher | None) -> int:
+    from slipstream.tools.report.run_files import is_run, suggest_run
+    from slipstream.training.train import resume
+
+    if {"-h", "--help"} & set(arguments) and arguments[0].startswith("-"):
+        print(RESUME, end="")
+        return 0
+    env, arguments = split_env_argument([expand_alias(argument) for argument in arguments])
+    arguments = move_subject_to_front(
+        arguments, "resume: which run? For example: slipstream resume runs/CartPole-v1-a3c-…"
+    )
+    directory = Path(arguments[0])
+    if not is_run(directory):
+        raise ConfigError(f"{directory}: no run there{suggest_run(directory)}")
+    old = load_config(directory / "config.yaml")
+    parsed = parse(old, [old.env, *arguments[1:]], "slipstream resume RUN")
+    changed = {"env": env, "config": parsed.config, **select_options(arguments, parsed)}
+    show = "json" if parsed.json else parsed.show
+    result = resume(directory, show=show, launcher=launcher, notify=parsed.notify, **changed)
+    return print_result(result, parsed.json, show != "none")
+
+
+def print_result(result: Any, as_json: bool, verdict_shown: bool = True) -> int:
+    s = result.summary
+    code = int(not s["steps"] and s["steps_asked"] > 0)  # the time ran out before the first step
+    if as_json:
+        put(s)
+        return code
+    if not verdict_shown and result.verdict is not None:
+        print(result.verdict)
+    if "policy_steps" in s:
+        _print_budget_figures(s)
+    else:
+        _print_run_figures(s)
+    if "policy" in s:
+        print(f"policy: {s['policy']}")
+    d = s["run"]
+    again = f"  slipstream replay {quote_shell_word(d)}\n" if (Path(d) / "schedule.bin").exists() else ""
+    use = "serve" if s["env"] == EXTERNAL else "eval"
+    print(
+        f"\nrun: {d}\nnext:\n  slipstream {use} {quote_shell_word(d)}\n{again}  tensorboard --logdir "
+        f"{quote_shell_word(d)}"
+    )
+    return code
+
+
+def _print_budget_figures(s: Json) -> None:
+    attempts = len(s["attempts"])
+    print(
+        f"\n{s['steps']:,} steps of {attempts} {'attempt' if attempts == 1 else 'attempts'} in {s['seconds']:.1f} s: "
+        f"{s['steps_per_second']:,.0f} steps/s; the delivered policy has had {s['policy_steps']:,} steps"
+    )
+    if s["solved_at"] is not None:
+        print(f"solved: mean return {format_figure(s['mean_return'])} at step {s['solved_at']:,} of its attempt")
+
+
+def _print_run_figures(s: Json) -> None:
+    units = "episodes" if s.get("search") else "rollouts"
+    over = f" ({s['steps'] - s['steps_asked']:,} over the budget: {units} are finished)"
+    print(
+        f"\n{s['steps']:,} steps{over if s['steps'] > s['steps_asked'] else ''}, {s['updates']:,} updates in "
+        f"{s['seconds']:.1f} s: {s['steps_per_second']:,.0f} steps/s; peak memory {s['peak_memory_mib']:.0f} MiB"
+    )
+    if s["solved_at"] is not None:
+        after = s["seconds_to_solved"]  # None: solved before the resume
+        print(
+            f"solved: mean return {format_figure(s['mean_return'])} over {s['episodes_in_mean']} episodes at step "
+            f"{s['solved_at']:,}{'' if after is None else f', {after:.1f} s after the start'}"
+        )
+    elif s["episodes"]:
+        print(f"mean return of the last {s['episodes_in_mean']} episodes: {format_figure(s['mean_return'])}")
+    else:
+        print("no episode has ended yet")
+    lapped = s.get("reads_overlapped_share")
+    torn = "" if lapped is None else f"; at most {100 * lapped:.2f} % of reads were torn (hogwild)"
+    if s.get("search"):
+        print(f"the workers waited for episodes {100 * s['wait_share']:.0f} % of the time")
+    elif "policy_lag_mean" in s:
+        print(
+            f"policy lag: mean {s['policy_lag_mean']:.2f}, at most {s['policy_lag_max']} updates; "
+            f"{s['rollouts_dropped']} rollouts dropped; "
+            f"learner idle {100 * s['phases']['learner_idle'] / s['seconds']:.0f} % of the time"
+        )
+        if "inference_batch_mean" in s:
+            print(
+                f"inference server: {s['inference_batch_mean']:.1f} observations a forward pass; "
+                f"idle {100 * (1 - s['inference_busy_share']):.0f} % of the time"
+            )
+    else:
+        print(
+            f"staleness: mean {s['staleness_mean']:.2f}, 99 % within {s['staleness_p99']:.0f}; waiting "
+            f"{100 * s['wait_share']:.1f} % of the workers' time{torn}"
+        )

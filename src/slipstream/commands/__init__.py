@@ -1,1 +1,0 @@
-"""The command line: one file or folder for each command. No command imports another."""

@@ -1,0 +1,38 @@
+"""Types of options that say how the command line reads them, and how its help names them."""
+
+import json
+from typing import Annotated, Any
+
+import tyro
+
+from slipstream.config.arguments import to_stored_form
+from slipstream.config.yaml_files import parse_yaml
+from slipstream.errors import ConfigError
+
+RunPath = Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="RUN")]
+EnvName = Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="ENV")]
+OptionalEnvName = Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="[ENV]")]
+
+
+def parse_yaml_option(kind: type, asked: str) -> Any:
+    """Parse an option written in YAML as a value of `kind`; `asked` describes the expected form."""
+
+    def parse(texts: list[str]) -> Any:
+        try:
+            value = parse_yaml(texts[0], asked)
+        except ConfigError as e:
+            raise ValueError(str(e)) from None
+        if not isinstance(value, kind):
+            raise ValueError(asked)
+        return value
+
+    return tyro.constructors.PrimitiveConstructorSpec(
+        nargs=1,
+        metavar="YAML",
+        instance_from_str=parse,
+        is_instance=lambda x: isinstance(x, kind),
+        str_from_instance=lambda x: [json.dumps(to_stored_form(x) if isinstance(x, dict) else x)],
+    )
+
+
+Mapping = Annotated[dict[str, Any], parse_yaml_option(dict, "a YAML mapping is needed, such as '{gravity: -5.0}'")]

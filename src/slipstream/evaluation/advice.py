@@ -1,0 +1,108 @@
+"""The next step that a verdict recommends. The first concern that applies decides."""
+
+from __future__ import annotations
+
+from slipstream.config.run import EXTERNAL
+from slipstream.errors import quote_shell_word
+from slipstream.evaluation.comparison import TOLERATED_FAILURES
+from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.verdict import Verdict
+from slipstream.policies.policy import exists_once
+from slipstream.watch.digits import format_figure
+
+
+def advise(finished: FinishedRun, verdict: Verdict) -> str:
+    """Return one or two sentences that follow from the figures of the verdict."""
+    if finished.run.env == EXTERNAL and not verdict.delivers_clone:
+        return "A larger total_steps continues the run."
+    return _warn(finished, verdict) or _judge_target(finished, verdict) or _recommend(finished, verdict)
+
+
+def _warn(finished: FinishedRun, verdict: Verdict) -> str:
+    """Give the reason not to use the policy as it is, if there is one."""
+    if verdict.first_error and (verdict.failures is None or verdict.failures.fraction > TOLERATED_FAILURES):
+        return "Do not use this policy yet. Mend the cause of the error, or let the environment end with a penalty."
+    if (better := verdict.better_checkpoint) is not None:
+        path = quote_shell_word(finished.directory / better.name)
+        return f"{better.name} is better ({format_figure(better.mean)}); `slipstream eval {path}` measures it."
+    if verdict.delivers_clone:
+        return f"RL has not improved on the clone. {_suggest_budget(finished)}."
+    if verdict.is_unchanged and finished.run.is_search and "race_seconds" not in finished.summary:
+        return f"No candidate has won its test against the initial policy. {_suggest_steps(finished)}."
+    if any(other.outcome == "worse" for other in verdict.comparisons):
+        return f"Do not use this policy yet. {_suggest_improvement(finished, verdict)}."
+    return ""
+
+
+def _judge_target(finished: FinishedRun, verdict: Verdict) -> str:
+    """Compare the target that training has met with the interval of fresh episodes."""
+    target = finished.run.target_return
+    if target is None or finished.summary.get("solved_at") is None or verdict.mean is None:
+        return ""
+    shown = format_figure(target)
+    if not verdict.fresh:
+        return f"Training has met its target of {shown}, which may be luck. {_suggest_evaluation(finished)}."
+    low = verdict.mean if verdict.is_one_episode else verdict.low
+    high = verdict.mean if verdict.is_one_episode else verdict.high
+    if low is not None and low >= target and _beats_rules(finished, verdict):
+        return f"It has reached its target of {shown}; {_suggest_export(finished)}."
+    if high is not None and high < target:
+        return f"The policy is below the target of {shown} that training met. {_suggest_steps(finished)}."
+    if low is None or low < target:
+        return f"These episodes do not confirm the target of {shown}. {_suggest_evaluation(finished)}."
+    return ""
+
+
+def _recommend(finished: FinishedRun, verdict: Verdict) -> str:
+    if verdict.is_one_episode:
+        return "Let the seed choose the episode, or give other data in --evaluate-env-kwargs."
+    if finished.rules and _beats_rules(finished, verdict) and verdict.fresh:
+        return f"{_suggest_improvement(finished, verdict)}; {_suggest_export(finished)}."
+    if verdict.trend == "improving":
+        return f"{_suggest_improvement(finished, verdict)}."
+    if verdict.trend == "falling" and not finished.run.evaluate_every:
+        return "A run with --evaluate-every keeps its best policy."
+    is_undecided = any(other.outcome != "better" for other in verdict.comparisons) or not verdict.comparisons
+    if not verdict.fresh or (is_undecided and not finished.rules):
+        return f"{_suggest_evaluation(finished)}."
+    if finished.rules:
+        return f"It has not been shown to beat your rule. {_suggest_budget(finished)}."
+    return f"{_suggest_budget(finished)}."
+
+
+def _beats_rules(finished: FinishedRun, verdict: Verdict) -> bool:
+    return set(finished.rules) <= {other.name for other in verdict.comparisons if other.outcome == "better"}
+
+
+def _suggest_improvement(finished: FinishedRun, verdict: Verdict) -> str:
+    """Suggest more steps only outside a race, as they would continue its champion alone."""
+    if verdict.trend == "improving" and "race_seconds" not in finished.summary:
+        return _suggest_steps(finished)
+    return _suggest_budget(finished)
+
+
+def _suggest_steps(finished: FinishedRun) -> str:
+    place = quote_shell_word(finished.directory)
+    return f"`slipstream resume {place} --total-steps {2 * finished.state['steps']}` trains it further"
+
+
+def _suggest_budget(finished: FinishedRun) -> str:
+    if seconds := finished.summary.get("race_seconds"):
+        place = quote_shell_word(finished.directory)
+        return f"`slipstream resume {place} --time-budget {seconds}s` continues the race, with further candidates"
+    run = finished.run
+    if run.population > 1 or run.limits.max_seconds or exists_once(run, finished.objects):  # it allows no race
+        return _suggest_steps(finished)
+    option = "A longer --time-budget" if "attempts" in finished.summary else "--time-budget 10m"
+    return f"{option} tries other configurations"
+
+
+def _suggest_evaluation(finished: FinishedRun) -> str:
+    option = "" if finished.run.init else " --baselines"
+    return f"`slipstream eval {quote_shell_word(finished.directory)}{option} --episodes 1000` measures it better"
+
+
+def _suggest_export(finished: FinishedRun) -> str:
+    has_parts = finished.env is not None and finished.env.team is None and finished.env.decoder.parts
+    option = " --format policy" if has_parts or finished.run.hierarchy.every else ""
+    return f"`slipstream export {quote_shell_word(finished.directory)}{option}` writes this policy to a file"

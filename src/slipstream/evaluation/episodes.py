@@ -1,0 +1,288 @@
+"""The loop that plays episodes in a batch of environments, and accounts for each of them.
+
+Evaluations, verdicts, videos, the checks of exports and cloning all use it, and add what they need as observers.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+from zlib import crc32
+
+import numpy as np
+
+from slipstream.config.values import Json
+from slipstream.envs.columns import Cell
+from slipstream.envs.core.failures import EnvFailures
+from slipstream.envs.families.multi_agent.rows import Agents
+from slipstream.errors import RunFailed, format_one_line
+from slipstream.evaluation.players import Player
+from slipstream.rollout import Array, Environment, Step
+
+ENDLESS = 2**62  # a number of episodes or steps that is never reached
+NOT_FINITE = "the return is NaN or infinite"
+
+
+class TracedStep(NamedTuple):
+    """One step in the environment's own spaces; `encoded` and `next_encoded` are as the network gets them."""
+
+    obs: object
+    action: object
+    reward: float
+    terminated: bool
+    truncated: bool
+    info: dict[str, Cell]
+    encoded: Array
+    next_encoded: Array
+
+
+@dataclass
+class PlayedEpisode:
+    """The record of one episode.
+
+    Attributes:
+        key: its number and its stream; equal for the episodes of two players that had the same seed.
+        origin: the number of episodes that its environment object had played for this player, and that object's index.
+        total: the return; that of all agents together, and in a game the first player's.
+        seed: the argument of `reset`; None in a vectorized environment.
+        error: what the environment has raised; the return is then unknown.
+        start, checksum: of the first observation, and of all observations and the return.
+        cut: it was truncated at the step limit.
+        looped: it did not terminate, and most of its observations repeated earlier ones.
+        success: what `info` reports, or NaN.
+        ranges: minimum, maximum, sum and count of each number in `info`.
+    """
+
+    key: tuple[int, int]
+    origin: tuple[int, int]
+    total: float = 0.0
+    length: int = 0
+    seed: int | None = None
+    error: str = ""
+    start: int | None = None
+    checksum: int = 0
+    cut: bool = False
+    looped: bool = False
+    success: float = math.nan
+    last_info: Json = field(default_factory=dict)
+    agents: dict[str, float] = field(default_factory=dict)
+    ranges: dict[str, tuple[float, float, float, int]] = field(default_factory=dict)
+    trace: list[TracedStep] = field(default_factory=list)
+
+
+class Observer:
+    """Follows the loop. These methods do nothing; an observer overrides what it needs."""
+
+    def see_state(self, loop: EpisodeLoop) -> None:
+        """Called with each batch of observations: after the reset, and after every step."""
+
+    def see_info(self, loop: EpisodeLoop, copy: int, info: Json) -> None:
+        """Called during a step, with the `info` of an open episode."""
+
+    def see_step(self, loop: EpisodeLoop, action: Array, step: Step) -> None:
+        """Called after a step, while the episodes that it has ended are still open."""
+
+
+class EpisodeLoop:
+    """Plays `quota[c]` episodes in each copy c. An episode that raises counts towards the quota.
+
+    Attributes:
+        open: the present episode of each copy that has not met its quota.
+        begun: whether each copy's observation is of its present episode; otherwise its next step is a reset.
+        limits: the steps after which each copy's episode is cut.
+        obs, mask, starts: the present observations and action masks, and the rows at which an episode starts.
+    """
+
+    def __init__(
+        self, player: Player, env: Environment, quota: Array, max_steps: int, observers: Sequence[Observer] = ()
+    ) -> None:
+        self.player = player
+        self.env: Any = env  # families differ in their attributes
+        self.quota = quota
+        self.observers = observers
+        self.open = {copy: PlayedEpisode((0, copy), (0, copy)) for copy in np.flatnonzero(quota).tolist()}
+        self.begun = np.ones(env.copies, bool)
+        self.limits = np.full(env.copies, max_steps)
+        self.totals = np.zeros(env.copies)
+        self.lengths = np.zeros(env.copies, int)
+        self._is_game = hasattr(env, "player")
+        self._raised: list[tuple[int, int, str]] = []  # copy, seed and error
+        self._failures: EnvFailures = vars(env).get("recent") or EnvFailures()
+        self._failures.listener = self._note_failure
+        if hasattr(env, "infos"):
+            listens = any(type(observer).see_info is not Observer.see_info for observer in observers)
+            env.infos.listener = self._pass_info if listens else None
+
+    def begin(self) -> list[PlayedEpisode]:
+        """Reset the batch, and return the episodes whose reset has raised."""
+        self.player.reset()
+        self.obs, self.mask = self.env.reset()
+        self.starts = np.ones(len(self.obs), bool)
+        failed = self._close_failed_episodes(())
+        self._show_state()
+        return failed
+
+    def choose(self) -> Array:
+        """Ask the player for the raw actions of all rows."""
+        return self.player.choose(self.obs, self.mask, np.repeat(self.begun, self.env.agents))
+
+    def advance(self, action: Array) -> list[PlayedEpisode]:
+        """Make one step, and return the episodes that it has ended."""
+        sign = 1 - 2 * self.env.player if self._is_game else 1
+        step = self.env.step(action)
+        self.begun[:] = True
+        ended = self._close_failed_episodes(step.failures)
+        if isinstance(self.env, Agents):
+            self.lengths = self.env.ages.max(1)
+        else:
+            self.totals += sign * step.reward * step.valid
+            self.lengths += step.valid
+        for observer in self.observers:
+            observer.see_step(self, action, step)
+        if not step.uneventful or (self.lengths >= self.limits).any():
+            ended += self._close_ended_episodes(step)
+            for row in np.flatnonzero(step.starts).tolist():
+                self.player.reset(row)
+        self.obs = step.obs
+        self.mask = step.mask
+        self.starts = step.starts
+        self._show_state()
+        return ended
+
+    def _show_state(self) -> None:
+        by_copy = self.obs.reshape(self.env.copies, -1)
+        for copy, episode in self.open.items():
+            if self.begun[copy]:
+                episode.checksum = crc32(by_copy[copy].tobytes(), episode.checksum)
+                if episode.start is None:
+                    episode.start = episode.checksum
+        for observer in self.observers:
+            observer.see_state(self)
+
+    def _pass_info(self, copy: int, info: Json) -> None:
+        if copy in self.open:
+            for observer in self.observers:
+                observer.see_info(self, copy, info)
+
+    def _note_failure(self, copy: int, seed: int, error: Exception) -> None:
+        self._raised.append((copy, seed, format_one_line(f"{type(error).__name__}: {error}")))
+
+    def _close_failed_episodes(self, failures: Sequence[str]) -> list[PlayedEpisode]:
+        """Close the episodes whose environments have raised. The batch has already begun the next ones."""
+        raised: list[tuple[int, int | None, str]] = [*self._raised]
+        self._raised.clear()
+        if failures and not raised and self.open:
+            # A vectorized environment is recreated as a whole, and does not say which of its episodes has raised.
+            raised.append((min(self.open), None, format_one_line(failures[0].strip().splitlines()[-1])))
+            self._failures.forget()
+            self._restart_episodes(keep=min(self.open))
+        failed = []
+        for copy, seed, error in raised:
+            if copy in self.open:
+                episode = self._close_episode(copy)
+                episode.seed = seed
+                episode.error = error
+                failed.append(episode)
+            self.totals[copy] = self.lengths[copy] = 0
+        return failed
+
+    def _restart_episodes(self, keep: int | None = None) -> None:
+        """Begin the open episodes again, where the batch can only reset all of its copies."""
+        for copy, episode in self.open.items():
+            if copy != keep:
+                self.open[copy] = PlayedEpisode(episode.key, episode.origin)
+                self.totals[copy] = self.lengths[copy] = 0
+
+    def _close_ended_episodes(self, step: Step) -> list[PlayedEpisode]:
+        if isinstance(self.env, Agents):
+            is_over = self.env.ended.copy()
+        elif step.lost is not None:  # a lost life ends no game
+            is_over = (step.terminated | step.truncated) & ~step.lost
+        else:
+            is_over = step.terminated | step.truncated
+        ended = []
+        for copy in np.flatnonzero(is_over | (self.lengths >= self.limits)).tolist():
+            if copy in self.open:
+                episode = self._close_episode(copy)
+                episode.cut = not is_over[copy]
+                self._record_result(episode, copy, step)
+                ended.append(episode)
+            self.totals[copy] = self.lengths[copy] = 0
+            if is_over[copy]:
+                self.begun[copy] = self.env.agents == 1 and not isinstance(self.env, Agents) and step.starts[copy]
+            else:
+                self.env.replace(copy * self.env.agents)
+                self.begun[copy] = False
+        if vars(self.env).get("afresh"):
+            self._restart_episodes()
+            self.begun[:] = False
+        return ended
+
+    def _close_episode(self, copy: int) -> PlayedEpisode:
+        episode = self.open.pop(copy)
+        episode.total = float(self.totals[copy])
+        episode.length = int(self.lengths[copy])
+        number = episode.key[0] + 1
+        if number < self.quota[copy]:
+            self.open[copy] = PlayedEpisode((number, copy), (number, copy))
+        return episode
+
+    def _record_result(self, episode: PlayedEpisode, copy: int, step: Step) -> None:
+        if isinstance(self.env, Agents):
+            whole, *agents = self.env.get_open_returns(copy)
+            episode.total, episode.length, _, episode.success = whole
+            episode.agents = {self.env.names[who - 1]: total for total, _, who, _ in agents}
+        elif step.success is not None:
+            episode.success = float(step.success[copy])
+        if "seeds" in vars(self.env):
+            episode.seed = int(self.env.seeds[copy])
+        if not math.isfinite(episode.total):
+            episode.error = NOT_FINITE
+        episode.last_info = (step.last_infos or {}).get(copy, {})
+        episode.checksum = crc32(episode.total.hex().encode(), episode.checksum)
+
+
+def play_episodes(
+    player: Player,
+    env: Environment,
+    quota: Array,
+    max_steps: int,
+    observers: Sequence[Observer] = (),
+    should_stop: Callable[[], bool] = lambda: False,
+) -> Iterator[PlayedEpisode]:
+    """Yield `quota[c]` episodes of each copy c as they end, or those that end before `should_stop`."""
+    loop = EpisodeLoop(player, env, quota, max_steps, observers)
+    yield from loop.begin()
+    while loop.open and not should_stop():
+        yield from loop.advance(loop.choose())
+
+
+def stop_at(deadline: float) -> Callable[[], bool]:
+    """Return the `should_stop` of a time of `time.monotonic`."""
+    return lambda: time.monotonic() > deadline
+
+
+def divide_episodes(episodes: int, copies: int) -> Array:
+    """Give each environment as many episodes as the others, so that long ones are not under-represented."""
+    return np.asarray(episodes // copies + (np.arange(copies) < episodes % copies))
+
+
+def list_completed(episodes: Sequence[PlayedEpisode]) -> list[PlayedEpisode]:
+    """List the episodes that have a return."""
+    return [episode for episode in episodes if not episode.error]
+
+
+def list_returns(episodes: Sequence[PlayedEpisode]) -> list[float]:
+    """List the returns of the episodes that have one."""
+    return [episode.total for episode in list_completed(episodes)]
+
+
+def require_completed(episodes: Sequence[PlayedEpisode], player: str) -> None:
+    """Raise RunFailed with the first error if no episode has a return."""
+    if episodes and not list_completed(episodes):
+        raise RunFailed(
+            f"the environment failed in all {len(episodes)} episodes of {player}, first {episodes[0].error}"
+        )

@@ -1,0 +1,349 @@
+"""Evaluation of a policy or a controller over whole episodes, on environments of its own."""
+
+from __future__ import annotations
+
+import functools
+import os
+import sys
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from dataclasses import replace
+from numbers import Integral
+from pathlib import Path
+from statistics import fmean
+from typing import Any, ParamSpec
+
+from slipstream.assembly.user_objects import (
+    collect_user_objects,
+    override_env_kwargs,
+    resolve_environment,
+    separate_large_arguments,
+)
+from slipstream.config.files import run_from_dict
+from slipstream.config.machine import use_one_thread
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
+from slipstream.envs import registry
+from slipstream.envs.controllers import Controller, import_controller, is_controller, is_copyable, name_controller
+from slipstream.envs.core import instances
+from slipstream.envs.description import Description
+from slipstream.envs.families.traffic import scenes
+from slipstream.errors import ConfigError, abbreviate_value
+from slipstream.evaluation import players, traces, traffic_baselines
+from slipstream.evaluation.comparison import ONE_EPISODE, Comparison, compare_infos, compare_players
+from slipstream.evaluation.episodes import PlayedEpisode, list_completed, list_returns, require_completed
+from slipstream.evaluation.estimate import Estimate, estimate_player
+from slipstream.evaluation.observers import Details
+from slipstream.evaluation.repeats import do_copies_repeat, is_one_episode, record_checksums
+from slipstream.evaluation.result import Evaluation, list_caveats, summarize_episodes, summarize_info
+from slipstream.evaluation.streams import DEFAULT_STREAMS, PlayerSetup, Schedule
+from slipstream.examination.seeding import check_seeding
+from slipstream.policies.loading import load
+from slipstream.policies.policy import Policy, exists_once
+from slipstream.rollout import Environment
+from slipstream.store import checkpoint
+from slipstream.watch.digits import format_figure
+from slipstream.watch.wrong_behaviour import explain_evaluation_gap
+
+MIN_BASELINE_STEPS = 2_000
+FIRST_PROGRESS_SECONDS = 5.0
+PROGRESS_SECONDS = 10.0
+MAX_EPISODE_STEPS = 100_000
+TESTED_STEPS = 100  # of the test whether a seed determines an episode
+Subject = str | os.PathLike[str] | Policy | Controller
+Arguments = ParamSpec("Arguments")
+
+
+def _accept_env_as_second_argument(function: Callable[Arguments, Evaluation]) -> Callable[Arguments, Evaluation]:
+    """Accept `evaluate(policy, env, episodes=10)`, the order of other libraries."""
+
+    @functools.wraps(function)
+    def call(*args: Any, **kwargs: Any) -> Evaluation:
+        if len(args) == 2 and "episodes" in kwargs and "env" not in kwargs:
+            kwargs, args = kwargs | {"env": args[1]}, args[:1]
+        return function(*args, **kwargs)
+
+    return call
+
+
+@_accept_env_as_second_argument
+def evaluate(
+    run: Subject,
+    episodes: Any = None,
+    *,
+    deterministic: bool | None = None,
+    copies: int | None = None,
+    seed: int | None = None,
+    max_episode_steps: int = 100_000,
+    env: Any = None,
+    torso: Callable[..., Any] | None = None,
+    save: str | os.PathLike[str] | None = None,
+    env_kwargs: dict[str, Any] | None = None,
+    baselines: bool = False,
+    against: Subject | None = None,
+) -> Evaluation:
+    """Evaluate a run's latest policy, a loaded one, or your own controller, in fresh environments.
+
+    Every environment plays the same number of episodes, so long ones are not under-represented. Normalization is frozen
+    and returns are raw. An episode in which the environment raises is counted and reported, and not replaced.
+
+    Args:
+        run: a run directory, a checkpoint in it, the result of `train`, a `Policy`, or a controller. A controller is a
+            function from an observation to an action, a class or an object; each episode has its own. It needs `env`.
+        episodes: 100 by default; 5 for traffic. An environment here is taken as `env`.
+        deterministic: take the deterministic action, else a sample; default: `Policy.deterministic`.
+        copies: parallel environments. Default: 16, but no more simulators than training had, and one for a controller.
+        seed: the seed of the episodes; default: the run's.
+        max_episode_steps: truncates an episode.
+        env: replaces the run's environment; anything that `train` takes.
+        torso: the torso's factory, for a run trained with a callable.
+        save: a .csv or .npz file for every step of the episodes; `init` and `replay.demonstrations` read both.
+        env_kwargs: arguments that override the run's, such as test data.
+        baselines: also play the same episodes at random and with a few constant actions; traffic gets the untrained
+            policy and SUMO's controllers instead.
+        against: a controller, a run or a policy that plays the same episodes, for a paired comparison.
+
+    Raises:
+        ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved.
+        RunFailed: the environment has raised in every episode of a side.
+    """
+    if env is None and (isinstance(episodes, str) or callable(episodes) or instances.is_instance(episodes)):
+        env, episodes = episodes, None
+    for name, value in (("episodes", 1 if episodes is None else episodes), ("copies", 1 if copies is None else copies)):
+        if not isinstance(value, Integral):
+            raise ConfigError(f"{name}: {abbreviate_value(value)} is not int")
+        if int(value) < 1:
+            raise ConfigError(f"{name}: {value} is too small; the minimum is 1")
+    ours = _enter_subject(run, deterministic, env, torso, env_kwargs)
+    ours.run = ours.run if seed is None else run_from_dict({"seed": seed}, ours.run)
+    theirs = None if against is None else _enter_opponent(against, ours, deterministic, torso)
+    policy = ours.policy
+    file = None if save is None else Path(save)
+    if file is not None:
+        traces.check_destination(file, ours.description)
+    home = None if policy is None or policy.file else checkpoint.find_run_directory(policy.checkpoint)
+    plotted = 0 if ours.description and ours.description.images else traces.MAX_PLOTTED_STEPS
+    details = Details(ranges=True, trace_all=file is not None, trace_first=plotted)
+    schedule = replace(
+        _plan_episodes(ours, episodes, copies, max_episode_steps, details),
+        paired=baselines or theirs is not None,
+        outputs=home and home / "outputs" / "evaluation",
+    )
+    place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
+    as_in_training = env is None and not env_kwargs
+    with use_one_thread(needs_torch=any(side and side.policy and not side.policy.compiled for side in (ours, theirs))):
+        figures: dict[str, dict[str, float]] = {}
+        if baselines and policy is not None and scenes.owns(ours.objects.env or ours.run.env):
+            played, figures = traffic_baselines.play_with_baselines(ours, schedule)
+        else:
+            played = _play(ours, schedule)
+        if copies is None and do_copies_repeat(played):  # one environment gets further in its data than many do
+            schedule = replace(schedule, streams=1)
+            played = _play(ours, schedule)
+        estimate = _estimate(ours, played)
+        assert ours.description is not None
+        if file is not None:
+            traces.save_episodes(file, list_completed(played), ours.description)
+        if baselines and not figures:
+            figures = _play_baselines(ours, schedule, estimate)
+        curves = {"policy" if policy else ours.name: traces.extract_curves(played, ours.description)}
+        evaluation = replace(_summarize(ours, played, estimate, place), baselines=figures, curves=curves)
+        if theirs is not None:
+            evaluation = _add_opponent(evaluation, ours, estimate, theirs, schedule)
+    warnings = list_caveats(evaluation)
+    if policy and as_in_training:
+        warnings.append(
+            compare_with_training(evaluation, policy.run, policy.description, policy.training_returns) or ""
+        )
+    for text in filter(None, warnings):
+        print(f"warning: {text}", file=sys.stderr)
+    return replace(evaluation, warning="\n".join(filter(None, warnings)))
+
+
+def _enter_policy(policy: Policy, run: Run, objects: UserObjects, deterministic: bool | None) -> PlayerSetup:
+    player = players.PolicyPlayer(policy, policy.deterministic if deterministic is None else deterministic)
+    return PlayerSetup(str(checkpoint.find_run_directory(policy.checkpoint)), run, objects, player, policy.description)
+
+
+def _enter_controller(controller: Any, run: Run, objects: UserObjects) -> PlayerSetup:
+    is_shared = not is_copyable(import_controller(controller))
+    make = functools.partial(players.ControllerPlayer, controller)
+    return PlayerSetup(name_controller(controller), run, objects, make, is_shared=is_shared)
+
+
+def _enter_subject(
+    subject: Any, deterministic: bool | None, env: object, torso: Callable[..., Any] | None, env_kwargs: Json | None
+) -> PlayerSetup:
+    """Load the evaluated policy or controller, with the options of its environment."""
+    if is_controller(subject):
+        if env is None:
+            raise ConfigError("env: a controller has no environment of its own; give env= in Python, or --env")
+        objects = collect_user_objects(env, None, env_kwargs)
+        name = registry.find(str(env)) if objects.env is None else registry.get_env_name(objects.env)
+        run = run_from_dict({"env": name, "env_kwargs": env_kwargs or {}, "workers": 1, "copies": 1}).as_new()
+        return _enter_controller(subject, separate_large_arguments(run, objects), objects)
+    if not isinstance(subject, Policy):
+        policy = load(subject, env=env, torso=torso, env_kwargs=env_kwargs)
+        return _enter_policy(policy, policy.run, policy.objects, deterministic)
+    objects = replace(subject.objects, arguments=dict(subject.objects.arguments))
+    if env is not None:
+        objects.env = resolve_environment(env, borrow=bool(subject.run.exclusive))
+    run = override_env_kwargs(subject.run, objects, checkpoint.find_run_directory(subject.checkpoint), env_kwargs)
+    return _enter_policy(subject, run, objects, deterministic)
+
+
+def _enter_opponent(
+    subject: Any, ours: PlayerSetup, deterministic: bool | None, torso: Callable[..., Any] | None
+) -> PlayerSetup:
+    """Load the other side of a comparison, for the environment and the seeds of `ours`."""
+    if is_controller(subject):
+        return _enter_controller(subject, ours.run, ours.objects)
+    policy = subject if isinstance(subject, Policy) else load(subject, torso=torso)
+    shared: Json = {name: vars(ours.run)[name] for name in ("env", "env_kwargs", "seed", "exclusive", "backend")}
+    objects = replace(ours.objects, torso=policy.objects.torso, description=None)
+    return _enter_policy(policy, replace(policy.run, **shared), objects, deterministic)
+
+
+def _plan_episodes(
+    side: PlayerSetup, episodes: int | None, copies: int | None, max_steps: int, details: Details
+) -> Schedule:
+    episodes = int(episodes or registry.find_family(side.objects.env or side.run.env).episodes)
+    if exists_once(side.run, side.objects):
+        return Schedule(episodes, 1, max_steps, details)
+    # Nothing is known of the environment of a controller, which may be the client of a single simulator.
+    simulators = side.policy.count_simulators(side.objects) if side.policy else int(copies is None)
+    if simulators and copies:
+        simulators = copies
+    return Schedule(episodes, min(copies or DEFAULT_STREAMS, episodes), max_steps, details, simulators)
+
+
+def _play(side: PlayerSetup, schedule: Schedule) -> list[PlayedEpisode]:
+    """Play the episodes, with lines of progress on standard error if that takes long."""
+    if side.is_shared:  # one episode at a time
+        schedule = replace(schedule, simulators=1)
+    played: list[PlayedEpisode] = []
+    finished = threading.Event()
+
+    def report_progress() -> None:
+        wait = FIRST_PROGRESS_SECONDS
+        while not finished.wait(wait):
+            limit = f"an episode is cut after {schedule.max_steps:,} steps"
+            returns = list_returns(played[:])
+            state = f"mean return {format_figure(fmean(returns))}" if returns else limit
+            print(f"{side.name}: {len(played)} of {schedule.episodes} episodes; {state}", file=sys.stderr, flush=True)
+            wait = PROGRESS_SECONDS
+
+    threading.Thread(target=report_progress, daemon=True).start()
+    try:
+        with closing(side.play(schedule)) as episodes:
+            played.extend(episodes)
+    finally:
+        finished.set()
+        if side.policy is not None:
+            side.policy.reset()
+    return sorted(played, key=lambda episode: episode.key) if schedule.simulators else played
+
+
+def _estimate(side: PlayerSetup, played: list[PlayedEpisode]) -> Estimate:
+    """Estimate a side's return; raises RunFailed if the environment has raised in all of its episodes."""
+    require_completed(played, side.name)
+    return estimate_player(played, side.policy.earlier_returns if side.policy else ())
+
+
+def _compare(ours: Estimate, theirs: Estimate, name: str, seeds_pair: bool = True) -> Comparison:
+    comparison = compare_players(ours, theirs, name, seeds_pair)
+    deterministic = [ours.episodes] if name == players.RANDOM_PLAY else [ours.episodes, theirs.episodes]
+    if comparison.outcome == "better" and is_one_episode(*deterministic):
+        return comparison.withhold(ONE_EPISODE)
+    return comparison
+
+
+def _add_opponent(
+    evaluation: Evaluation, ours: PlayerSetup, estimate: Estimate, theirs: PlayerSetup, schedule: Schedule
+) -> Evaluation:
+    """Play the other side, and add the comparisons of the returns and of the numbers in `info`."""
+    assert ours.description is not None
+    played = _play(theirs, replace(schedule, outputs=None, details=replace(schedule.details, trace_all=False)))
+    other = _estimate(theirs, played)
+    comparison = _compare(estimate, other, theirs.name, _do_seeds_pair(ours, estimate))
+    return replace(
+        evaluation,
+        against=comparison,
+        against_info_ranges=summarize_info(played),
+        against_infos=compare_infos(estimate, other, comparison.paired),
+        curves=evaluation.curves | {f"against {theirs.name}": traces.extract_curves(played, ours.description)},
+    )
+
+
+def _do_seeds_pair(side: PlayerSetup, estimate: Estimate) -> bool:
+    """Test whether a seed repeats an episode, if the first observations are all alike and so cannot show it."""
+    is_scarce = exists_once(side.run, side.objects) or side.run.waits
+    is_users_code = registry.find_family(side.objects.env or side.run.env).wraps
+    if len({episode.start for episode in estimate.episodes}) > 1 or is_scarce or not is_users_code:
+        return True
+
+    def record(env: Environment) -> list[int]:
+        player = side.make_player(env) if side.policy is None else players.PolicyPlayer(side.policy, True)
+        return record_checksums(player, TESTED_STEPS, env)
+
+    return check_seeding(lambda: side.open_environment(1), record).repeats  # each side has had new environments
+
+
+def _play_baselines(ours: PlayerSetup, schedule: Schedule, estimate: Estimate) -> dict[str, dict[str, float]]:
+    assert ours.description is not None
+    makers: dict[str, players.MakePlayer] = {players.RANDOM_PLAY: players.Player}
+    for name, action in players.list_constant_actions(ours.description).items():
+        makers[name] = functools.partial(players.ConstantPlayer, action)
+    # A baseline may never reach the goal that ends an episode.
+    longest = max(episode.length for episode in estimate.episodes)
+    limit = min(schedule.max_steps, max(MIN_BASELINE_STEPS, 10 * longest))
+    schedule = replace(schedule, outputs=None, max_steps=limit, details=Details())
+    figures: dict[str, dict[str, float]] = {}
+    for name, make in makers.items():
+        played = _play(PlayerSetup(name, ours.run, ours.objects, make), schedule)
+        row = figures[name] = {}
+        if failures := len(played) - len(list_completed(played)):
+            row["failures"] = failures
+        if failures == len(played):
+            continue
+        comparison = _compare(estimate, estimate_player(played), name)
+        row |= {key: value for key, value in vars(comparison).items() if isinstance(value, float)}
+        if comparison.withheld:
+            row["withheld"] = True
+        if not comparison.paired:
+            row["unpaired"] = True
+        if any(episode.cut for episode in played):
+            row["cut_at"] = limit
+    return figures
+
+
+def _summarize(side: PlayerSetup, played: list[PlayedEpisode], estimate: Estimate, place: str) -> Evaluation:
+    if isinstance(player := side.player, players.PolicyPlayer):
+        name = player.policy.checkpoint.name
+        evaluation = summarize_episodes(played, estimate, place, name, player.policy.steps, player.deterministic)
+    else:
+        evaluation = summarize_episodes(played, estimate, place, "", 0, True)
+    return replace(
+        evaluation, env_kwargs={name: abbreviate_value(value) for name, value in side.run.env_kwargs.items()}
+    )
+
+
+def compare_with_training(evaluation: Evaluation, run: Run, env: Description, returns: Sequence[float]) -> str | None:
+    """The warning of a deterministic evaluation that is far below the `returns` of training, if they are comparable."""
+    if (
+        not evaluation.deterministic
+        or run.time_limit
+        or env.turns
+        or env.two_players
+        or evaluation.cut > evaluation.loops
+    ):
+        return None
+    return explain_evaluation_gap(evaluation.returns, returns, evaluation.loops)
+
+
+def measure(policy: Policy, options: Run, episodes: int, copies: int | None = None) -> Evaluation:
+    """Evaluate a loaded policy in the environment of `options`, without any output."""
+    side = _enter_policy(policy, options, policy.objects, None)
+    played = list(side.play(_plan_episodes(side, episodes, copies, MAX_EPISODE_STEPS, Details(ranges=True))))
+    return _summarize(side, played, _estimate(side, played), "")

@@ -1,0 +1,185 @@
+"""The players of an evaluation: a policy, the user's controller, random play, or a constant action."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs.columns import flatten_value
+from slipstream.envs.controllers import ControlledEpisode, Controller, import_controller, is_copyable, name_controller
+from slipstream.envs.description import Description, describe
+from slipstream.envs.own_values import OwnValues
+from slipstream.envs.random_actions import sample_random_actions
+from slipstream.errors import ConfigError
+from slipstream.nets import distributions
+from slipstream.policies.loading import load
+from slipstream.policies.policy import Policy, check_spaces
+from slipstream.rollout import Array, Environment
+from slipstream.store.checkpoint import SavedPolicy
+
+RANDOM_PLAY = "random play"
+MAX_CONSTANT_ACTIONS = 4
+
+
+class Player:
+    """Chooses raw actions for a batch of environments. This base class plays uniformly at random."""
+
+    def __init__(self, env: Environment, rng: np.random.Generator) -> None:
+        self.head, self.rng = env.head, rng
+
+    def reset(self, row: int | None = None) -> None:
+        """Forget the episode of one row, or of all."""
+
+    def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
+        """Choose the actions of all rows; a row that is not `acting` has ended, and ignores its action."""
+        return sample_random_actions(self.head, len(obs), self.rng, mask)
+
+
+MakePlayer = Callable[[Environment, np.random.Generator], Player]  # it can be sent to another process
+
+
+class PolicyPlayer(Player):
+    """A trained policy."""
+
+    def __init__(self, policy: Policy, deterministic: bool) -> None:
+        self.policy, self.deterministic = policy, deterministic
+
+    def reset(self, row: int | None = None) -> None:
+        """See `Player.reset`."""
+        self.policy.reset(row)
+
+    def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
+        """See `Player.choose`."""
+        return self.policy.choose(obs, self.deterministic, mask)
+
+
+@dataclass(frozen=True)
+class StoredPolicy:
+    """Makes the player of a policy from its weights."""
+
+    run: Run
+    objects: UserObjects
+    saved: SavedPolicy
+    deterministic: bool
+
+    def make_policy(self) -> Policy:
+        """Build the policy in this process."""
+        return Policy(self.run, self.objects, self.saved)
+
+    def __call__(self, env: Environment, rng: np.random.Generator) -> Player:
+        policy = self.make_policy()
+        policy.rng = rng
+        check_spaces(policy, env)
+        return PolicyPlayer(policy, self.deterministic)
+
+
+class ConstantPlayer(Player):
+    """Plays one action in every state, or the first allowed action if that one is masked."""
+
+    def __init__(self, action: Array, env: Environment, rng: np.random.Generator) -> None:
+        super().__init__(env, rng)
+        self.action = action
+
+    def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
+        """See `Player.choose`."""
+        actions = np.repeat(self.action[None], len(obs), 0)
+        if mask is not None and self.head.choices:
+            sizes, scores = self.head.sizes, np.zeros((len(obs), self.head.choices))
+            scores[:, self.action.ravel()[: len(sizes)].astype(int) + np.cumsum([0, *sizes[:-1]])] = 1
+            allowed = distributions.select_greedy_actions(
+                distributions.Head("multi", sizes), scores, mask[:, : self.head.choices]
+            )
+            actions.reshape(len(obs), -1)[:, : len(sizes)] = allowed
+        return actions
+
+
+def list_constant_actions(env: Description) -> dict[str, Array]:
+    """Return a few raw actions by their names: zero, the middle and the ends of the action space."""
+    head, space = env.head, env.action_space
+    sizes = head.sizes if head.choices else ()
+    continuous = head.numbers if head.choices else len(head.sizes)
+    actions = (
+        [env.decoder.encode(np.zeros((1, continuous)))[0]] if env.team is None and isinstance(space, spaces.Box) else []
+    )
+    for fraction in (0.5, 0.0, 1.0, *([] if continuous else [0.3])):
+        parts = [round(fraction * (size - 1)) for size in sizes] + [2 * fraction - 1] * continuous
+        actions.append(np.array(parts, head.action_dtype).reshape(head.action_shape))
+    named = {}
+    for action in actions:
+        cells = action.ravel().tolist()
+        if env.team is None:
+            cells = flatten_value(space, env.decoder.unpack(env.decoder.decode(action[None])[0]))
+        shown = ", ".join(f"{cell:.4g}" for cell in cells[:4]) + ", ..." * (len(cells) > 4)
+        named[f"the constant action {shown if len(cells) == 1 else f'({shown})'}"] = action
+    return dict(list(named.items())[:MAX_CONSTANT_ACTIONS])
+
+
+class ControllerPlayer(Player):
+    """The user's controller, which sees and acts in the environment's own spaces."""
+
+    def __init__(self, controller: Controller, env: Environment, rng: np.random.Generator) -> None:
+        super().__init__(env, rng)
+        self.decoder = _describe_single_agent(env, "controller").decoder
+        self.controller = import_controller(controller)
+        if env.copies > 1 and not is_copyable(self.controller):
+            raise ConfigError(
+                f"controller: {name_controller(controller)} cannot be copied for each of {env.copies} parallel "
+                "episodes; give its class, or a partial of its class"
+            )
+        self.values = OwnValues(env)
+        self.episodes: dict[int, ControlledEpisode] = {}
+
+    def reset(self, row: int | None = None) -> None:
+        """See `Player.reset`."""
+        self.episodes = {other: episode for other, episode in self.episodes.items() if row not in (None, other)}
+
+    def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
+        """See `Player.choose`."""
+        raw = np.zeros((len(obs), *self.head.action_shape), self.head.action_dtype)
+        for row in np.flatnonzero(acting).tolist():
+            if row not in self.episodes:
+                self.episodes[row] = ControlledEpisode(self.controller, self.decoder)
+            allowed = None if mask is None else mask[row]
+            action, raw[row] = self.episodes[row].act(self.values.get_observation(row, obs), allowed)
+            self.values.set_next_action(row, action)
+        return raw
+
+
+class ForeignPolicyPlayer(Player):
+    """The policy of another run, which may encode observations and actions in another way than the batch does."""
+
+    def __init__(self, source: StoredPolicy | str, env: Environment, rng: np.random.Generator) -> None:
+        """`source` has the weights, or is the path of a run or of a policy file."""
+        super().__init__(env, rng)
+        described = _describe_single_agent(env, "against")
+        self.decoder = described.decoder
+        self.policy = load(source) if isinstance(source, str) else source.make_policy()
+        self.deterministic = self.policy.deterministic if isinstance(source, str) else source.deterministic
+        self.policy.rng = rng
+        own = self.policy.description
+        if (own.observation_space, own.action_space) != (described.observation_space, described.action_space):
+            raise ConfigError(f"against: the environment has {described}, but the policy was trained with {own}")
+        self.values = OwnValues(env)
+
+    def reset(self, row: int | None = None) -> None:
+        """See `Player.reset`."""
+        self.policy.reset(row)
+
+    def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
+        """See `Player.choose`."""
+        own = self.policy.description
+        encoded = np.zeros((len(obs), *own.shape), own.dtype)
+        for row in np.flatnonzero(acting).tolist():
+            encoded[row] = own.encoder.encode(self.values.get_observation(row, obs))
+        return self.decoder.encode(own.decoder.decode(self.policy.choose(encoded, self.deterministic, mask)))
+
+
+def _describe_single_agent(env: Environment, option: str) -> Description:
+    described = describe(env)
+    if described.team is not None or described.two_players:
+        raise ConfigError(f"{option}: needs a single-agent environment; games have `slipstream arena`")
+    return described

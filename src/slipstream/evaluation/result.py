@@ -1,0 +1,177 @@
+"""The result of an evaluation."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+
+import numpy as np
+
+from slipstream.config.values import Json
+from slipstream.evaluation.comparison import Comparison
+from slipstream.evaluation.episodes import PlayedEpisode, list_completed, list_returns
+from slipstream.evaluation.estimate import Estimate, Rate, keep_finite
+from slipstream.evaluation.repeats import count_distinct, is_one_episode
+from slipstream.evaluation.traces import Curves, keep_curves
+from slipstream.store import checkpoint
+from slipstream.watch.intervals import bootstrap_iqm
+from slipstream.watch.iqm import compute_iqm
+
+
+@dataclass(frozen=True)
+class Evaluation:
+    """The undiscounted returns of whole episodes.
+
+    Attributes:
+        mean: the mean return; `std`, `minimum` and `maximum` describe its spread.
+        returns: the return of each episode that has one; `episodes` is their number, and `length` their mean length.
+        run: the evaluated run; `checkpoint` and `steps` identify its policy.
+        deterministic: the actions were deterministic, not sampled.
+        iqm: interquartile mean; `iqm_low`, `iqm_high` its 95 % bootstrap interval.
+        agents: multi-agent: each agent's mean return; `returns` are their sums, in games the first player's.
+        cut: episodes truncated at the step limit, which count with their return so far.
+        success_rate: the fraction of episodes with `is_success` in `info`; None if the environment has no such key.
+        baselines: if asked for, each one's `mean` return, and the policy's `difference` from it, with the interval
+            `low` to `high`. Traffic has delay, speed, collisions and so on instead.
+        loops: episodes that did not terminate, and in which most observations repeated earlier ones.
+        warning: tells of failed and repeated episodes, and of a policy that is far below its returns in training.
+        infos: the last `info` of each episode, as JSON holds it, in the order of `returns`; empty for one that was cut.
+        info_ranges: the `min`, `mean` and `max` of each number in `info`, over all steps.
+        against: the paired comparison, if one was asked for; `against_info_ranges` are the other side's.
+        curves: the first episode of each side, by column, as the report plots it.
+        low, high: the 95 % interval of the mean; None for too few episodes.
+        counted: the episodes in the mean and in the intervals, which leave out those that repeat others.
+        distinct: those of them that differ from each other.
+        failures: the episodes in which the environment has raised, with their interval; `first_error` says what.
+        successes: the count behind `success_rate`, with its interval.
+        worst_seed: that of the episode with the `minimum`; None if the environment is vectorized or ignores seeds.
+        catastrophe: the worst rare return of this evaluation or of training, for which the interval is widened.
+        against_infos: for each number in `info`, its `mean` in an episode, the other side's `other_mean`, and their
+            `difference` with the interval `low` to `high`.
+        env_kwargs: the arguments of the environment, as text.
+    """
+
+    run: str
+    checkpoint: str
+    steps: int
+    episodes: int
+    mean: float
+    std: float
+    iqm: float
+    iqm_low: float
+    iqm_high: float
+    minimum: float
+    maximum: float
+    length: float
+    deterministic: bool
+    cut: int
+    returns: list[float]
+    agents: dict[str, float]
+    success_rate: float | None = None
+    baselines: dict[str, dict[str, float]] = field(default_factory=dict)
+    loops: int = 0
+    warning: str = ""
+    infos: list[Json] = field(default_factory=list, repr=False)
+    info_ranges: dict[str, dict[str, float]] = field(default_factory=dict)
+    against: Comparison | None = None
+    against_info_ranges: dict[str, dict[str, float]] = field(default_factory=dict)
+    curves: dict[str, Curves] = field(default_factory=dict, repr=False, compare=False)
+    low: float | None = None
+    high: float | None = None
+    counted: int = 0
+    distinct: int = 0
+    failures: Rate | None = None
+    first_error: str = ""
+    successes: Rate | None = None
+    worst_seed: int | None = None
+    catastrophe: float | None = None
+    against_infos: dict[str, dict[str, float | None]] = field(default_factory=dict)
+    env_kwargs: dict[str, str] = field(default_factory=dict)
+
+    def to_dict(self) -> Json:
+        """Return the fields as a JSON-compatible dict, without the curves."""
+        return {name: value for name, value in asdict(replace(self, curves={})).items() if name != "curves"}
+
+
+def summarize_episodes(
+    played: Sequence[PlayedEpisode], estimate: Estimate, run: str, name: str, steps: int, deterministic: bool
+) -> Evaluation:
+    """Compute the figures of a player's episodes; `name` is that of the checkpoint, and empty for a controller."""
+    episodes = list_completed(played)
+    returns = np.array(estimate.returns)
+    agents = dict.fromkeys(agent for episode in episodes for agent in episode.agents)
+    iqm_low, iqm_high = bootstrap_iqm(returns)
+    successes = estimate.successes
+    evaluation = Evaluation(
+        run=run,
+        checkpoint=name,
+        steps=steps,
+        episodes=len(episodes),
+        mean=estimate.interval.mean,
+        std=float(returns.std()),
+        iqm=float(compute_iqm(returns)),
+        iqm_low=float(iqm_low),
+        iqm_high=float(iqm_high),
+        minimum=float(returns.min()),
+        maximum=float(returns.max()),
+        length=float(np.mean([episode.length for episode in episodes])),
+        deterministic=deterministic,
+        cut=sum(episode.cut for episode in episodes),
+        returns=list_returns(episodes),
+        agents={agent: float(np.mean([e.agents[agent] for e in episodes if agent in e.agents])) for agent in agents},
+        success_rate=None if successes is None else successes.fraction,
+        loops=sum(episode.looped for episode in episodes) if deterministic else 0,
+        infos=[episode.last_info for episode in episodes],
+        info_ranges=summarize_info(played),
+        low=keep_finite(estimate.interval.low),
+        high=keep_finite(estimate.interval.high),
+        counted=len(returns),
+        distinct=count_distinct(list_completed(estimate.episodes)),
+        failures=estimate.failures,
+        first_error=estimate.first_error,
+        successes=successes,
+        worst_seed=estimate.worst.seed if len(estimate.episodes) == len(played) else None,
+        catastrophe=estimate.catastrophe,
+    )
+    if is_one_episode(played):
+        return replace(evaluation, counted=1, low=None, high=None, catastrophe=None)
+    return evaluation
+
+
+def list_caveats(evaluation: Evaluation) -> list[str]:
+    """Tell of the episodes that have failed, and of those that repeat others."""
+    caveats = []
+    if evaluation.failures is not None and evaluation.failures.count:
+        caveats.append(
+            f"the environment failed in {evaluation.failures}, first with {evaluation.first_error}; the returns are "
+            "those of the other episodes"
+        )
+    if evaluation.counted == 1 < evaluation.episodes:
+        caveats.append(f"all {evaluation.episodes} episodes were the same one, so the return has no interval")
+    elif evaluation.counted < evaluation.episodes:
+        caveats.append(
+            f"the seed does not determine an episode, and {evaluation.episodes} episodes repeat {evaluation.counted} "
+            "distinct ones, which alone count; see `slipstream check`"
+        )
+    return caveats
+
+
+def summarize_info(episodes: Sequence[PlayedEpisode]) -> dict[str, dict[str, float]]:
+    """Compute the minimum, mean and maximum of each number in `info`, over all steps."""
+    summary = {}
+    for name in dict.fromkeys(name for episode in episodes for name in episode.ranges):
+        lows, highs, sums, counts = zip(*(e.ranges[name] for e in episodes if name in e.ranges), strict=True)
+        summary[name] = {"min": float(min(lows)), "mean": sum(sums) / sum(counts), "max": float(max(highs))}
+    return summary
+
+
+def keep_evaluation(run: str | os.PathLike[str], evaluation: Evaluation) -> None:
+    """Leave an evaluation in the run's directory, where its report finds it; on a full disk the one before stays."""
+    if (directory := checkpoint.find_run_directory(Path(run))).is_dir():  # a policy file and a controller have none
+        keep_curves(directory, evaluation.curves)
+        with suppress(OSError):
+            checkpoint.write_file(directory / "evaluation.json", json.dumps(evaluation.to_dict(), indent=1).encode())

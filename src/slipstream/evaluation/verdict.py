@@ -1,0 +1,281 @@
+"""The verdict of a run, and its wording."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import asdict, dataclass, field, fields
+
+from slipstream.config.values import Json
+from slipstream.evaluation.comparison import ONE_EPISODE, Comparison
+from slipstream.evaluation.estimate import Rate, describe_interval, describe_seed
+from slipstream.evaluation.trend import Trend
+from slipstream.examination.seeding import Order
+from slipstream.watch.digits import format_figure
+
+TRENDS = {
+    "improving": "The return of training was still improving",
+    "level": "The return of training showed no clear change at the end",
+    "falling": "The return of training was falling at the end",
+    "unknown": "The run was too short to show a trend",
+}
+ORDERS = {
+    "seeded": "",
+    "in order": "The seed does not determine an episode, so each player met the first ones of a new environment.",
+    "unseeded": "The seed does not determine an episode, so the players' episodes are not paired.",
+}
+HOW_TO_ADD_A_RULE = "`--against FILE.py:RULE` (against=) of train or eval compares it with your own rule"
+UNCHANGED = "Nothing was learned: the weights are unchanged since the start of the run."
+FEW_DISTINCT = 0.5  # of the episodes, below which the repeats are worth a sentence
+NOTABLE_ASYMMETRY = 1.2  # the ratio of an interval's two sides from which both ends are shown
+
+
+@dataclass(frozen=True)
+class Verdict:
+    """The measured quality of a run's policy; `print` shows it in at most four lines.
+
+    Attributes:
+        mean: the mean return; None if there is none to report.
+        margin: the distance to the farther end of its 95 % interval, `low` to `high`; None for too few episodes.
+        episodes: those in the mean: without repeats, and without those that have failed.
+        fresh: the episodes were played after training. Otherwise they are the last of training, for the `reason`.
+        deterministic: whether the policy takes its deterministic action by default.
+        deterministic_mean, sampled_mean: the mean return of each kind of action, if it was played.
+        cut_at: the steps after which some episodes were truncated; 0 if all ended by themselves.
+        comparisons: with the user's rules (`against`, `init`), random play, and the best of a few constant actions.
+        unmeasured: the players that have no return, with the reason unless it is a lack of time.
+        trend: the trend of the training return: `improving`, `level`, `falling` or `unknown`.
+        trend_returns: the mean training return in the third and in the last quarter of the steps.
+        delivers_clone: RL has made the clone of `init` worse, so the clone is the run's policy.
+        peak_steps: likewise the steps of `checkpoints/peak`, if RL has made that policy worse; else 0.
+        advice: what to do next.
+        played, distinct: all fresh episodes of the policy, and those that differ from each other.
+        order: what decides an episode: `seeded`, `in order` (the episodes before it), or `unseeded`.
+        failures: the fresh episodes in which the environment has raised; `first_error` says what.
+        training_failures: such episodes of training, where the verdict is from training.
+        successes: the episodes with `is_success` in `info`, if the environment has that key.
+        worst_return, worst_seed: the worst episode, and the seed of its `reset` if that repeats it.
+        catastrophe: the worst rare return of training or evaluation, for which the interval is widened.
+        training_mean: the mean of the last training episodes, if fresh ones with the same noise are far from it.
+        better_checkpoint: a policy of the run that is better than the delivered one.
+        env_kwargs: the arguments, as text, in which the environment differed from that of training.
+        lacks_rule: the user has given no rule to compare with.
+        is_unchanged: training has changed no weight.
+    """
+
+    mean: float | None = None
+    margin: float | None = None
+    episodes: int = 0
+    fresh: bool = False
+    reason: str = ""
+    deterministic: bool = True
+    deterministic_mean: float | None = None
+    sampled_mean: float | None = None
+    cut_at: int = 0
+    comparisons: tuple[Comparison, ...] = ()
+    unmeasured: tuple[str, ...] = ()
+    trend: Trend = "unknown"
+    delivers_clone: bool = False
+    advice: str = ""
+    low: float | None = None
+    high: float | None = None
+    trend_returns: tuple[float, ...] = ()
+    played: int = 0
+    distinct: int = 0
+    order: Order = "seeded"
+    failures: Rate | None = None
+    first_error: str = ""
+    training_failures: int = 0
+    successes: Rate | None = None
+    worst_return: float | None = None
+    worst_seed: int | None = None
+    catastrophe: float | None = None
+    training_mean: float | None = None
+    better_checkpoint: Comparison | None = None
+    env_kwargs: dict[str, str] = field(default_factory=dict, hash=False)
+    lacks_rule: bool = False
+    peak_steps: int = 0
+    is_unchanged: bool = False
+
+    @property
+    def is_one_episode(self) -> bool:
+        """Whether all fresh episodes were the same one, whatever their seeds."""
+        return self.episodes == self.distinct == 1 < self.played
+
+    def to_dict(self) -> Json:
+        """Return it as JSON holds it, with its `lines`."""
+        plain = {name: list(value) if isinstance(value, tuple) else value for name, value in asdict(self).items()}
+        return plain | {"lines": str(self).splitlines()}
+
+    @classmethod
+    def from_dict(cls, values: Json) -> Verdict:
+        """Read what `to_dict` of this or an earlier version has returned."""
+        known = {each.name: values[each.name] for each in fields(cls) if each.name in values}
+        known["comparisons"] = [Comparison(**comparison) for comparison in known["comparisons"]]
+        for name, kind in (("failures", Rate), ("successes", Rate), ("better_checkpoint", Comparison)):
+            if known.get(name):
+                known[name] = kind(**known[name])
+        known |= {name: tuple(value) for name, value in known.items() if isinstance(value, list)}
+        return cls(**known)
+
+    def __str__(self) -> str:
+        if self.mean is None:
+            advice = _join_sentences(UNCHANGED if self.is_unchanged else "", self.advice)
+            return f"The policy was not measured, as {self.reason}.\n{advice}"
+        lines = [
+            _describe_return(self, self.mean),
+            _join_sentences(_describe_comparisons(self), _describe_missing_players(self)),
+            _join_sentences(_describe_risks(self), _describe_repeats(self), _describe_gap_to_training(self)),
+            _join_sentences(_describe_trend(self), self.advice),
+        ]
+        return "\n".join(filter(None, lines))
+
+
+def _join_sentences(*sentences: str) -> str:
+    return " ".join(filter(None, sentences))
+
+
+def _count_episodes(count: int, kind: str = "") -> str:
+    return _join_sentences(str(count), kind, "episode" if count == 1 else "episodes")
+
+
+def _has_few_distinct(verdict: Verdict) -> bool:
+    return 0 < verdict.distinct < FEW_DISTINCT * verdict.episodes
+
+
+def _describe_mean(verdict: Verdict, mean: float) -> str:
+    text = format_figure(mean)
+    if verdict.low is not None and verdict.high is not None:
+        sides = sorted([mean - verdict.low, verdict.high - mean])
+        if sides[1] > NOTABLE_ASYMMETRY * sides[0] and not math.isclose(verdict.low, verdict.high):
+            return f"{text} ({describe_interval(verdict.low, verdict.high)})"
+    if verdict.margin is None:
+        return text
+    return f"{text} +/- {format_figure(verdict.margin)}"
+
+
+def _describe_return(verdict: Verdict, mean: float) -> str:
+    value = _describe_mean(verdict, mean)
+    if not verdict.fresh and verdict.delivers_clone:
+        where = f"{_count_episodes(verdict.episodes)} of cloning, with exploration"
+        after_rl = format_figure(verdict.sampled_mean or 0.0)
+        return f"The clone is delivered: it returns {value} in {where}, and after RL {after_rl}."
+    if not verdict.fresh:
+        return (
+            f"The last {_count_episodes(verdict.episodes, 'training')} returned {value}, with exploration. The final "
+            f"policy was not evaluated, as {verdict.reason}."
+        )
+    where = _describe_fresh_episodes(verdict)
+    if verdict.delivers_clone and verdict.deterministic_mean is None:
+        return f"The clone is delivered: it returns {value} in {where}, and after RL every episode fails."
+    other_mean = format_figure(verdict.deterministic_mean or 0.0)
+    if verdict.delivers_clone:
+        return f"The clone is delivered: it returns {value} in {where}, and after RL {other_mean}."
+    if verdict.peak_steps:
+        subject = f"The policy of step {verdict.peak_steps:,} is delivered"
+        return f"{subject}: it returns {value} in {where}, and the final one {other_mean}."
+    if verdict.deterministic:
+        return f"The policy returns {value} in {where} with deterministic actions."
+    return f"The policy returns {value} in {where} and samples its actions, as deterministic ones return {other_mean}."
+
+
+def _describe_fresh_episodes(verdict: Verdict) -> str:
+    kind = "fresh"
+    if verdict.failures is not None and verdict.failures.count:
+        kind = "completed"
+    elif verdict.is_one_episode or _has_few_distinct(verdict):
+        kind = ""
+    elif verdict.played > verdict.episodes:
+        kind = "distinct"
+    notes = [f"{name}={value}" for name, value in verdict.env_kwargs.items()]
+    if verdict.cut_at:
+        notes.append(f"cut at {verdict.cut_at:,} steps")
+    text = _count_episodes(verdict.episodes, kind)
+    return f"{text} ({', '.join(notes)})" if notes else text
+
+
+def _describe_player(other: Comparison) -> str:
+    failures = f"; {other.failures} of its episodes failed" if other.failures else ""
+    return f"{other.name} ({format_figure(other.mean)}{failures})"
+
+
+def _describe_comparisons(verdict: Verdict) -> str:
+    by_relation: dict[str, list[str]] = {}
+    by_reason: dict[str, list[str]] = {}
+    for other in sorted(verdict.comparisons, key=lambda other: other.outcome, reverse=True):
+        if other.withheld:
+            by_reason.setdefault(other.withheld, []).append(_describe_player(other))
+        else:
+            by_relation.setdefault(other.relation, []).append(_describe_player(other))
+    sentences = []
+    if by_relation:
+        clauses = [f"{relation} {' and '.join(names)}" for relation, names in by_relation.items()]
+        sentences.append(f"That is {', and '.join(clauses)}.")
+    for reason, names in by_reason.items():
+        if reason == ONE_EPISODE:
+            sentences.append(f"In this one episode that is above {' and '.join(names)}.")
+        else:
+            sentences.append(f"The comparison with {' and '.join(names)} is not decided, as {reason}.")
+    return _join_sentences(*sentences)
+
+
+def _describe_missing_players(verdict: Verdict) -> str:
+    sentences = []
+    if verdict.unmeasured:
+        sentences.append(f"Not measured: {', '.join(verdict.unmeasured)}.")
+    if verdict.lacks_rule and verdict.comparisons:
+        sentences.append(f"Such baselines are weak; {HOW_TO_ADD_A_RULE}.")
+    elif verdict.lacks_rule:
+        sentences.append(f"{HOW_TO_ADD_A_RULE}.")
+    return _join_sentences(*sentences)
+
+
+def _describe_risks(verdict: Verdict) -> str:
+    sentences = []
+    if verdict.failures is not None and verdict.failures.count:
+        sentences.append(f"The environment failed in {verdict.failures}, first with {verdict.first_error}.")
+    if verdict.training_failures:
+        sentences.append(f"The environment raised in {_count_episodes(verdict.training_failures)} of training.")
+    if verdict.successes is not None and not verdict.is_one_episode:
+        sentences.append(f"It succeeds in {verdict.successes}.")
+    if verdict.worst_return is not None and verdict.episodes > 1:
+        seed = describe_seed(verdict.worst_seed)
+        sentences.append(f"The worst episode returns {format_figure(verdict.worst_return)}{seed}.")
+    if verdict.catastrophe is not None and verdict.low is not None:
+        if verdict.catastrophe == verdict.worst_return:
+            sentences.append("The interval allows for more such episodes.")
+        else:
+            lowest = format_figure(verdict.catastrophe)
+            sentences.append(f"The interval allows for rare returns as low as {lowest}, which this run has met.")
+    return _join_sentences(*sentences)
+
+
+def _describe_repeats(verdict: Verdict) -> str:
+    risk = "if they replay data, the policy may have learned it by heart"
+    if verdict.is_one_episode:
+        return f"All {verdict.played} episodes were the same one; {risk}."
+    if _has_few_distinct(verdict):
+        return _join_sentences(f"The episodes repeat {verdict.distinct} distinct ones; {risk}.", ORDERS[verdict.order])
+    counted = verdict.episodes if verdict.failures is None else verdict.failures.total
+    if verdict.played > counted:
+        return _join_sentences(f"{verdict.played - counted} further episodes repeated these.", ORDERS[verdict.order])
+    return ORDERS[verdict.order]
+
+
+def _describe_gap_to_training(verdict: Verdict) -> str:
+    if verdict.training_mean is None or verdict.sampled_mean is None:
+        return ""
+    side = "above" if verdict.sampled_mean > verdict.training_mean else "below"
+    return (
+        f"Sampled actions return {format_figure(verdict.sampled_mean)}, far {side} the "
+        f"{format_figure(verdict.training_mean)} of the last training episodes: the policy was changing fast, or a new "
+        "environment differs from a used one, as with a curriculum."
+    )
+
+
+def _describe_trend(verdict: Verdict) -> str:
+    if verdict.is_unchanged:
+        return UNCHANGED
+    if not verdict.trend_returns:
+        return f"{TRENDS[verdict.trend]}."
+    before, after = map(format_figure, verdict.trend_returns)
+    return f"{TRENDS[verdict.trend]} ({before}, then {after})."

@@ -1,0 +1,356 @@
+"""`slipstream check` and `ss.check_env`: what is wrong with an environment, and what training would make of it."""
+
+from __future__ import annotations
+
+import math
+import re
+import sys
+import traceback
+import warnings
+from collections.abc import Iterator
+from contextlib import closing, redirect_stdout
+from dataclasses import asdict, dataclass, field, replace
+from typing import Any, Unpack
+from zlib import crc32
+
+import gymnasium as gym
+import numpy as np
+
+from slipstream.assembly.environment import build_request, make_environment
+from slipstream.config.completion import complete_run
+from slipstream.config.facts import Facts
+from slipstream.config.files import run_to_dict
+from slipstream.config.memory import MemoryShortage
+from slipstream.config.plan import OptionSource
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.config.typed_options import TrainOptions
+from slipstream.config.values import Json, flatten_options
+from slipstream.envs import registry
+from slipstream.envs.core.spaces import find_bounded_components, list_leaves
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.errors import ConfigError, SlipstreamError, abbreviate_value
+from slipstream.examination import probe, random_play, shared_state
+from slipstream.examination.planning import make_plan, make_request
+from slipstream.examination.precision import decide_precision
+from slipstream.examination.random_play import RandomPlay
+from slipstream.examination.seeding import Seeding, check_seeding
+
+RANDOM_PLAY_SECONDS = 2.0  # of the random play that the figures are of
+SEEDING_SECONDS = 0.1  # of each trajectory in the test of seeding
+MAX_SEEDING_STEPS = 2_000
+OTHER_SEEDS = 5  # that must give the same episode before the environment is said to have only one
+SLOW_STEPS_PER_SECOND = 500  # steps/s below which the environment is the bottleneck
+CONVENTIONS = (  # warnings of Gymnasium's checker that normalization makes needless, or that this check repeats
+    "recommend using a symmetric",
+    "value is -infinity",
+    "value is infinity",
+    "not having a spec",
+    "is different from the unwrapped",
+    "not within the observation space",
+    "expecting a numpy array",
+    "expecting numpy array dtype",
+    "Casting input x",
+    "eterministic",
+    "is a NaN value",
+    "is an inf value",
+    "No render fps was declared",
+    "super().reset(seed=seed)",
+)
+
+
+@dataclass(frozen=True)
+class Problem:
+    """A problem of an environment; `severity` is `error` if training would fail or be wrong."""
+
+    severity: str
+    text: str
+    remedy: str
+
+
+@dataclass
+class EnvCheck:
+    """The result of `check_env`; `print` shows it.
+
+    Attributes:
+        problems: errors first, then warnings.
+        measured: figures of random play.
+        reasons: how `train` would choose its configuration, in words.
+        config: that configuration; empty where the environment cannot be trained.
+        sources: the `source` and the `reason` of each option's value, by its dotted name.
+    """
+
+    env: str
+    problems: list[Problem] = field(default_factory=list)
+    measured: Json = field(default_factory=dict)
+    reasons: list[str] = field(default_factory=list)
+    config: Json = field(default_factory=dict)
+    sources: dict[str, dict[str, str]] = field(default_factory=dict)
+
+    @property
+    def ok(self) -> bool:
+        """Whether there is no error; there may be warnings."""
+        return all(problem.severity != "error" for problem in self.problems)
+
+    def to_dict(self) -> Json:
+        """Return the fields as a JSON-compatible dict."""
+        return {"ok": self.ok, **asdict(self)}
+
+    def __str__(self) -> str:
+        count = len(self.problems)
+        lines = [f"{self.env}: {count or 'no'} problem{'' if count == 1 else 's'}"]
+        lines += [f"  {p.severity}: {p.text}\n    remedy: {p.remedy}" for p in self.problems]
+        parts = [
+            lines,
+            _format_measurements(self.measured) if self.measured else [],
+            self.reasons,
+            self._format_sources(),
+        ]
+        return "\n\n".join("\n".join(part) for part in parts if part)
+
+    def _format_sources(self) -> list[str]:
+        """List the options that are not defaults, grouped by their source and reason."""
+        values, groups = flatten_options(self.config), dict[str, list[str]]()
+        for name, origin in self.sources.items():
+            if origin["source"] not in (OptionSource.DEFAULT, OptionSource.CONFIGURATION):
+                groups.setdefault("{source}: {reason}".format(**origin), []).append(
+                    f"  {name} {abbreviate_value(values[name])}"
+                )
+        return [line for heading, options in sorted(groups.items()) for line in (heading, *options)]
+
+
+def check_env(
+    env: object, *, preset: bool = True, options: Run | None = None, **settings: Unpack[TrainOptions]
+) -> EnvCheck:
+    """Check an environment without training it; it is made and stepped in this process.
+
+    Args:
+        env: anything that `train` takes.
+        preset, options, **settings: as of `train`, such as `env_kwargs` and `total_steps`. With `workers=1, copies=1`
+            the environment is never open twice.
+
+    Raises:
+        ConfigError: there is no such environment or option. What is wrong with the environment is in the result.
+    """
+    asked, objects = make_request(env, None, settings, options, preset)
+    outcome, examined = EnvCheck(asked.env), list[Facts]()
+
+    def examine(run: Run, objects: UserObjects) -> Facts:
+        try:
+            examined.append(_examine(run, objects, outcome, asked.stated.get("algorithm")))
+        except SlipstreamError as e:
+            outcome.problems.append(
+                _make_fatal_problem(e.__cause__ if not isinstance(e, ConfigError) and e.__cause__ else e)
+            )
+            raise _Unusable from e
+        except Exception as e:
+            outcome.problems.append(_make_fatal_problem(e))
+            raise _Unusable from e
+        return examined[0]
+
+    try:
+        with redirect_stdout(sys.stderr):
+            plan = make_plan(asked, objects, examine=examine)
+            if not examined:
+                examine(plan.run, objects)
+            plan = decide_precision(plan, objects, None)
+    except _Unusable:
+        pass
+    else:
+        run = complete_run(plan.run)
+        outcome.config = run_to_dict(run)
+        for text in plan.warnings:
+            if isinstance(text, MemoryShortage):
+                outcome.problems.append(Problem("warning", *text.rsplit("; ", 1)))
+        outcome.reasons = [*plan.describe(), f"processes: {run.processes.topology}"]
+        outcome.sources = {name: {"source": o.source.value, "reason": o.reason} for name, o in plan.origins.items()}
+    outcome.problems.sort(key=lambda problem: problem.severity != "error")
+    return outcome
+
+
+class _Unusable(Exception):
+    """The environment cannot be created or stepped; the cause is already listed as a problem."""
+
+
+def _make_fatal_problem(error: BaseException) -> Problem:
+    if isinstance(error, SlipstreamError):
+        text, _, remedy = str(error).removeprefix("env: ").partition("; ")
+        return Problem("error", text, remedy or "correct the environment, or the space that it declares")
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    text = f"{frame.name} raised {type(error).__name__}: {error} ({frame.filename}, line {frame.lineno})"
+    return Problem("error", text, "correct it there; the other checks need an environment that runs")
+
+
+def _examine(run: Run, objects: UserObjects, found: EnvCheck, algorithm: str | None) -> Facts:
+    """Examine the environment as `train` does, and then run the further checks."""
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # Gymnasium's passive checker repeats its full checker
+        run, env = probe.open_environment(run, objects)
+        with closing(env):
+            examination = probe.Examination(run, objects, env, algorithm)
+            facts = examination.find_facts()
+            longer = _play_longer(env, examination.played, np.random.default_rng(derive_seeds(run, Role.EVALUATION, 6)))
+        found.measured = _collect_measurements(longer)
+        found.problems += _check_random_play(longer, examination.goals)
+        if facts.conflict:
+            remedy = "keep state in instance attributes, use env_index for ports and files, or give workers=1, copies=1"
+            found.problems.append(Problem("error", facts.conflict, remedy))
+        if not longer.failures:
+            seeding = _test_seeding(run, objects, longer)
+            found.problems += _check_seeding(seeding)
+            found.measured["seed_repeats_episode"] = seeding.repeats and not seeding.in_order
+    if (
+        longer.description.team is None
+        and not longer.description.two_players
+        and registry.find_family(objects.env or run.env).wraps
+    ):
+        found.problems += _run_gymnasium_checker(run, objects)
+    return facts
+
+
+def _test_seeding(run: Run, objects: UserObjects, played: RandomPlay) -> Seeding:
+    affordable = SEEDING_SECONDS * played.steps / max(played.seconds, 1e-9)
+    steps = int(np.clip(affordable, shared_state.MAX_COMPARED_STEPS, MAX_SEEDING_STEPS))
+    seeding = check_seeding(
+        lambda: make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 5), training=True),
+        lambda env: [crc32(random_play.record_trajectory(env, steps))],
+        OTHER_SEEDS,
+    )
+    # The first steps of a long episode say nothing of its rest, and a game varies by its players.
+    is_game = played.description.two_players or played.description.turns
+    return replace(seeding, single=seeding.single and not is_game and min(played.lengths, default=math.inf) <= steps)
+
+
+def _play_longer(env: Any, played: RandomPlay, rng: np.random.Generator) -> RandomPlay:
+    """Play more than a small budget allows the run itself, unless the run's own play has taken long enough."""
+    if played.seconds > RANDOM_PLAY_SECONDS and played.steps >= probe.MIN_SPARSE_STEPS:
+        return played
+    if played.description.team is None:
+        env.encoder = played.description.encoder
+    longer = random_play.play(
+        env, 10_000, 100, rng, lambda more: more.seconds > RANDOM_PLAY_SECONDS and more.steps >= played.steps
+    )
+    return longer if longer.returns or not played.returns else played
+
+
+def _collect_measurements(played: RandomPlay) -> Json:
+    def summarize_values(values: Any) -> dict[str, float] | None:
+        finite = np.asarray(values, np.float64)[np.isfinite(values)]
+        figures = {"mean": np.mean, "std": np.std, "min": np.min, "max": np.max}
+        return {name: float(of(finite)) for name, of in figures.items()} if finite.size else None  # type: ignore[operator]
+
+    d = played.description
+    return {
+        "observation_space": str(d.observation_space),
+        "action_space": str(d.action_space),
+        "agents": d.agents,
+        "action_masks": played.masks,
+        "steps": played.steps,
+        "episodes": len(played.returns),
+        "steps_per_second": played.steps / max(played.seconds, 1e-9),
+        "observations": {f.name: {"min": f.low.tolist(), "max": f.high.tolist()} for f in played.features},
+        "reward": summarize_values(played.rewards),
+        "length": summarize_values(played.lengths),
+        "return": summarize_values(played.returns),
+    }
+
+
+def _format_measurements(m: Json) -> list[str]:
+    def format_ranges(seen: dict[str, list[float]]) -> str:
+        each = [f"{low:.4g} to {high:.4g}" for low, high in zip(seen["min"], seen["max"], strict=True)]
+        overall = f"{np.fmin.reduce(seen['min']):.4g} to {np.fmax.reduce(seen['max']):.4g} in {len(each)} features"
+        return ", ".join(each) if len(each) <= 8 else overall
+
+    rows = {
+        "observation space": m["observation_space"],
+        "action space": m["action_space"] + (", with action masks" if m["action_masks"] else ""),
+        **({"agents": str(m["agents"])} if m["agents"] > 1 else {}),
+        "random play": f"{m['steps']:,} steps, {m['episodes']} episodes, {m['steps_per_second']:,.0f} steps/s",
+        **{name: format_ranges(seen) for name, seen in m["observations"].items()},
+        **{
+            title: f"mean {s['mean']:.4g}, std {s['std']:.3g}, {s['min']:.4g} to {s['max']:.4g}"
+            for title, name in (("reward", "reward"), ("episode length", "length"), ("episode return", "return"))
+            if (s := m[name])
+        },
+    }
+    if "seed_repeats_episode" in m:
+        rows["seeding"] = f"the same seed gives {'the same' if m['seed_repeats_episode'] else 'another'} episode"
+    return [f"{name:<{max(map(len, rows))}}  {text}" for name, text in rows.items()]
+
+
+def _check_random_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
+    d, speed = played.description, played.steps / max(played.seconds, 1e-9)
+    if played.raised:
+        yield Problem("error", played.raised, "handle every action of the action space, or mask the invalid ones")
+    if played.not_finite:
+        yield Problem("error", played.not_finite, "return finite numbers; rollouts with NaN are not learned from")
+    if unsaved := probe.explain_unsaved_statistics(played):
+        yield Problem("warning", *unsaved.split("; "))
+    for text in filter(None, (feature.describe_out_of_bounds() for feature in played.features)):
+        yield Problem("warning", text, "widen the observation space, or clip the observation")
+    if played.blind:
+        yield Problem(
+            "warning", played.blind, "return the state that decisions depend on; the policy sees nothing else"
+        )
+    if not played.returns:
+        text = f"no episode ended in {played.steps:,} steps"
+        yield Problem("warning", text, "if none ever does, give time_limit, or return truncated=True")
+    elif len(played.returns) > 1 and not any(played.rewards):
+        text = f"all {len(played.rewards):,} rewards of random play were 0"
+        yield Problem("warning", text, "check the reward; if it is sparse, try explore=counts or rnd, or shape it")
+    elif len(set(played.returns)) == 1 and len(played.returns) > 1 and not (d.two_players or d.turns):
+        text = f"every episode of random play had the return {played.returns[0]:g}"
+        yield Problem("warning", text, "check that actions matter; for sparse rewards try explore=counts or rnd")
+    if any(
+        isinstance(leaf, gym.spaces.Box) and not find_bounded_components(leaf).all()
+        for leaf in list_leaves(d.action_space)
+    ):
+        text = "continuous actions have no bounds, so the policy starts with actions of size 1"
+        yield Problem("warning", text, "declare the real range in the action space; SAC, TD3 and TQC need it")
+    if d.relabels and not relabels:
+        text = "observations have goals, but there is no compute_reward, so HER cannot be used"
+        yield Problem("warning", text, "add compute_reward(achieved_goal, desired_goal, info)")
+    if speed < SLOW_STEPS_PER_SECOND:
+        text = f"at {speed:,.0f} steps/s, 100,000 steps of one environment take {1e5 / max(speed, 1e-3) / 60:,.0f} min"
+        yield Problem("warning", text, "give a small total_steps, to which the defaults adapt, or more workers")
+
+
+def _check_seeding(found: Seeding) -> Iterator[Problem]:
+    seeding = "call super().reset(seed=seed) in reset, and take every random number from self.np_random"
+    if not found.repeats:
+        text = "the same seed and actions gave another episode, so runs cannot be replayed bit for bit"
+        yield Problem("warning", text, seeding)
+    elif found.in_order:
+        text = (
+            "the seed does not determine an episode: each new environment goes through the same episodes in order, "
+            "so parallel copies repeat each other"
+        )
+        yield Problem("warning", text, f"let the seed choose the data too: {seeding}")
+    elif found.single:
+        text = "every seed gave the same episode under the same actions, so a policy can learn it by heart"
+        yield Problem("warning", text, "sample the start or the data with self.np_random, unless the task has no other")
+    elif found.global_generator:
+        yield Problem(
+            "warning", "it uses a global random generator, which all environments in a process share", seeding
+        )
+
+
+def _run_gymnasium_checker(run: Run, objects: UserObjects) -> Iterator[Problem]:
+    """Collect the errors and warnings of Gymnasium's `check_env`, without rendering or opening a second copy."""
+    from gymnasium.utils.env_checker import check_env as gymnasium_check
+
+    asked = build_request(run, objects, 1, derive_seeds(run, Role.EVALUATION, 7))
+    rows = registry.make_single(asked)
+    assert isinstance(rows, Copies)
+    env = rows.envs[0]
+    with closing(rows), warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        try:
+            gymnasium_check(env, skip_render_check=True, skip_close_check=True)
+            said = []
+        except Exception as e:
+            said = [str(e) or type(e).__name__]
+    said += [str(w.message) for w in caught if issubclass(w.category, UserWarning)]
+    texts = dict.fromkeys(re.sub(r"\x1b\[\d+m|WARN: ", "", text) for text in said)
+    for text in (text for text in texts if not any(known in text for known in CONVENTIONS)):
+        yield Problem("warning", f"Gymnasium's checker: {text}", "follow Gymnasium's API for custom environments")

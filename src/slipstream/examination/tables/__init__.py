@@ -1,0 +1,1 @@
+"""Decides from sampled steps whether the rows of an observation are interchangeable."""

@@ -1,0 +1,258 @@
+"""`slipstream export` and `ss.export`: a trained policy as a file that other programs run."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Callable
+from dataclasses import asdict, dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from slipstream.config.machine import use_one_thread
+from slipstream.config.source_files import hide_folder
+from slipstream.config.values import Json
+from slipstream.errors import ConfigError, RunFailed, unknown
+from slipstream.nets.policy_file import SUFFIX
+from slipstream.system.files import replace_path
+from slipstream.version import __version__
+
+if TYPE_CHECKING:
+    from slipstream.exporting.standalone import Standalone
+    from slipstream.policies.policy import Policy
+
+KIND_BY_SUFFIX = {
+    ".onnx": "onnx",
+    ".pt": "torchscript",
+    ".pt2": "torch.export",
+    ".npz": "numpy",
+    ".h": "c",
+    SUFFIX: "policy",
+}
+KINDS = tuple(KIND_BY_SUFFIX.values())
+OBSERVATIONS = 1000  # used to verify the file
+TOLERANCE = 1e-4
+LOWEST_OPSET = 13
+
+
+@dataclass(frozen=True)
+class Export:
+    """An exported policy.
+
+    Attributes:
+        inputs: name, shape of a row and type of each array it takes.
+        outputs: names of what it gives.
+        observations: of the real environment, with which it was compared with the original.
+        difference: the largest there was; of each output in `differences`.
+        files: of a multi-agent policy, each network's file and its agents; `file` is the first.
+    """
+
+    file: str
+    format: str
+    run: str
+    checkpoint: str
+    steps: int
+    inputs: list[Json]
+    outputs: list[str]
+    observations: int
+    episodes: int
+    difference: float
+    differences: dict[str, float]
+    tolerance: float
+    bytes: int
+    files: dict[str, list[str]] = field(default_factory=dict)
+
+    def to_dict(self) -> Json:
+        """Return the fields as a JSON-compatible dict."""
+        return asdict(self)
+
+
+def export(
+    run: str | os.PathLike[str],
+    format: str | None = None,
+    *,
+    out: str | os.PathLike[str] | None = None,
+    tolerance: float = TOLERANCE,
+    env: object = None,
+    torso: Callable[..., Any] | None = None,
+    env_kwargs: dict[str, Any] | None = None,
+    opset: int | None = None,
+) -> Export:
+    """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original.
+
+    The file includes normalization. For a batch of raw observations it returns the distribution parameters, the value
+    and the deterministic action in the environment's units. A multi-agent policy gives one file for each network.
+
+    Args:
+        run: a run directory, a checkpoint in it, a policy file, or the result of `train`.
+        format: `onnx`, `torchscript`, `torch.export`, `numpy` or `c`; `policy` is the file of `Policy.save`.
+            Default: the format that the suffix of `out` names, or else `onnx`.
+        out: the file; default `exports/<env>-step<steps>` with the format's suffix in the run directory.
+        tolerance: the largest difference from the original on 1,000 observations, relative to numbers above 1.
+        env: the environment's factory, for a run trained with a callable.
+        torso: the torso's factory, for a run trained with a callable.
+        env_kwargs: arguments that override the run's, for the environment that the file is verified with.
+        opset: the ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter.
+
+    Raises:
+        ConfigError: no policy there, a format that cannot take its network, or an extra that is missing.
+        RunFailed: the file differs from the original; it is not kept.
+    """
+    if format is None:
+        format = KIND_BY_SUFFIX.get(Path(out or "").suffix.lower(), "onnx")
+    if format not in KINDS:
+        raise unknown("format", format, KINDS)
+    if not tolerance >= 0:
+        raise ConfigError(f"tolerance: {tolerance} is negative")
+    if opset is not None and format != "onnx":
+        raise ConfigError(f"opset: {opset} is for the format onnx, not for {format}")
+    if opset is not None and not (isinstance(opset, int) and opset >= LOWEST_OPSET):
+        raise ConfigError(f"opset: {opset!r} is not a whole number of at least {LOWEST_OPSET}")
+    from slipstream.policies.loading import load
+    from slipstream.policies.policy import get_artifact_path
+
+    if format == "policy":
+        policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
+        return _export_policy_file(
+            run, policy, Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", SUFFIX)
+        )
+    from slipstream.envs import external
+    from slipstream.envs.core.spaces import is_text, list_leaves
+    from slipstream.exporting import formats
+
+    kind = formats.check(format)
+    policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
+    if external.owns(policy.objects.env or policy.run.env):
+        spaces = policy.description.observation_space, policy.description.action_space
+        policy.objects.env = partial(external.StandIn, *spaces)
+    if policy.run.hierarchy.every:
+        raise ConfigError(f"{Path(run)}: a hierarchical policy keeps subgoals; only the format policy takes it")
+    if any(decoder.parts for decoder in (policy.env.decoders if policy.description.team else [policy.env.decoder])):
+        raise ConfigError(
+            f"{Path(run)}: actions of Dict and Tuple spaces are not exported; the format policy takes them"
+        )
+    if any(map(is_text, list_leaves(policy.description.observation_space))):
+        raise ConfigError(f"{Path(run)}: Text observations are not exported; the format policy takes them")
+    file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", kind.suffix)
+    if file.is_dir():
+        raise ConfigError(f"out: {file} is a directory")
+    try:
+        file.parent.mkdir(parents=True, exist_ok=True)
+    except (FileExistsError, NotADirectoryError) as e:
+        raise ConfigError(f"out: cannot make {file.parent}: {e.strerror}") from None
+    if not policy.deterministic:
+        print(
+            "warning: this policy samples its actions by default, but the exported action is the deterministic one; "
+            "sample from the exported distribution parameters, or export the format policy",
+            file=sys.stderr,
+        )
+    return _write_verified_files(run, format, policy, file, tolerance, opset)
+
+
+def _export_policy_file(run: Any, policy: Policy, file: Path) -> Export:
+    """A policy file holds the weights themselves, so it needs no environment to be verified."""
+    policy.save(file)
+    return Export(
+        str(file),
+        "policy",
+        str(Path(run)),
+        policy.checkpoint.name,
+        policy.steps,
+        inputs=[],
+        outputs=[],
+        observations=0,
+        episodes=0,
+        difference=0.0,
+        differences={},
+        tolerance=0.0,
+        bytes=file.stat().st_size,
+    )
+
+
+@use_one_thread()
+def _write_verified_files(
+    run: Any, format: str, policy: Policy, file: Path, tolerance: float, opset: int | None
+) -> Export:
+    """Write each network's file to a temporary name, verify all, and only then rename them."""
+    from slipstream.exporting import formats, verify
+    from slipstream.exporting.standalone import Standalone
+    from slipstream.exporting.subjects import list_subjects
+
+    kind, played = formats.FORMATS[format], verify.collect_experience(policy, policy.objects, OBSERVATIONS)
+    made: dict[Path, tuple[Path, Standalone, list[str]]] = {}
+    deviations: dict[str, float] = {}
+    try:
+        for i, subject in enumerate(list_subjects(policy)):
+            label = re.sub(r"[^A-Za-z0-9_-]+", "-", subject.name)
+            own = file.with_name(f"{file.stem}.{label}{file.suffix}") if subject.name else file
+            own = own.with_name(f"{own.stem}-{i}{own.suffix}") if own in made else own
+            seen = verify.select_agent_columns(played, subject, policy.description.agents)
+            seen = seen if subject.head.choices else replace(seen, mask=None)
+            standalone = Standalone(policy, seen.mask is not None, subject, kind.value)
+            temporary = own.with_name(f".{os.getpid()}.{own.name}")
+            made[own] = temporary, standalone, list(subject.agents.values())
+            about = (
+                describe(policy, standalone)
+                | {"name": own.stem}
+                | ({"opset": opset} if opset else {})
+                | ({"agents": subject.agents} if subject.agents else {})
+            )
+            formats.write(kind, format, standalone, temporary, about)
+            theirs = verify.run_exported_policy(standalone, kind.read(temporary, standalone), seen)
+            for name, gap in verify.measure_differences(
+                subject.head, verify.run_original_policy(policy, subject, seen), theirs
+            ).items():
+                deviations[name] = max(gap, deviations.get(name, 0.0))
+        worst = max(deviations, key=lambda name: deviations[name])
+        if not deviations[worst] <= tolerance:
+            raise RunFailed(
+                f"the exported policy differs from the original by {deviations[worst]:.2g} ({worst}), more than the "
+                f"tolerance of {tolerance:g}; no file was written"
+            )
+        for own, (temporary, *_) in made.items():
+            replace_path(temporary, own)
+    finally:
+        for temporary, *_ in made.values():
+            temporary.unlink(missing_ok=True)
+    first, (_, standalone, _) = next(iter(made.items()))
+    return Export(
+        file=str(first),
+        format=format,
+        run=str(Path(run)),
+        checkpoint=policy.checkpoint.name,
+        steps=policy.steps,
+        inputs=[asdict(i) for i in standalone.inputs],
+        outputs=standalone.outputs,
+        observations=played.starts.size,
+        episodes=int(played.starts.sum()),
+        difference=deviations[worst],
+        differences=deviations,
+        tolerance=tolerance,
+        bytes=first.stat().st_size,
+        files={str(own): agents for own, (*_, agents) in made.items() if agents},
+    )
+
+
+def describe(policy: Policy, standalone: Standalone) -> Json:
+    """The metadata stored with the file."""
+    statistics = {"mean": standalone.mean.tolist(), "scale": standalone.scale.tolist()}
+    drawn = {"categorical": "logits", "multi": "logits of each choice", "gaussian": "means, log standard deviations"}
+    drawn |= dict.fromkeys(("squashed", "noisy"), "means before the tanh, log standard deviations")
+    return {
+        "slipstream": __version__,
+        "run": policy.checkpoint.name if policy.file else policy.checkpoint.resolve().parents[1].name,
+        "env": hide_folder(policy.run.env),
+        "algorithm": hide_folder(policy.run.algorithm),
+        "steps": policy.steps,
+        "version": policy.version,
+        "inputs": [asdict(i) for i in standalone.inputs],
+        "outputs": standalone.outputs,
+        "has_value": standalone.has_value,
+        "observation_space": str(standalone.space),
+        "action_space": str(standalone.action_space),
+        "parameters": "values of actions" if standalone.by_value else drawn[standalone.head.kind],
+        "normalization": statistics if standalone.normalized else None,
+        **({"offset": e.offset, "scale": e.scale} if (e := standalone.encoder).offset else {}),
+    }

@@ -1,0 +1,221 @@
+"""The format `numpy`. A feed-forward network on one Box is stored as its layers, and any other as a `Program`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, cast
+
+import numpy as np
+from gymnasium import spaces
+from torch import nn
+
+from slipstream.config.values import Json
+from slipstream.envs.core.spaces import is_integer_box, list_leaf_paths
+from slipstream.experience.normalizer import CLIP
+from slipstream.exporting.standalone import Standalone, fold_dueling_layer, get_action_affine
+from slipstream.exporting.translation import join_affines, translate_policy
+from slipstream.nets.activations import IN_NUMPY
+from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets.distributions import MASKED
+from slipstream.nets.small.module import SmallPolicy
+from slipstream.nets.torsos.mlp.module import MLP
+from slipstream.rollout import Array
+
+LINEAR_SCALE = 2.0**-24
+OPERATIONS: dict[str, Any] = {  # the others are NumPy's functions of their names
+    "take": lambda x, indices: x.reshape(len(x), -1)[:, indices[0]],
+    "join": lambda *parts: np.concatenate(parts, -1),
+    "linear": lambda x, weight, bias: x @ weight + bias,
+    "sum": lambda x: x.sum(-1, keepdims=True),
+    "max": lambda x: x.max(-1, keepdims=True),
+    "sigmoid": lambda x: (1 + np.tanh(x / 2)) / 2,
+}
+
+
+def write(standalone: Standalone, path: Path, about: Json) -> None:
+    """Write the network, and the mapping from its outputs to actions.
+
+    Raises:
+        ConfigError: as `translate_policy`.
+    """
+    arrays = _list_layers(standalone) if _is_plain(standalone) else _list_program(standalone)
+    arrays |= {"kind": standalone.head.kind, "sizes": np.array(standalone.head.sizes)}
+    arrays |= get_action_affine(standalone.action_space)
+    if is_integer_box(standalone.action_space):
+        arrays["integers"] = True
+    with path.open("wb") as file:
+        np.savez(file, metadata=json.dumps(about), **arrays)
+
+
+def _is_plain(standalone: Standalone) -> bool:
+    network = standalone.network
+    net = network.net
+    is_dense = all(type(torso) is MLP for torso in (network.torso, network.value_torso or network.torso))
+    has_two_torsos = net.base or (standalone.dueling and network.value_torso is not None)
+    is_one_box = isinstance(standalone.space, spaces.Box)
+    return is_dense and is_one_box and not (net.has_tables or net.has_state or has_two_torsos)
+
+
+def _list_program(standalone: Standalone) -> Json:
+    program = translate_policy(standalone, "numpy").prune(["parameters", "value", "state_after"])
+    listing = {
+        "entries": [path for path, _ in list_leaf_paths(standalone.space)],
+        "operations": [
+            [each.result.name, each.kind, [value.name for value in each.arguments]] for each in program.operations
+        ],
+        "outputs": {name: value.name for name, value in program.outputs.items()},
+    }
+    offset, factor = join_affines(standalone)
+    inputs = {"offset": offset, "factor": factor, "state_size": standalone.network.state_size}
+    return {"program": json.dumps(listing, default=str)} | inputs | program.constants
+
+
+def _list_layers(standalone: Standalone) -> Json:
+    """List `policy.N.weight [in, out]`, `policy.N.bias`, the `value` layers, and the mapping of observations.
+
+    Observations become clip((x - mean) * scale), and `activation` follows each layer but the last. Q-networks are
+    `critics.N.weight [critics, in, out]` and `critics.N.bias`, in the place of `value`.
+    """
+    net = standalone.network
+    torso = cast(MLP, net.torso)
+    width = int(np.prod(standalone.shape))
+    has_bytes = standalone.inputs[0].dtype == "uint8"
+    made: Json = {
+        "mean": standalone.mean.numpy().ravel(),
+        "scale": np.full(width, 1 / 255, np.float32) if has_bytes else standalone.scale.numpy().ravel(),
+        "clip": np.float32(CLIP if standalone.normalized else np.inf),
+        "activation": torso.activation_name,
+    }
+    if standalone.encoder.offset:  # a float64 mean says that observations are to stay float64 until it is subtracted
+        factor = np.array(standalone.encoder.scale or 1.0)
+        made["mean"] = standalone.encoder.offset + made["mean"] / factor
+        made["scale"] = made["scale"] * factor
+    if isinstance(net, SmallPolicy):
+        made |= _build_small_layers(net)
+    else:
+        last = fold_dueling_layer(net) if standalone.dueling else net.pi
+        made |= _build_layers("policy", [*torso.layers, last])
+    if isinstance(net, ActorCritic):
+        made["layer_norm"] = net.critics.layer_norm
+        for i, (weight, bias) in enumerate(net.get_critic_layers()):
+            made[f"critics.{i}.weight"] = weight.numpy()
+            made[f"critics.{i}.bias"] = bias.numpy()
+        if net.categorical is not None:
+            made["atoms"] = net.categorical.atoms.numpy()
+    elif not standalone.by_value and standalone.has_value:
+        made |= _build_layers("value", [*cast(MLP, net.value_torso or net.torso).layers, net.v])
+    if net.deviations is not None:
+        made["log_std"] = net.deviations.numpy()
+    return made
+
+
+def _build_layers(name: str, layers: Sequence[nn.Module]) -> dict[str, Array]:
+    made: dict[str, Array] = {}
+    for i, layer in enumerate(cast(Sequence[nn.Linear], layers)):
+        made[f"{name}.{i}.weight"], made[f"{name}.{i}.bias"] = layer.weight.numpy().T, layer.bias.numpy()
+    return made
+
+
+def _build_small_layers(net: SmallPolicy) -> Json:
+    """Write a small policy as one tanh layer. Its linear part passes as u = tanh(e u) / e, for a tiny e."""
+    (layer,) = net.small
+    scale = np.where(np.arange(layer.first.out_features) < layer.outputs, LINEAR_SCALE, 1.0)
+    outer = np.hstack([np.eye(layer.outputs) / LINEAR_SCALE, layer.second.numpy()]).T
+    offsets = np.zeros(layer.outputs)
+    if net.blocks.expansion is not None:
+        outer = outer @ net.expansion.numpy()
+        offsets = net.offsets.numpy()
+    arrays = {
+        "policy.0.weight": layer.first.weight.numpy().T * scale,
+        "policy.0.bias": layer.first.bias.numpy() * scale,
+        "policy.1.weight": outer,
+        "policy.1.bias": offsets,
+    }
+    return {"activation": "tanh"} | {name: array.astype(np.float32) for name, array in arrays.items()}
+
+
+def read(path: Path, standalone: Standalone) -> Callable[[Sequence[Array]], Sequence[Array]]:
+    """Load a file as examples/run_numpy.py does, as a function from the exported inputs to all outputs."""
+    with np.load(path) as opened:
+        file = dict(opened)
+
+    def run(arrays: Sequence[Array]) -> Sequence[Array]:
+        given = dict(zip((each.name for each in standalone.inputs), arrays, strict=True))
+        count = len(arrays[0])
+        obs = np.hstack([array.reshape(count, -1) for name, array in given.items() if name.startswith("observation")])
+        state = np.zeros((count, 0), np.float32)
+        if standalone.memory:
+            state = np.where(given["starts"][:, None], np.float32(0), given["state"])
+        if "program" in file:
+            params, value, state = _run_program(file, obs, state)
+        else:
+            params, value = _run_layers(file, obs)
+        if "mask" in given:
+            params = np.where(given["mask"], params, MASKED)
+        if standalone.by_value:
+            value = params.max(-1)
+        action = _choose_action(file, params).astype(standalone.action_space.dtype)
+        outputs = [params, value, action.reshape(count, *standalone.action_space.shape), state]
+        return outputs[: len(standalone.outputs)]
+
+    return run
+
+
+def _run_program(file: dict[str, Array], obs: Array, state: Array) -> list[Array]:
+    program = json.loads(str(file["program"]))
+    x = ((obs - file["offset"]) * file["factor"]).astype(np.float32)
+    values: dict[str, Array] = {"observation": x[:, None], "state": state[:, None]}
+
+    def get_value(name: str) -> Array:
+        return values[name] if name in values else np.broadcast_to(file[name], (len(obs), *file[name].shape))
+
+    for result, kind, arguments in program["operations"]:
+        function = OPERATIONS.get(kind) or getattr(np, kind)
+        values[result] = function(*map(get_value, arguments)).astype(np.float32)
+    params, value, state = (
+        get_value(program["outputs"][name])[:, 0] for name in ("parameters", "value", "state_after")
+    )
+    return [params, value[:, 0], state]
+
+
+def _run_layers(file: dict[str, Array], obs: Array) -> tuple[Array, Array]:
+    x = np.asarray(obs, file["mean"].dtype)
+    x = np.clip((x - file["mean"]) * file["scale"], -file["clip"], file["clip"]).astype(np.float32)
+    params = _apply_network(file, "policy", x)
+    value = np.zeros(len(x), np.float32)
+    if "value.0.weight" in file:
+        value = _apply_network(file, "value", x)[:, 0]
+    if "critics.0.weight" in file:
+        inputs = np.concatenate([x, np.tanh(params[:, : len(file["sizes"])])], -1)
+        value = _apply_network(file, "critics", inputs, bool(file["layer_norm"]))
+        if "atoms" in file:  # the outputs are their logits
+            odds = np.exp(value - value.max(-1, keepdims=True))
+            value = odds @ file["atoms"][:, None] / odds.sum(-1, keepdims=True)
+        value = value.mean(-1).min(0)
+    if "log_std" in file:
+        params = np.concatenate([params, np.broadcast_to(file["log_std"], params.shape)], -1)
+    return params, value
+
+
+def _apply_network(file: dict[str, Array], name: str, x: Array, layer_norm: bool = False) -> Array:
+    depth = sum(key.startswith(f"{name}.") for key in file) // 2
+    for i in range(depth):
+        x = x @ file[f"{name}.{i}.weight"] + file[f"{name}.{i}.bias"]
+        if i < depth - 1:
+            if layer_norm:
+                x = (x - x.mean(-1, keepdims=True)) / np.sqrt(x.var(-1, keepdims=True) + 1e-5)
+            x = IN_NUMPY[str(file["activation"])](x)
+    return x
+
+
+def _choose_action(file: dict[str, Array], params: Array) -> Array:
+    if "start" in file:
+        parts = np.split(params, np.cumsum(file["sizes"])[:-1], -1)
+        return np.asarray(np.stack([part.argmax(-1) for part in parts], -1) + file["start"])
+    mean = params[:, : len(file["sizes"])]
+    if file["kind"] != "gaussian":
+        mean = np.tanh(mean)
+    action = np.clip(file["middle"] + file["stretch"] * mean, file["low"], file["high"])
+    return np.asarray(np.rint(action) if "integers" in file else action)

@@ -1,0 +1,93 @@
+"""The subject of an exported file: a single agent's policy, or one network of a team."""
+
+from __future__ import annotations
+
+import copy
+import math
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.assembly.tables import locate_raw_tables
+from slipstream.envs.core.spaces import Actions, Observations, make_observation_encoder
+from slipstream.nets.distributions import Head
+from slipstream.nets.multi_policy import MultiPolicy
+from slipstream.nets.tables import Tables
+from slipstream.policies.policy import Policy
+from slipstream.rollout import Array
+
+
+@dataclass(frozen=True)
+class Subject:
+    """A network with its spaces and normalization.
+
+    Attributes:
+        network: a torch module of its own.
+        statistics: the mean and scale of encoded observations; None where they are not normalized.
+        has_value: False under a centralized critic, whose input an agent alone does not have, and after a search.
+        name: of a team's network, where there are several.
+        agents: the agents that use it, by their index.
+        columns: of its distribution parameters among the team's.
+        tables: of encoded observations.
+    """
+
+    network: Any
+    encoder: Observations
+    decoder: Actions
+    head: Head
+    statistics: tuple[Array, Array] | None
+    has_value: bool = True
+    name: str = ""
+    agents: dict[int, str] = field(default_factory=dict)
+    columns: Array | slice = field(default_factory=lambda: slice(None))
+    tables: Tables | None = None
+
+
+def list_subjects(policy: Policy) -> list[Subject]:
+    """List one export subject for each network of a policy."""
+    env, normalizer = policy.env, policy.normalizer
+    if policy.description.team is None:
+        statistics = (normalizer.mean, normalizer.scale) if normalizer.obs else None
+        tables = locate_raw_tables(policy.run.net, policy.description)
+        return [
+            Subject(
+                copy.deepcopy(policy.network),
+                env.encoder,
+                env.decoder,
+                env.head,
+                statistics,
+                not policy.run.is_search,
+                tables=tables,
+            )
+        ]
+    return [_make_team_subject(policy, g) for g in range(len(env.parts))]
+
+
+def _make_team_subject(policy: Policy, g: int) -> Subject:
+    env, team, part = policy.env, policy.network, policy.env.parts[g]
+    agents = {i: env.names[i] for i in np.flatnonzero(env.network == g).tolist()}
+    first, several = next(iter(agents)), isinstance(team, MultiPolicy)
+    encoder, network = env.encoders[first], copy.deepcopy(team.each[g] if several else team)
+    if env.seen.agent_id:  # encoded as the team does it: the observation, then a one-hot index
+        encoder = make_observation_encoder(
+            spaces.Dict([("own", encoder.space), ("agent", spaces.Discrete(env.agents))])
+        )
+    if env.seen.central:
+        network.own, network.value_torso = None, None
+        network.v = type(network.v)((network.core or network.torso).out_features, 1)
+    network.shape, size, own = encoder.shape, math.prod(encoder.shape), policy.normalizer.each[g]
+    mean, scale = (array.reshape(-1)[:size].reshape(encoder.shape) for array in (own.mean, own.scale))
+    return Subject(
+        network,
+        encoder,
+        env.decoders[first],
+        part.head,
+        statistics=(mean, scale) if own.obs else None,
+        has_value=not env.seen.central,
+        name=part.name if several else "",
+        agents=agents,
+        columns=team.locate_outputs(team.each[g], part.head.parameters) if several else slice(None),
+        tables=locate_raw_tables(policy.run.net, policy.description),
+    )

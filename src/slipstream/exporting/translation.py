@@ -1,0 +1,377 @@
+"""Translates the torch modules of a policy into a `Program`. Each export is verified against the original."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+from torch import nn
+
+from slipstream.envs.core.spaces import is_image, list_leaves
+from slipstream.errors import ConfigError
+from slipstream.experience.normalizer import CLIP
+from slipstream.experience.table_normalizer import NORMALIZED_PADDING
+from slipstream.exporting.program import Program, Value
+from slipstream.exporting.standalone import Standalone, list_input_affines
+from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets.cores import LSTM, Attention
+from slipstream.nets.distributions import MASKED
+from slipstream.nets.relative_goals import GAIN
+from slipstream.nets.small.blocks import LOG_STD
+from slipstream.nets.small.module import BlockModule, SmallPolicy
+from slipstream.nets.tables import Table, Tables
+from slipstream.nets.torsos.mlp.module import MLP
+from slipstream.nets.torsos.table.module import LOWEST, RowHead, RowLayer, TableTorso
+from slipstream.rollout import Array
+
+LAYER_NORM_EPSILON = 1e-5
+Rows = list[tuple[Value, Value]]  # of each table with actions: its hidden rows, and which of them are present
+
+
+def translate_policy(policy: Standalone, format: str) -> Program:
+    """Return the program with the outputs `parameters`, `value` and `state_after`, all without the action mask.
+
+    Its observation is one row of the raw entries, less the offsets and times the factors of `join_affines`.
+
+    Raises:
+        ConfigError: the network has convolutions or modules of the user's.
+    """
+    for torso in (policy.network.torso, policy.network.value_torso or policy.network.torso):
+        if type(torso) not in (MLP, TableTorso):
+            raise ConfigError(
+                f"format: {format} takes fully connected networks only, not {type(torso).__name__}; the formats onnx "
+                "and torch.export do"
+            )
+    return Translation(policy).translate()
+
+
+def join_affines(policy: Standalone) -> tuple[Array, Array]:
+    """Return the float64 offset and factor of each number of a raw observation."""
+    offsets = []
+    factors = []
+    for leaf, affine in zip(list_leaves(policy.space), list_input_affines(policy.encoder), strict=True):
+        count = math.prod(leaf.shape or ())
+        offset, factor = affine or (np.zeros(count), np.ones(count))
+        offsets.append(offset.ravel())
+        factors.append(factor.ravel())
+    return np.concatenate(offsets), np.concatenate(factors)
+
+
+class Translation:
+    """Each method follows the `forward` of one module."""
+
+    def __init__(self, policy: Standalone) -> None:
+        self.policy = policy
+        self.network = policy.network
+        self.program = Program()
+        self.state = Value("state", 1, self.network.state_size)
+
+    def translate(self) -> Program:
+        """Build the whole program."""
+        program = self.program
+        network = self.network
+        x = self._normalize(self._encode())
+        program.outputs = {"value": program.add_constant(0.0), "state_after": self.state}
+        if not isinstance(network, SmallPolicy):
+            parameters = self._run_network(x)
+        elif network.net.base:
+            correction = program.join(self._run_small_policy(x), self._fill_deviations(0.0))
+            parameters = program.apply("add", self._run_network(x), correction)
+        else:
+            parameters = program.join(self._run_small_policy(x), self._fill_deviations(LOG_STD))
+        program.outputs["parameters"] = parameters
+        return program
+
+    def _fill_deviations(self, value: float) -> Value:
+        return self.program.add_constant(np.full(self.policy.head.deviations, value))
+
+    # -- observations
+
+    def _encode(self) -> Value:
+        program = self.program
+        leaves = list_leaves(self.policy.space)
+        counts = [math.prod(leaf.shape or ()) for leaf in leaves]
+        observation = Value("observation", 1, sum(counts))
+        if not any(is_image(leaf) or isinstance(leaf, spaces.Discrete | spaces.MultiDiscrete) for leaf in leaves):
+            return observation
+        parts = []
+        for leaf, start, count in zip(leaves, np.cumsum([0, *counts]), counts, strict=False):
+            if isinstance(leaf, spaces.Discrete | spaces.MultiDiscrete):
+                sizes = np.ravel(leaf.n if isinstance(leaf, spaces.Discrete) else leaf.nvec)
+                levels = [first + np.arange(size) for first, size in zip(np.ravel(leaf.start), sizes, strict=True)]
+                repeated = program.take(observation, start + np.repeat(np.arange(count), sizes))
+                parts.append(program.apply("equal", repeated, np.concatenate(levels)))
+            else:
+                part = program.take_columns(observation, start, count)
+                parts.append(program.apply("divide", part, 255.0) if is_image(leaf) else part)
+        return program.join(*parts)
+
+    def _normalize(self, raw: Value) -> Value:
+        program = self.program
+        policy = self.policy
+        if not policy.normalized:
+            return raw
+        x = program.apply("subtract", raw, policy.mean.numpy().ravel())
+        x = program.apply("multiply", x, policy.scale.numpy().ravel())
+        x = program.apply("minimum", program.apply("maximum", x, -CLIP), CLIP)
+        if policy.padding is None:
+            return x
+        tables = policy.padding.tables
+        present = [program.transpose(self._find_present_rows(raw, table, tables)) for table in tables.each]
+        is_kept = program.take(program.join(program.add_constant(1.0), *present), policy.padding.owners.numpy())
+        return program.apply("where", is_kept, x, NORMALIZED_PADDING)
+
+    def _find_present_rows(self, x: Value, table: Table, tables: Tables) -> Value:
+        program = self.program
+        if math.isnan(tables.padding):
+            return program.add_constant(np.ones((table.rows, 1)))
+        is_padding = program.apply("equal", program.take(x, table.cells[:, : table.tested]), tables.padding)
+        return program.reduce_columns("max", program.apply("subtract", 1.0, is_padding))
+
+    def _count_rows(self, present: Value) -> tuple[Value, Value]:
+        """Return n and log(1 + n). The latter is looked up, as C would need a library for it."""
+        program = self.program
+        count = program.reduce_rows("sum", present)
+        counts = np.arange(present.rows + 1)
+        return count, program.apply_linear(program.apply("equal", count, counts), np.log1p(counts)[:, None])
+
+    def _average_rows(self, rows: Value, present: Value, count: Value) -> Value:
+        program = self.program
+        total = program.reduce_rows("sum", program.apply("where", present, rows, 0.0))
+        return program.apply("divide", total, program.apply("maximum", count, 1.0))
+
+    # -- layers
+
+    def _run_linear(self, layer: Any, x: Value) -> Value:
+        bias = 0.0 if layer.bias is None else layer.bias.numpy()
+        return self.program.apply_linear(x, layer.weight.numpy().T, bias)
+
+    def _activate(self, x: Value, name: str) -> Value:
+        if name == "relu":
+            return self.program.apply("maximum", x, 0.0)
+        if name == "silu":
+            return self.program.apply("multiply", x, self.program.apply("sigmoid", x))
+        return self.program.apply("tanh", x)
+
+    def _normalize_layer(self, x: Value) -> Value:
+        program = self.program
+        centred = program.apply("subtract", x, self._average_columns(x))
+        variance = self._average_columns(program.apply("multiply", centred, centred))
+        deviation = program.apply("sqrt", program.apply("add", variance, LAYER_NORM_EPSILON))
+        return program.apply("divide", centred, deviation)
+
+    def _average_columns(self, x: Value) -> Value:
+        return self.program.apply("divide", self.program.reduce_columns("sum", x), x.columns)
+
+    def _compute_softmax(self, x: Value) -> Value:
+        program = self.program
+        odds = program.apply("exp", program.apply("subtract", x, program.reduce_columns("max", x)))
+        return program.apply("divide", odds, program.reduce_columns("sum", odds))
+
+    # -- torsos
+
+    def _run_torso(self, torso: MLP | TableTorso, x: Value) -> tuple[Value, Rows]:
+        if isinstance(torso, TableTorso):
+            return self._run_table_torso(torso, x)
+        return self._run_mlp(torso, x), []
+
+    def _replace_goal(self, torso: MLP, x: Value) -> Value:
+        program = self.program
+        if torso.relative is None:
+            return x
+        numbers = np.arange(x.columns)
+        reached = torso.relative.reached
+        offset = program.apply(
+            "subtract", *(program.take(x, numbers[part]) for part in (torso.relative.wanted, reached))
+        )
+        before, after = program.take(x, numbers[: reached.start]), program.take(x, numbers[reached.stop :])
+        return program.join(before, program.apply("multiply", offset, GAIN), after)
+
+    def _run_mlp(self, torso: MLP, x: Value) -> Value:
+        x = self._replace_goal(torso, x)
+        for layer in torso.layers:
+            x = self._activate(self._run_linear(layer, x), torso.activation_name)
+        return x
+
+    def _run_row_layer(self, layer: RowLayer | nn.Module, rows: Value, context: Value) -> Value:
+        sums = self.program.apply("add", self._run_linear(layer.own, rows), self._run_linear(layer.context, context))
+        return self._activate(sums, self.network.net.activation)
+
+    def _run_table_torso(self, torso: TableTorso, x: Value) -> tuple[Value, Rows]:
+        program = self.program
+        tables = torso.widths.tables
+        presences = [self._find_present_rows(x, table, tables) for table in tables.each]
+        counts, logarithms = zip(*map(self._count_rows, presences), strict=True)
+        context = program.join(program.take(x, tables.locate_plain_features()), *logarithms)
+
+        pools = [context]
+        with_actions = []
+        for table, layers, present, count in zip(tables.each, torso.rows, presences, counts, strict=True):
+            rows = program.take(x, table.cells)
+            for layer in layers:
+                rows = self._run_row_layer(layer, rows, context)
+            highest = program.reduce_rows("max", program.apply("where", present, rows, LOWEST))
+            pools += [self._average_rows(rows, present, count), program.apply("where", count, highest, 0.0)]
+            if table.width:
+                with_actions.append((rows, present))
+        pooled = self._run_mlp(torso.pooled, program.join(*pools))
+        acting = zip(torso.acting, with_actions, strict=True)
+        return pooled, [(self._run_row_layer(layer, rows, pooled), present) for layer, (rows, present) in acting]
+
+    def _run_row_head(self, head: RowHead, pooled: Value, tables: Rows) -> Value:
+        program = self.program
+        of_pool = self._run_linear(head.pooled, pooled)
+        first = head.others
+        outputs = [program.take_columns(of_pool, 0, first)]
+        for layer, (rows, present) in zip(head.rows, tables, strict=True):
+            of_padding = program.take_columns(of_pool, first, layer.out_features)
+            first += layer.out_features
+            outputs.append(
+                program.reshape(program.apply("where", present, self._run_linear(layer, rows), of_padding), 1)
+            )
+        return program.take(program.join(*outputs), head.order.numpy())
+
+    # -- recurrent cores
+
+    def _run_lstm(self, core: LSTM, x: Value) -> tuple[Value, Value]:
+        program = self.program
+        size = core.size
+        weights = {name: value.numpy() for name, value in core.cell.named_parameters()}
+        weight = np.hstack([weights["weight_ih_l0"], weights["weight_hh_l0"]]).T
+        inputs = program.join(x, program.take_columns(self.state, 0, size))
+        sums = program.apply_linear(inputs, weight, weights["bias_ih_l0"] + weights["bias_hh_l0"])
+        kinds = "sigmoid", "sigmoid", "tanh", "sigmoid"
+        gates = [program.apply(kind, program.take_columns(sums, i * size, size)) for i, kind in enumerate(kinds)]
+        admitted, kept, candidate, shown = gates
+        old = program.apply("multiply", kept, program.take_columns(self.state, size, size))
+        cell = program.apply("add", old, program.apply("multiply", admitted, candidate))
+        hidden = program.apply("multiply", shown, program.apply("tanh", cell))
+        return hidden, program.join(hidden, cell)
+
+    def _run_attention(self, core: Attention, x: Value) -> tuple[Value, Value]:
+        program = self.program
+        size, window = core.size, core.window
+        hidden, own = self._run_lstm(core.lstm, x)
+        held = program.take_columns(self.state, self.state.columns - 1, 1)
+        line = program.join(program.take_columns(self.state, own.columns, (window - 1) * size), hidden)
+        normalized = self._normalize_layer(program.reshape(line, window))
+        normalized = program.apply("multiply", normalized, core.norm.weight.numpy())
+        projected = self._run_linear(core.qkv, program.apply("add", normalized, core.norm.bias.numpy()))
+        query = program.take(projected, (window - 1) * 3 * size + np.arange(size))
+        keys = program.take_columns(projected, size, size)
+        values = program.take_columns(projected, 2 * size, size)
+
+        heads = np.repeat(np.eye(core.heads), size // core.heads, 0)  # `[size, heads]`: the head of each unit
+        scores = program.apply_linear(program.apply("multiply", keys, query), heads / math.sqrt(size // core.heads))
+        scores = program.apply("add", program.transpose(scores), core.distance.numpy())
+        distances = np.arange(window)[::-1]
+        is_visible = program.apply("equal", program.apply("minimum", distances, held), distances)
+        weights = self._compute_softmax(program.apply("where", is_visible, scores, MASKED))
+        weighted = program.apply("multiply", program.apply_linear(program.transpose(weights), heads.T), values)
+        output = program.apply("add", hidden, self._run_linear(core.out, program.reduce_rows("sum", weighted)))
+        held = program.apply("minimum", program.apply("add", held, 1.0), window - 1)
+        return output, program.join(own, program.take_columns(line, size, (window - 1) * size), held)
+
+    # -- policies
+
+    def _run_network(self, x: Value) -> Value:
+        """Return the distribution parameters or the Q-values, and set the other outputs."""
+        program = self.program
+        network = self.network
+        features, rows = self._run_torso(network.torso, x)
+        if isinstance(network.core, Attention):
+            features, program.outputs["state_after"] = self._run_attention(network.core, features)
+        elif network.core is not None:
+            features, program.outputs["state_after"] = self._run_lstm(network.core, features)
+        if isinstance(network.pi, RowHead):
+            outputs = self._run_row_head(network.pi, features, rows)
+        else:
+            outputs = self._run_linear(network.pi, features)
+
+        if isinstance(network, ActorCritic):
+            program.outputs["value"] = self._run_critics(network, x, outputs)
+        elif self.policy.has_value:
+            if network.value_torso is not None:
+                features, _ = self._run_torso(network.value_torso, x)
+            program.outputs["value"] = self._run_linear(network.v, features)
+        if self.policy.dueling:
+            advantages = program.apply("subtract", outputs, self._average_columns(outputs))
+            return program.apply("add", program.outputs["value"], advantages)
+        if network.deviations is None:
+            return outputs
+        log_std = network.deviations if network.ties is None else network.deviations @ network.ties
+        return program.join(outputs, program.add_constant(log_std.numpy()))
+
+    def _run_critics(self, network: ActorCritic, x: Value, outputs: Value) -> Value:
+        """Return the least Q-value of the deterministic action."""
+        program = self.program
+        action = program.apply("tanh", program.take_columns(outputs, 0, len(network.head.sizes)))
+        inputs = program.join(self._replace_goal(network.torso, x), action)
+        *hidden, last = [(weight.numpy(), bias.numpy()[:, 0]) for weight, bias in network.get_critic_layers()]
+        values = []
+        for critic in range(network.critics.count):
+            y = inputs
+            for weight, bias in hidden:
+                y = program.apply_linear(y, weight[critic], bias[critic])
+                y = self._activate(
+                    self._normalize_layer(y) if network.critics.layer_norm else y, network.net.activation
+                )
+            y = program.apply_linear(y, last[0][critic], last[1][critic])
+            if network.categorical is not None:
+                y = program.apply_linear(self._compute_softmax(y), network.categorical.atoms.numpy()[:, None])
+            values.append(self._average_columns(y))
+        least = values[0]
+        for value in values[1:]:
+            least = program.apply("minimum", least, value)
+        return least
+
+    def _run_small_policy(self, x: Value) -> Value:
+        program = self.program
+        network = self.network
+        blocks = network.blocks
+        plain = program.take(x, blocks.plain)
+        parts = [plain]
+        if blocks.state_size:
+            parts.append(self._update_averages(plain, blocks.decays))
+        with_actions = []
+        for table in blocks.tables.each:
+            present = self._find_present_rows(x, table, blocks.tables)
+            cells = program.apply("multiply", program.take(x, table.cells), present)
+            count, logarithm = self._count_rows(present)
+            parts += [self._average_rows(cells, present, count), logarithm]
+            if table.width:
+                with_actions.append(program.join(cells, present))
+        context = program.join(*parts)
+
+        outputs = []
+        if len(blocks.others):
+            y = self._run_block(network.small[0], context)
+            if blocks.expansion is not None:
+                y = program.apply_linear(y, blocks.expansion, blocks.offsets)
+            outputs.append(y)
+        for block, rows in zip(list(network.small)[len(outputs) :], with_actions, strict=True):
+            shared = program.take(context, np.tile(np.arange(context.columns), (rows.rows, 1)))
+            outputs.append(program.reshape(self._run_block(block, program.join(rows, shared)), 1))
+        return program.take(program.join(*outputs), network.order.numpy())
+
+    def _update_averages(self, plain: Value, decays: Array) -> Value:
+        """Return m - x for each moving average m."""
+        program = self.program
+        count = self.state.columns - 1
+        kept = program.apply("multiply", program.take_columns(self.state, count, 1), decays[:, None])
+        before = program.reshape(program.take_columns(self.state, 0, count), len(decays))
+        added = program.apply("multiply", program.apply("subtract", 1.0, kept), plain)
+        averages = program.apply("add", program.apply("multiply", kept, before), added)
+        program.outputs["state_after"] = program.join(program.reshape(averages, 1), program.add_constant(1.0))
+        return program.reshape(program.apply("subtract", averages, plain), 1)
+
+    def _run_block(self, block: BlockModule, z: Value) -> Value:
+        program = self.program
+        sums = self._run_linear(block.first, z)
+        linear = program.take_columns(sums, 0, block.outputs)
+        if sums.columns == block.outputs:
+            return linear
+        units = program.apply("tanh", program.take_columns(sums, block.outputs, sums.columns - block.outputs))
+        return program.apply("add", linear, program.apply_linear(units, block.second.numpy().T))

@@ -1,0 +1,192 @@
+"""Verification of an exported policy: it and the original get the same observations from the real environment."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.assembly.architecture import is_value_based
+from slipstream.config.run import UserObjects
+from slipstream.envs.core.spaces import decode_observations, nest_values
+from slipstream.envs.families.multi_agent.rows import Agents
+from slipstream.errors import RunFailed
+from slipstream.evaluation.episodes import ENDLESS, EpisodeLoop, Observer, play_episodes
+from slipstream.evaluation.players import PolicyPlayer
+from slipstream.exporting.standalone import Standalone, list_input_affines, split_encoded_rows
+from slipstream.exporting.subjects import Subject
+from slipstream.nets import distributions
+from slipstream.policies.policy import Policy, open_environments
+from slipstream.rollout import Array
+
+COPIES = 4
+MAX_EPISODE_STEPS = 60  # episodes are truncated here, so that the data contains resets
+
+
+@dataclass(frozen=True)
+class Experience:
+    """T steps of `COPIES` environments."""
+
+    obs: Array  # [T, B, *shape], encoded, not normalized
+    mask: Array | None  # [T, B, actions]
+    starts: Array  # [T, B]
+    present: Array  # [T, B], False where an agent is absent
+
+
+class _Recorder(Observer):
+    """Keeps each batch of observations."""
+
+    def __init__(self) -> None:
+        self.obs: list[Array] = []
+        self.masks: list[Array | None] = []
+        self.starts: list[Array] = []
+        self.present: list[Array] = []
+
+    def see_state(self, loop: EpisodeLoop) -> None:
+        """See `Observer.see_state`."""
+        if not self.obs:  # so that the copies start their episodes at different steps
+            loop.limits -= np.arange(loop.env.copies) * (MAX_EPISODE_STEPS // loop.env.copies)
+        self.obs.append(loop.obs.copy())
+        self.masks.append(loop.mask)
+        self.starts.append(loop.starts.copy())
+        is_team = isinstance(loop.env, Agents)
+        self.present.append(loop.env.present.flatten() if is_team else np.ones(len(loop.obs), bool))
+
+
+def collect_experience(policy: Policy, objects: UserObjects, steps: int) -> Experience:
+    """Collect at least `steps` observations with sampled actions, across resets."""
+    recorder = _Recorder()
+    with closing(open_environments(policy, policy.run, objects, COPIES)) as env:
+        length = math.ceil(steps / (env.copies * env.agents))
+        if env.agents > 1:
+            length = max(length, MAX_EPISODE_STEPS + 2)
+        player = PolicyPlayer(policy, deterministic=False)
+        quota = np.full(env.copies, ENDLESS)
+        list(play_episodes(player, env, quota, MAX_EPISODE_STEPS, [recorder], lambda: len(recorder.obs) >= length))
+    known = next((mask for mask in recorder.masks if mask is not None), None)  # the reset need not have one
+    allowed = None
+    if known is not None:
+        allowed = np.stack([np.ones_like(known) if mask is None else mask for mask in recorder.masks])
+    return Experience(np.stack(recorder.obs), allowed, np.stack(recorder.starts), np.stack(recorder.present))
+
+
+def select_agent_columns(e: Experience, subject: Subject, agents: int) -> Experience:
+    """The columns of a network's agents; an absent agent, whose row is no observation, gets another one's."""
+    if not subject.agents:
+        return e
+    mine = np.isin(np.arange(e.starts.shape[1]) % agents, list(subject.agents))
+    obs, present = e.obs[:, mine], e.present[:, mine]
+    if not present.any():
+        raise RunFailed(f"no agent of {', '.join(subject.agents.values())} appeared, so its network cannot be verified")
+    obs[~present] = obs[present][0]
+    return Experience(obs, None if e.mask is None else e.mask[:, mine], e.starts[:, mine], present)
+
+
+Outputs = dict[str, Array]  # by name, each [T, B, ...]
+
+
+def _stack_steps(steps: list[dict[str, Array]]) -> Outputs:
+    return {name: np.stack([step[name] for step in steps]) for name in steps[0]}
+
+
+def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outputs:
+    """Parameters, values, actions and states, by the code that acts in training and evaluation."""
+    state = np.zeros((e.starts.shape[1], policy.state_size), np.float32)
+    made, columns = [], np.resize(list(subject.agents) or [0], e.starts.shape[1])
+    for t, (rows, starts) in enumerate(zip(e.obs, e.starts, strict=True)):
+        seen = rows
+        if policy.normalizer.obs:
+            seen = np.zeros(rows.shape, np.float32)
+            policy.normalizer.observations(rows, seen, columns)
+        mask = None if e.mask is None else e.mask[t, :, : subject.head.outputs]
+        v, _ = policy.value(seen, state, starts)
+        params, state = policy.forward(seen, state, starts)
+        params = params[:, subject.columns]
+        action = subject.decoder.decode(distributions.compute_mode(subject.head, params, mask))
+        if is_value_based(policy.run) and policy.run.dueling:
+            params = v[:, None] + params - params.mean(-1, keepdims=True)
+        if mask is not None:
+            params = np.where(mask, params, distributions.MASKED)
+        value, after = params.max(-1) if is_value_based(policy.run) else v, state[:, : subject.network.state_size]
+        if not subject.has_value:
+            value = np.zeros_like(value)
+        made.append({"parameters": params, "value": value, "action": action, "state_after": after})
+    return _stack_steps(made)
+
+
+def run_exported_policy(
+    standalone: Standalone, run: Callable[[Sequence[Array]], Sequence[Array]], e: Experience
+) -> Outputs:
+    """Compute an exported policy's outputs from the raw observations and its own recurrent state."""
+    (T, B), shape = e.starts.shape, standalone.shape
+    parts = decode_to_raw_inputs(standalone, e.obs.reshape(T * B, -1)[:, : math.prod(shape)].reshape(-1, *shape))
+    parts = [p.reshape(T, B, *p.shape[1:]) for p in parts]
+    memory = next((i.shape[0] for i in standalone.inputs if i.name == "state"), 0)
+    state = np.full((B, memory), np.nan, np.float32)  # the state must be ignored at an episode's start
+    made = []
+    for t in range(T):
+        arrays = [np.ascontiguousarray(p[t]) for p in parts]
+        if e.mask is not None:
+            arrays.append(np.ascontiguousarray(e.mask[t, :, : standalone.head.outputs]))
+        if memory:
+            arrays += [state, e.starts[t]]
+        made.append(dict(zip(standalone.outputs, run(arrays), strict=True)))
+        state = made[-1].get("state_after", state)
+    return _stack_steps(made)
+
+
+def decode_to_raw_inputs(standalone: Standalone, encoded: Array) -> list[Array]:
+    """Decode stored observations `[N, ...]` to the environment's raw form.
+
+    Raises:
+        RunFailed: the environment's own encoding does not lead back from there.
+    """
+    space, types = standalone.space, [i.dtype for i in standalone.inputs]
+    encoder = standalone.encoder
+    arrays = decode_observations(space, encoded) if encoder.parts is None else split_encoded_rows(encoder, encoded)
+    if isinstance(space, spaces.Box):
+        arrays = iter([encoded.reshape(-1, *space.shape)])
+    restored = (p if a is None else p / a[1] + a[0] for p, a in zip(arrays, list_input_affines(encoder), strict=True))
+    parts = [p.astype(dtype) for p, dtype in zip(restored, types, strict=False)]
+    if isinstance(space, spaces.Box) or encoder.offset:  # nothing to tell apart, or not exactly
+        return parts
+    if not np.array_equal(encoder.encode(nest_values(space, iter(parts)), (len(encoded),)), encoded):
+        raise RunFailed(f"observations of {space} could not be told from what the policy sees of them")
+    return parts
+
+
+def measure_differences(head: distributions.Head, one: Outputs, other: Outputs) -> dict[str, float]:
+    """The largest difference of each output, relative where numbers are larger than 1.
+
+    Two different discrete actions count by the policy's preference between them, which is 0 for a tie. A different
+    shape or dtype counts as infinite.
+    """
+    largest = {}
+    for output, b in other.items():
+        name, a = output.removesuffix("_after"), one[output]
+        if a.shape != b.shape or (name == "action" and a.dtype != b.dtype):
+            largest[name] = float("inf")
+        elif name == "action" and head.choices:
+            largest[name] = _measure_choice_margin(head, one["parameters"], a != b)
+        elif name == "action" and a.dtype.kind != "f":  # rounding differs only on the boundary between two integers
+            apart = np.abs(a.astype(np.int64) - b.astype(np.int64))
+            largest[name] = 0.0 if apart.max(initial=0) <= 1 and apart.sum() <= 1 + 0.01 * apart.size else float("inf")
+        elif a.size:
+            gap = np.abs(a - b) / np.maximum(1, np.abs(a))
+            largest[name] = float("inf") if np.isnan(gap).any() else float(gap.max())
+    return largest
+
+
+def _measure_choice_margin(head: distributions.Head, params: Array, differ: Array) -> float:
+    """The most by which a best choice is better than the second, among those that `differ`."""
+    differ = differ.reshape(*params.shape[:-1], -1)
+    most = 0.0
+    for i, part in enumerate(np.split(params, np.cumsum(head.sizes)[:-1], -1)):
+        if differ[..., i].any():
+            best = np.sort(part[differ[..., i]], -1)
+            most = max(most, float((best[:, -1] - best[:, -2]).max()) if part.shape[-1] > 1 else float("inf"))
+    return most

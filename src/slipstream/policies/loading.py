@@ -1,0 +1,135 @@
+"""Loads the policy of a run, a checkpoint or a policy file, without its environment."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable
+from contextlib import nullcontext, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from slipstream.assembly import store_contents
+from slipstream.assembly.environment import assign_env_indices, find_spare_index
+from slipstream.assembly.policy_contents import restore_run
+from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
+from slipstream.config.arguments import External
+from slipstream.config.files import load_config, run_from_dict
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
+from slipstream.envs import description
+from slipstream.errors import ArgumentError, ConfigError, explain_read_errors, unknown
+from slipstream.nets import policy_file
+from slipstream.nets.pieces import lay_out_parameters
+from slipstream.policies.policy import Policy
+from slipstream.store import checkpoint
+from slipstream.store.run_lock import find_trainer
+
+
+def load(
+    run: str | os.PathLike[str],
+    which: str = "",
+    *,
+    env: object = None,
+    torso: Callable[..., Any] | None = None,
+    env_kwargs: dict[str, Any] | None = None,
+) -> Policy:
+    """Load the policy of a policy file, of a run's newest intact checkpoint, of a checkpoint, or of a pool member.
+
+    Loading a policy file imports nothing that it names.
+
+    Args:
+        run: a file of `Policy.save`; a run directory, a checkpoint or `pool/` file in it; or the result of `train`.
+        which: `best` for that of the best evaluation (`evaluate_every`), or the name of a checkpoint.
+        env: an environment for evaluation, in the place of the run's environment; anything that `train` takes. It
+            is not opened here, except for runs of formats 1 and 2.
+        torso: the torso's factory, for a run trained with a callable.
+        env_kwargs: arguments that override the run's, likewise.
+
+    Raises:
+        ConfigError: nothing there to load, or it is damaged.
+    """
+    if not isinstance(run, str | os.PathLike):
+        raise ArgumentError(f"run: {type(run).__name__} is neither a run's directory nor the result of train")
+    if policy_file.is_policy_file(Path(run)):
+        if which:
+            raise ConfigError(f"which: {which!r} names a checkpoint of a run, and {run} is a file of one policy")
+        with (
+            explain_read_errors(f"{run}: not a valid policy file") if torso is None else nullcontext()
+        ):  # else it may be the user's
+            return _from_file(Path(run), env, torso, env_kwargs)
+    if Path(run).suffix == policy_file.SUFFIX and not Path(run).exists():
+        raise ConfigError(f"{run}: no such file")
+    loaded = checkpoint.read_stored_policy(_find_checkpoint(Path(run), which) if which else Path(run))
+    options = run_from_dict(loaded.state["config"])
+    if loaded.state.get("format", 1) < 3:
+        options = _restore_integer_keys(options, checkpoint.find_run_directory(Path(run)))
+    objects = load_user_objects(run, env, torso, bool(options.exclusive))
+    if find_trainer(checkpoint.find_run_directory(Path(run))) is not None:  # its own environments are open
+        objects = replace(
+            objects,
+            first_index=assign_env_indices(options)["video" if Path(run).name == checkpoint.VIDEO_POLICY else "end"],
+        )
+    else:
+        objects.spare_index = find_spare_index(options, checkpoint.find_run_directory(Path(run)))
+    return Policy(override_env_kwargs(options, objects, Path(run), env_kwargs), objects, loaded)
+
+
+def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kwargs: dict[str, Any] | None) -> Policy:
+    file = policy_file.read(path)
+    run, objects = restore_run(file, path, env, torso)
+    if any(isinstance(value, External) for value in run.env_kwargs.values()):
+        raise ConfigError(f"{path}: not a valid policy file (env_kwargs name other files)")
+    run = override_env_kwargs(run, objects, path, env_kwargs)
+    if not file.usage.waits:
+        objects.spare_index = file.usage.environments
+    pieces, size = lay_out_parameters((name, array.shape) for name, array in file.weights.items())
+    weights = np.zeros(size, np.float32)
+    for piece in pieces:
+        piece.view_in(weights)[...] = file.weights[piece.name]
+    state: Json = {"steps": file.steps, "version": file.version, "parts": {"environment": file.description}}
+    state["usage"] = file.usage
+    if description.read_description(state["parts"]) is None:
+        raise ConfigError(f"{path} has no spaces, so it only serves as `init` of a run")
+    policy = Policy(run, objects, checkpoint.SavedPolicy(path, state, {"weights": weights, "moments": file.moments}))
+    for ours, theirs in zip(policy._flat.pieces, pieces, strict=False):
+        if ours != theirs and theirs.name != policy_file.FLAT:
+            raise ConfigError(
+                f"{path} has {theirs.name} {list(theirs.shape)}, the network {ours.name} {list(ours.shape)}"
+            )
+    policy.file = file
+    return policy
+
+
+def make_untrained_policy(run: Run, objects: UserObjects) -> Policy:
+    """The policy that a run of these options begins with; its environment is made for a moment."""
+    _, weights, parts = store_contents.plan_store(run, objects)
+    arrays: checkpoint.Arrays = {"weights": weights, "moments": store_contents.make_initial_moments(run, parts)}
+    state = {"steps": 0, "version": 0, "parts": parts.to_dict()}
+    return Policy(run, objects, checkpoint.SavedPolicy(Path("untrained"), state, arrays))
+
+
+def _restore_integer_keys(options: Run, directory: Path) -> Run:
+    """Checkpoints of formats 1 and 2 turned the keys in `env_kwargs` into text; config.yaml has them as they were."""
+    with suppress(ConfigError, TypeError):
+        kwargs = load_config(directory / "config.yaml").env_kwargs
+        if json.loads(json.dumps(kwargs)) == options.env_kwargs:
+            return replace(options, env_kwargs=kwargs)
+    return options
+
+
+def _find_checkpoint(run: Path, name: str) -> Path:
+    """A checkpoint of a run by its name.
+
+    Raises:
+        ConfigError: there is none.
+    """
+    path = run / "checkpoints" / name
+    if path.exists():
+        return path
+    if name == checkpoint.BEST:
+        raise ConfigError(f"{run}: no best policy is kept: it was trained without evaluate_every, or not for so long")
+    raise unknown("checkpoint", name, [p.name for p in checkpoint.list_checkpoints(run)])

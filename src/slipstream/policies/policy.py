@@ -1,0 +1,366 @@
+"""A trained policy: act with it and save it. Neither opens its environment."""
+
+from __future__ import annotations
+
+import copy
+import os
+import re
+import sys
+import warnings
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from slipstream.assembly.architecture import is_value_based
+from slipstream.assembly.environment import get_description, make_environment, make_stand_in
+from slipstream.assembly.network import TorchFree, make_flat_network
+from slipstream.assembly.normalization import make_normalizer
+from slipstream.assembly.policy_contents import collect_policy_contents
+from slipstream.config.options import Net
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.config.source_files import drop_folder
+from slipstream.config.values import Json
+from slipstream.envs import description, registry
+from slipstream.envs.core import infos
+from slipstream.envs.core.instances import Instance
+from slipstream.envs.core.sequences import Padded
+from slipstream.envs.core.spaces import list_leaf_paths
+from slipstream.envs.families.multi_agent.rows import Agents
+from slipstream.envs.space_changes import list_space_changes
+from slipstream.errors import ArgumentError, ConfigError, format_one_line
+from slipstream.exploration.action_noise import EpsilonGreedy
+from slipstream.nets import distributions
+from slipstream.nets.policy_file import PolicyFile, Usage
+from slipstream.policies.resizing import ResizedPolicies
+from slipstream.rollout import Array, Environment
+from slipstream.store import checkpoint
+
+ASSUMED_EPISODE_STEPS = 1_000  # where those of training are not known
+
+
+class Policy:
+    """A trained policy with its normalization frozen.
+
+    `act` takes one observation or a batch; recurrent state is kept between calls until `reset`.
+    """
+
+    def __init__(self, run: Run, objects: UserObjects, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) -> None:
+        self.run, self.objects, self.checkpoint = run, objects, loaded.path
+        self.file: PolicyFile | None = None  # what it was loaded from, if that was a policy file
+        self.steps, self.version = int(loaded.state["steps"]), int(loaded.state["version"])
+        self.training_returns: list[float] = loaded.state.get("returns", [])  # the last ones, of a checkpoint
+        self._recent_returns = checkpoint.unpack_returns(loaded.state)
+        # a run of an older format has not stored it
+        self.description = description.read_description(loaded.state.get("parts", {})) or get_description(run, objects)
+        self.env: Any = make_stand_in(run, self.description)
+        self._flat = flat = make_flat_network(run, objects, self.description)
+        if loaded.arrays["weights"].shape != flat.weights.shape:
+            raise ConfigError(f"{loaded.path}: its weights do not fit a network of {len(flat.weights):,} parameters")
+        flat.weights[:] = loaded.arrays["weights"]
+        self.compiled, self.state_size = isinstance(flat.network, TorchFree), flat.network.state_size
+        if not isinstance(flat.network, TorchFree):
+            flat.network.eval()
+        self.forward, self.value = flat.make_acting_functions()
+        self.normalizer: Any = make_normalizer(run, self.description)
+        self._moments = loaded.arrays["moments"][: self.normalizer.size]
+        self.normalizer.use(self._moments)
+        self.rng = np.random.Generator(np.random.PCG64(derive_seeds(run, Role.EVALUATION, 2)))
+        self.state: Array | None = None
+        self.starts: Array = np.ones(0, bool)
+        self.usage = _read_usage(run, loaded)
+        self._warned_of_reset = False
+        self._resized: ResizedPolicies[Policy] | None = None
+        if run.net.has_tables:
+            self._resized = ResizedPolicies(self, run.net, self._rebuild)
+        self.reset()
+        self._steps_until_warning //= 10  # until the user's first `reset`
+
+    @property
+    def deterministic(self) -> bool:
+        """Whether it is deterministic by default: not under hidden information, nor if the verdict is against it."""
+        return not self.usage.samples and (is_value_based(self.run) or not self.description.mixed_strategies)
+
+    def __deepcopy__(self, memo: dict[int, object]) -> Policy:
+        """Build the network again, as compiled kernels hold the addresses of its arrays."""
+        made = Policy(self.run, self.objects, self.snapshot())
+        for name in ("file", "usage", "training_returns", "_recent_returns"):
+            setattr(made, name, vars(self)[name])
+        made.rng, made.state, made.starts = copy.deepcopy((self.rng, self.state, self.starts), memo)
+        return made
+
+    @property
+    def earlier_returns(self) -> list[list[float]]:
+        """The recent returns of training, among which an evaluation looks for catastrophes."""
+        return [self._recent_returns]
+
+    @property
+    def weights(self) -> Array:
+        """All weights as one vector, which `act` reads."""
+        return self._flat.weights
+
+    def _rebuild(self, net: Net, env: description.Description) -> Policy:
+        saved = self.snapshot()
+        saved.state["parts"] = {"environment": env.to_dict()}
+        made = Policy(replace(self.run, net=net), self.objects, saved)
+        made.usage = self.usage
+        made.file = self.file
+        return made
+
+    def resize(self, *rows: int) -> Policy:
+        """Return a copy for tables with these numbers of rows, to save or export it; `act` takes any number anyway.
+
+        Raises:
+            ConfigError: it is not a single agent's policy for so many tables.
+        """
+        if self._resized is None or self.description.team is not None:
+            raise ArgumentError("resize: this is not a single agent's policy for tables (net.torso table)")
+        resizer = self._resized.resizer
+        if len(rows) != len(resizer.rows) or not all(isinstance(count, int) and count > 0 for count in rows):
+            raise ArgumentError(f"resize: {rows} is not a positive number for each of {', '.join(resizer.net.tables)}")
+        return self._resized.make_copy(resizer.resize_description(rows))
+
+    def adapt_to_spaces(self, env: description.Description) -> description.Description:
+        """Let `choose` take an environment's observations, and return the spaces that it expects of them.
+
+        Raises:
+            ConfigError: the policy cannot act in the environment.
+        """
+        if self.description.fits(env):
+            return self.description
+        if self._resized is None or env.shape == self.description.shape:
+            raise ConfigError(f"env: it has {env}, but the policy was trained with {self.description}")
+        return self._resized.admit_environment(env).description
+
+    def count_simulators(self, objects: UserObjects | None = None) -> int:
+        """Count the environments of training if they are scarce, as they wait or take an `env_index`; else return 0."""
+        indexed = registry.takes_index((objects or self.objects).env or self.run.env)
+        return self.usage.environments if self.usage.waits or indexed else 0
+
+    def snapshot(self) -> checkpoint.SavedPolicy:
+        """Copy the weights and statistics, from which another process can build the same policy."""
+        state = {"steps": self.steps, "version": self.version, "parts": {"environment": self.description.to_dict()}}
+        arrays = {"weights": self._flat.weights.copy(), "moments": self._moments.copy()}
+        return checkpoint.SavedPolicy(self.checkpoint, state, arrays)
+
+    @cached_property
+    def network(self) -> Any:
+        """The policy as a torch module, which shares its weights with `act`."""
+        if not self.compiled:
+            return self._flat.network
+        from slipstream.assembly.torch_network import make_network
+        from slipstream.nets.policy import adopt
+
+        module = make_network(self.run, self.objects, self.description).eval()
+        adopt(module, self._flat.weights)
+        return module
+
+    def save(self, path: str | os.PathLike[str], notes: Json | None = None) -> Path:
+        """Write the policy as one safetensors file, which `load` reads without the environment; returns its path.
+
+        Args:
+            path: the file. An existing one is replaced only if it is a policy file.
+            notes: values of your own, as JSON holds them; they come back as `policy.file.notes`.
+
+        Raises:
+            ConfigError: the file cannot be written, or the agents' ids cannot be stored.
+        """
+        made = collect_policy_contents(self.run, self.objects, self._flat.pieces, self._flat.weights, self._moments)
+        made.description, made.steps, made.version = self.description.to_dict(), self.steps, self.version
+        if description.read_description({"environment": made.description}) is None:
+            raise ConfigError("save: the agents' ids must be texts, numbers or tuples of these to be stored")
+        if self.file is not None:
+            made.env, made.env_kwargs, made.notes = self.file.env, self.file.env_kwargs, self.file.notes
+        made.usage = self.usage
+        made.notes = made.notes if notes is None else notes
+        made.write(file := Path(path).expanduser())
+        return file
+
+    def reset(self, row: int | None = None) -> None:
+        """Reset the hidden state of one environment of a batch, or of all, at the start of an episode."""
+        if self.description.has_levels or self.description.turns:
+            self.env.forget()
+        self._steps_until_warning = 10 * (2 * self.usage.longest_episode or ASSUMED_EPISODE_STEPS)
+        if row is None:
+            self.state = None
+        elif self.state is not None and row < len(self.starts):  # any other row has no hidden state yet
+            self.starts[row] = True
+
+    def act(
+        self,
+        obs: object,
+        deterministic: bool | None = None,
+        action_mask: object = None,
+        batched: bool | None = None,
+    ) -> Any:
+        """Return the policy's actions for one observation or a batch, in the environment's action space.
+
+        Args:
+            obs: one observation of the environment's space, or a batch `[B, ...]` of them. Multi-agent: a dictionary by
+                agent, as PettingZoo returns it. A hierarchical policy needs `reset` at each episode's start. In a
+                game in turns, the dictionary has the player to move.
+            deterministic: the deterministic action, else a sample (epsilon = 0.05 for value-based algorithms).
+                Default: `self.deterministic`.
+            action_mask: `[actions]` or `[B, actions]`, True where an action is allowed; multi-agent: a dictionary.
+            batched: whether `obs` is a batch; inferred from its shape if not given.
+
+        Returns:
+            An action the environment takes, or `B` of them; multi-agent: a dictionary.
+
+        Raises:
+            ConfigError: the observation or the mask does not fit the environment's spaces. It is a ValueError too.
+        """
+        try:
+            sized = self._find_size(obs, batched)
+            rows, mask, many = sized._encode_inputs(obs, action_mask, batched)
+        except (ConfigError, ValueError, TypeError, LookupError) as e:
+            why = str(e).removeprefix("env: ")
+            if isinstance(obs, tuple) and len(obs) in (2, 5) and isinstance(obs[-1], dict):
+                why = "obs looks like all that reset() or step() returned; pass its first item"
+            elif not isinstance(e, ConfigError):
+                why = f"obs is not in {format_one_line(self.description.observation_space)} ({type(e).__name__}: {e})"
+            raise ArgumentError(f"act: {why}") from None
+        self._warn_of_missing_reset()
+        raw = self._choose_with(sized, rows, self.deterministic if deterministic is None else deterministic, mask)
+        if isinstance(self.env, Agents):
+            self.starts = ~(self.env.present[0] | self.env.waits[0])  # absent agents reset their hidden state
+            return self.env.decode_actions(raw)
+        chosen = sized.env.decoder.decode(raw)
+        return sized.env.decoder.unpack(chosen if many else chosen[0])
+
+    def _find_size(self, obs: object, batched: bool | None) -> Policy:
+        """Return this policy, or its copy for the numbers of rows in an observation's tables."""
+        if self._resized is None or self.description.team is not None:
+            return self
+        if batched is None:
+            batched = self._is_batched(obs)
+        return self._resized.find_by_rows(self._resized.resizer.count_rows(obs, batched))
+
+    def _warn_of_missing_reset(self) -> None:
+        self._steps_until_warning -= 1
+        if self.state_size and self._steps_until_warning < 0 and not self._warned_of_reset:
+            self._warned_of_reset = True
+            warnings.warn(
+                f"this policy is recurrent (net.core {self.run.net.core}), and has kept its hidden state for longer "
+                "than an episode is expected to last; call policy.reset() at the start of each episode",
+                stacklevel=3,
+            )
+
+    def _encode_inputs(self, obs: Any, action_mask: Any, batched: bool | None) -> tuple[Array, Array | None, bool]:
+        """Observations and masks as rows, and whether they were a batch."""
+        env = self.env
+        if isinstance(env, Agents):
+            if not isinstance(obs, dict) or not (self.description.has_levels or set(obs) <= set(env.ids)):
+                raise ConfigError(f"obs must be a dictionary of observations by agent, of {env.names[:8]}")
+            return *env.encode_observations(obs, action_mask or {}), False
+        many = self._is_batched(obs) if batched is None else batched
+        lead = (_count_observations(obs, env.encoder.space),) if many else ()
+        rows = np.asarray(env.encoder.encode(obs, lead)).reshape(-1, *env.shape)
+        if action_mask is None and infos.has_action_mask(env.encoder.space, env.head):
+            action_mask = obs[infos.MASK]
+        if action_mask is None:
+            return rows, None, many
+        mask = infos.to_full_mask(action_mask, env.head, env.decoder.space, lead).reshape(len(rows), -1)
+        return rows, mask, many
+
+    def choose(self, rows: Array, deterministic: bool, mask: Array | None) -> Array:
+        """Raw actions for encoded observations `[B, *shape]`; keeps recurrent state."""
+        if self._resized is None:
+            return self._choose_with(self, rows, deterministic, mask)
+        return self._choose_with(self._resized.find_by_shape(rows), rows, deterministic, mask)
+
+    def _choose_with(self, sized: Policy, rows: Array, deterministic: bool, mask: Array | None) -> Array:
+        head = sized.env.head
+        if self.state is None or len(self.state) != len(rows):
+            self.state = np.zeros((len(rows), self.state_size), np.float32)
+            self.starts = np.ones(len(rows), bool)
+        params, self.state = sized.forward(sized._normalize_observations(rows), self.state, self.starts)
+        self.starts = np.zeros(len(rows), bool)
+        if deterministic:
+            return distributions.compute_mode(head, params, mask)
+        if is_value_based(self.run):
+            choose = EpsilonGreedy(head, len(rows))
+            choose.epsilon[:] = 0.05
+            return choose(params, self.rng, mask)
+        return distributions.sample(head, params, self.rng, mask)
+
+    def outputs(self, rows: Array) -> Array:
+        """The logits or Q-values for encoded observations `[B, *shape]`, each as the first of an episode."""
+        state = np.zeros((len(rows), self.state_size), np.float32)
+        return np.array(self.forward(self._normalize_observations(rows), state, np.ones(len(rows), bool))[0])
+
+    def _normalize_observations(self, rows: Array) -> Array:
+        if not self.normalizer.obs:
+            return np.ascontiguousarray(rows)
+        self.normalizer.observations(rows, out=(seen := np.zeros(rows.shape, np.float32)))
+        return seen
+
+    def _is_batched(self, obs: Any) -> bool:
+        path, leaf = next(list_leaf_paths(self.env.encoder.space))
+        for key in path:
+            obs = obs[key]
+        if isinstance(leaf, Padded):  # its lengths may differ, so it is no array
+            return len(obs) > 0 and (np.size(obs[0]) == 0 or np.ndim(obs[0]) > len(leaf.element.shape))
+        return int(np.ndim(obs)) > len(leaf.shape or ())
+
+
+def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) -> Usage:
+    """Gather what a run's checkpoint and its verdict say about the use of the policy."""
+    if isinstance(usage := loaded.state.get("usage"), Usage):  # of a policy file
+        return usage
+    samples = not checkpoint.read_verdict(loaded).get("deterministic", True)
+    longest = 0 if run.time_limit else max(loaded.state.get("lengths", ()), default=0)
+    return Usage(samples, int(longest), run.worker_count * run.copies, bool(run.waits))
+
+
+def exists_once(run: Run, objects: UserObjects) -> bool:
+    """Tell whether only one environment can be open."""
+    return bool(run.exclusive) or (isinstance(objects.env, Instance) and objects.env.borrowed)
+
+
+def get_artifact_path(run: Path, policy: Policy, room: str, suffix: str) -> Path:
+    """The path of an artifact of a policy, in a folder of its run's directory (also if `run` is a checkpoint)."""
+    name = re.sub(r"[^A-Za-z0-9._-]+", "-", drop_folder(policy.run.env.split(":")[-1]))
+    return (
+        (run.parent if policy.file else checkpoint.find_run_directory(run))
+        / room
+        / f"{name}-step{policy.steps}{suffix}"
+    )
+
+
+def _count_observations(obs: Any, space: Any) -> int:
+    for key in next(list_leaf_paths(space))[0]:
+        obs = obs[key]
+    return len(obs)
+
+
+def open_environments(
+    policy: Policy, options: Run, objects: UserObjects, copies: int, outputs: Path | None = None
+) -> Environment:
+    """Open `copies` environments for a policy, or as many as can exist.
+
+    Raises:
+        ConfigError: they have other spaces than the policy was trained with.
+    """
+    copies = 1 if exists_once(options, objects) else min(copies, policy.count_simulators(objects) or copies)
+    rows = make_environment(options, objects, copies, derive_seeds(options, Role.EVALUATION, 1), outputs=outputs)
+    check_spaces(policy, rows)
+    return rows
+
+
+def check_spaces(policy: Policy, env: Environment) -> None:
+    """Warn of spaces whose meaning has changed since training.
+
+    Raises:
+        ConfigError: the policy cannot act in the environment, which is then closed.
+    """
+    try:
+        described = description.describe(env)
+        for warning in list_space_changes(policy.adapt_to_spaces(described), described):
+            print(f"warning: {warning}", file=sys.stderr)
+    except ConfigError:
+        env.close()
+        raise

@@ -1,0 +1,31 @@
+"""Turns what a failed job has left behind into an error for the user."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from contextlib import suppress
+
+from slipstream.errors import ConfigError, RunFailed, SlipstreamError
+from slipstream.processes.process_pool import Ended, ProcessPool, ThreadPool
+
+
+def read_job_error(pool: ProcessPool | ThreadPool, ended: Ended, problem: str) -> SlipstreamError:
+    """Return the job's own error; `problem` introduces an exception of another kind, or a crash."""
+    with suppress(OSError, ValueError):
+        error = json.loads(pool.get_error_path(ended.index).read_text(encoding="utf-8"))
+        if error["kind"] == "config":
+            return ConfigError(error["message"])
+        if error["kind"] == "failed":
+            return RunFailed(error["message"])
+        return RunFailed(f"{problem}: {error['message']}\n{error['traceback']}")
+    with suppress(OSError):  # it could not even write its error
+        if shutil.disk_usage(pool.room).free < 2**20:
+            return RunFailed(f"{problem}, as the disk of {pool.room.parent} is full")
+    return RunFailed(f"{problem} (exit code {ended.code})\n{read_job_output(pool, ended.index)[-2000:]}")
+
+
+def read_job_output(pool: ProcessPool | ThreadPool, index: int) -> str:
+    """Return what a job has printed."""
+    output = pool.room / f"{index}.txt"
+    return output.read_text(encoding="utf-8", errors="replace") if output.exists() else ""

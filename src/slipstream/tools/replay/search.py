@@ -1,0 +1,135 @@
+"""The deterministic replay of a search without gradients: its batches are played again in their recorded order."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.assembly import store_contents
+from slipstream.config.run import Run, UserObjects
+from slipstream.evolution import state
+from slipstream.evolution.batches import PURPOSES, EpisodeBatch, Purpose, Results
+from slipstream.evolution.director import Director
+from slipstream.store import checkpoint
+from slipstream.store.layout import compute_checksum
+from slipstream.tools.replay.result import ENVIRONMENT, Differs, Replay
+from slipstream.workers.evolution.exchange import EpisodeJob
+from slipstream.workers.evolution.learner import fingerprint_results
+from slipstream.workers.evolution.player import PopulationPlayer
+
+CAUSE = f"The cause is {ENVIRONMENT}, or another version of NumPy or another kind of CPU"
+
+
+def play_batch(player: PopulationPlayer, batch: EpisodeBatch) -> Results:
+    """Play all episodes of a batch."""
+    results = Results(batch)
+    waiting = deque(range(batch.episodes))
+    while not results.is_complete:
+        while waiting and player.has_room:
+            index = waiting.popleft()
+            policy, seed = divmod(index, len(batch.seeds))
+            player.begin(EpisodeJob(batch.identity, index, int(batch.seeds[seed]), batch.weights[policy]))
+        for episode in player.step():
+            results.episodes[episode.index] = episode
+    return results
+
+
+class SearchReplayer:
+    """`enter(index)` returns the options and the objects of a segment, and `starts` has the first entry of each."""
+
+    def __init__(self, directory: Path, enter: Callable[[int], tuple[Run, UserObjects]], starts: list[int]) -> None:
+        self.directory = directory
+        self.enter = enter
+        self.starts = starts
+        self.player: PopulationPlayer | None = None
+        self.checksums = 0
+        self.checkpoints = 0
+
+    def execute(self, entries: NDArray[np.void], until: int | None, first: checkpoint.Loaded | None) -> Replay:
+        """Replay the entries up to version `until`, from the beginning or from a checkpoint."""
+        begun = 0 if first is None else int(first.state["entries"])
+        room = None if first is None else first.arrays[f"optimizer.{state.NAME}"]
+        entries = entries[: max(begun, len(entries) if until is None else until)]  # each entry makes one version
+        marks = checkpoint.index_by_record_length(self.directory)
+        segment = self._find_segment(begun)
+        try:
+            self._open_segment(segment, room)
+            for at in range(begun, len(entries)):
+                if self._find_segment(at) != segment:
+                    segment = self._find_segment(at)
+                    state.save_state(self.director, self.room)
+                    self._open_segment(segment, self.room)
+                self._replay_entry(entries[at])
+                if at + 1 in marks:
+                    self._compare_weights(checkpoint.Loaded(marks[at + 1]).state["weights_checksum"], entries[at])
+                    self.checkpoints += 1
+        finally:
+            if self.player is not None:
+                self.player.env.close()
+        return Replay(
+            run=str(self.directory),
+            identical=True,
+            updates=len(entries),
+            contributions=len(entries) - begun,
+            checksums=self.checksums,
+            workers=self.director.run.worker_count,
+            final_checksum=self._compute_checksum(),
+            compared_with_checkpoint=len(entries) in marks,
+            steps=self.director.run.first_step + self.director.progress.steps,
+            seconds=0.0,
+            begun=begun,
+            checkpoints=self.checkpoints,
+            is_search=True,
+        )
+
+    def _find_segment(self, entry: int) -> int:
+        return max(index for index, start in enumerate(self.starts) if start <= entry)
+
+    def _open_segment(self, index: int, room: NDArray[np.float32] | None) -> None:
+        if self.player is not None:
+            self.player.env.close()
+            self.player = None
+        run, objects = self.enter(index)
+        layout, weights, parts = store_contents.plan_store(run, objects, self.directory)
+        moments = store_contents.make_initial_moments(run, parts, self.directory)
+        self.player = PopulationPlayer(run, objects, 0, weights, moments)
+        self.network = self.player.network
+        self.director = Director(run, self.network.blocks, self.network.own)
+        if room is not None:
+            state.restore_state(self.director, room)
+        self.room = np.zeros(dict(layout.optimizer)[state.NAME], np.float32)
+
+    def _replay_entry(self, entry: np.void) -> None:
+        assert self.player is not None
+        number, purpose = divmod(int(entry["rollout"]), PURPOSES)
+        batches = self.director.list_batches()
+        if purpose == Purpose.AUDIT:
+            batches = [self.director.make_audit(number, int(entry["norm"]))]
+        batch = next((each for each in batches if each.identity == entry["rollout"]), None)
+        if batch is None:
+            raise self._describe_difference(entry, "batch", number, batches[0].number)
+        results = play_batch(self.player, batch)
+        mean, checksum = fingerprint_results(results)
+        if checksum != entry["fingerprint"]:
+            raise self._describe_difference(entry, "mean return", float(entry["loss"]), mean)
+        self.director.complete(results)
+        if entry["checksum"]:
+            self._compare_weights(int(entry["checksum"]), entry)
+            self.checksums += 1
+
+    def _compute_checksum(self) -> int:
+        self.network.own[:] = self.director.incumbent.weights
+        return compute_checksum(self.network.weights)
+
+    def _compare_weights(self, recorded: int, entry: np.void) -> None:
+        if self._compute_checksum() != recorded:
+            raise self._describe_difference(entry, "checksum of the weights", recorded, self._compute_checksum())
+
+    def _describe_difference(self, entry: np.void, quantity: str, recorded: float, now: float) -> Differs:
+        update = int(entry["version"])
+        text = f"the replay differs at update {update}: the {quantity} was {recorded}, and is {now}. {CAUSE}"
+        return Differs(text, worker=int(entry["worker"]), update=update, quantity=quantity, recorded=recorded, now=now)

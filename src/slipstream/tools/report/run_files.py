@@ -1,0 +1,272 @@
+"""The contents of a run directory, which may be incomplete, of an older format or still growing."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from slipstream.config import registry
+from slipstream.config.files import read_config, run_from_dict, run_to_dict
+from slipstream.config.presets import find_preset, find_preset_for_options, has_preset
+from slipstream.config.run import Run
+from slipstream.config.source_files import hide_folder
+from slipstream.config.values import KWARGS, Json, flatten_options, nest_options
+from slipstream.errors import ConfigError, nearest
+from slipstream.store import checkpoint
+from slipstream.store.run_lock import find_trainer
+from slipstream.system.desktop import join_command
+from slipstream.tools.compare.one_run import read_json
+from slipstream.tools.report.metrics_file import Metrics
+
+if TYPE_CHECKING:
+    from slipstream.policies.linear_weights import LinearWeights
+
+LOG_END = 2**18  # bytes of the log that are read
+PLAIN = ("env", "algorithm", "update")  # their values say what they are
+Options = dict[str, Any]
+"""Options of a run by their dotted names."""
+
+
+@dataclass
+class RunFiles:
+    """The contents of one run directory.
+
+    Attributes:
+        options: every option, as config.yaml has them.
+        standard: what they would have been by the preset, and by the defaults; empty where this version does not know.
+        callables: options whose place a Python callable took (`env`, `torso`).
+        log: the end of the log, oldest first.
+        state: running, finished, interrupted or failed; `why` says more where there is more to say.
+        evaluation: what `slipstream eval` found last.
+    """
+
+    directory: Path
+    options: Options
+    standard: tuple[Options, Options]
+    callables: list[str]
+    metrics: Metrics
+    summary: Json
+    log: list[Json]
+    state: str
+    why: str
+    evaluation: Json
+
+    @property
+    def name(self) -> str:
+        """The directory's own name."""
+        return self.directory.name or self.directory.resolve().name
+
+    def read_linear_weights(self) -> list[LinearWeights]:
+        """Read those of a small policy. Loading a custom algorithm or torso would run its code, so it has none."""
+        torso = str(self.options.get("net.torso", "auto"))
+        if self.options.get("algorithm") != "cmaes" or not torso.isalnum():
+            return []
+        from slipstream.policies import linear_weights, loading
+
+        try:
+            return linear_weights.list_linear_weights(loading.load(self.directory))
+        except ConfigError:  # there is no checkpoint yet
+            return []
+
+    def format_option(self, name: str) -> str:
+        """An option as text, empty where unknown."""
+        return str(self.options.get(name, ""))
+
+    @property
+    def checkpoints(self) -> list[Path]:
+        """Newest last."""
+        return checkpoint.list_checkpoints(self.directory)
+
+
+def is_run(directory: Path) -> bool:
+    """Whether a directory is that of a run."""
+    return (directory / "config.yaml").is_file()
+
+
+def suggest_run(directory: Path) -> str:
+    """A hint at a run, for a directory that is none: one in it, else that of the nearest name beside it."""
+    for room, cutoff in ((directory, 0.0), (directory.parent, 0.5), (Path("runs"), 0.5)):
+        there = [str(p) for p in room.iterdir() if is_run(p)] if room.is_dir() else []
+        if close := nearest(str(directory), there, 1, cutoff):
+            return f". Did you mean {close[0]}?"
+    return ""
+
+
+def read_run(directory: Path, metrics: Metrics | None = None) -> RunFiles:
+    """Read everything that a run's page shows; `metrics` continues an earlier read.
+
+    Raises:
+        ConfigError: there is no run.
+    """
+    if not is_run(directory):
+        raise ConfigError(f"{directory}: no run there{suggest_run(directory)}")
+    try:
+        options = flatten_options(read_config(directory / "config.yaml"))
+        options = {name: hide_folder(value) if isinstance(value, str) else value for name, value in options.items()}
+    except ConfigError:  # being written, or damaged
+        options = {}
+    if metrics is None:
+        metrics = Metrics(directory / "metrics.jsonl")
+    else:
+        metrics.read_new_lines()
+    summary, log = read_json(directory / "summary.json"), log_end(directory)
+    state, why = read_state(directory, log, summary, metrics.get_last("steps"))
+    return RunFiles(
+        directory=directory,
+        options=options,
+        standard=get_default_options(options),
+        callables=_list_callables(directory),
+        metrics=metrics,
+        summary=summary,
+        log=log,
+        state=state,
+        why=why,
+        evaluation=read_json(directory / "evaluation.json"),
+    )
+
+
+def _list_callables(directory: Path) -> list[str]:
+    with suppress(OSError, ValueError, LookupError, TypeError):
+        return list(json.loads((directory / "parts.json").read_text(encoding="utf-8"))[-1]["callables"])
+    return []
+
+
+def is_built_in(option: str, name: object) -> bool:
+    """Whether an algorithm or update rule is Slipstream's own. Reports import no other: that would run a run's code."""
+    return name in registry.list_built_in_names(option)
+
+
+def read_options_without_imports(left: RunFiles) -> Run:
+    """A run's options, with a built-in algorithm or rule that has the same processes in the place of a custom one."""
+    options = {name: value for name, value in left.options.items() if name not in KWARGS}
+    if not is_built_in("algorithm", options.get("algorithm")):
+        options = {name: value for name, value in options.items() if not name.startswith("algo.")}
+        replay, learner = (left.metrics.get_last(name) is not None for name in ("replay_size", "policy_lag_mean"))
+        options["algorithm"] = "dqn" if replay else "impala" if learner else "a3c"
+    if not is_built_in("update", options.get("update")):
+        options["update"] = "lock" if left.metrics.get_last("memory_server_mib") is None else "server"
+    return run_from_dict(nest_options(options))
+
+
+def get_default_options(options: Options) -> tuple[Options, Options]:
+    """Return the options of a run's preset and of its algorithm's defaults; both are empty if they are unknown."""
+    env, algorithm = str(options.get("env")), str(options.get("algorithm"))
+    if not is_built_in("algorithm", algorithm):
+        return {}, {}
+    try:
+        provided, default = (
+            flatten_options(run_to_dict(run_from_dict({**base, "env": env, "algorithm": algorithm}).as_new()))
+            for base in (find_preset_for_options(env, algorithm, options), {})
+        )
+    except ConfigError:
+        return {}, {}
+    return provided, default
+
+
+def log_end(directory: Path) -> list[Json]:
+    """The last lines of the log in the order they were written; broken ones are left out."""
+    lines = []
+    with suppress(OSError), (directory / "log.jsonl").open("rb") as file:
+        size = os.fstat(file.fileno()).st_size
+        file.seek(max(0, size - LOG_END))
+        if size > LOG_END:
+            file.readline()  # the rest of one
+        for text in file:
+            with suppress(ValueError):
+                line = json.loads(text)
+                if isinstance(line, dict) and isinstance(line.get("message"), str):
+                    lines.append(line)
+    return lines
+
+
+def read_state(directory: Path, log: list[Json], summary: Json, steps: float | None) -> tuple[str, str]:
+    """A run's state (running, finished, interrupted or failed) and the reason; `steps` is from its latest metrics."""
+    pid = find_trainer(directory)
+    if pid is not None:
+        return "running", f"process {pid}"
+    for line in reversed([line for line in log if line.get("worker") is None]):  # those of the parent
+        text = line["message"]
+        if text.startswith("stopped by "):
+            return "interrupted", text
+        if line.get("level") == "error" and "kind" in line:
+            return ("interrupted" if line["kind"] == "KeyboardInterrupt" else "failed"), text
+        if text.startswith("resuming at step"):
+            break
+    done = summary.get("steps")
+    if isinstance(done, int | float) and done >= (steps or 0):
+        return "finished", ""
+    return "interrupted", "it was killed: no end is on record"
+
+
+# -- how to do it again ------------------------------------------------------------------------------
+
+
+def list_commands(left: RunFiles) -> list[tuple[str, str]]:
+    """List (purpose, command) pairs for a run, beginning with the command that repeats its training."""
+    d = str(left.directory)
+    again = []
+    if not left.callables:  # a command line cannot hold Python objects
+        preset = left.standard[0] and has_preset(left.format_option("env"), left.format_option("algorithm"))
+        if preset and not left.options.get("unit_invariant"):
+            again.append(("Train the same again", build_train_command(left)))  # a derived one depends on the machine
+        again.append(("The same from its file", join_command(["slipstream", "train", "--config", f"{d}/config.yaml"])))
+    if (left.directory / "schedule.bin").exists():
+        again.append(("Execute this run again, bit for bit", join_command(["slipstream", "replay", d])))
+    if left.checkpoints:
+        again.append(("Measure its policy", join_command(["slipstream", "eval", d])))
+        again.append(
+            (
+                "Go on with it",
+                join_command(["slipstream", "resume", d, "--total-steps", str(_choose_resumed_budget(left))]),
+            )
+        )
+    return again
+
+
+def _choose_resumed_budget(left: RunFiles) -> int:
+    budget = int(left.options.get("total_steps") or 0)
+    return budget if left.state in ("interrupted", "failed") else 2 * budget
+
+
+def build_train_command(left: RunFiles) -> str:
+    """Build the `slipstream train` command with every option that differs from the preset."""
+    env, algorithm, preset = left.format_option("env"), left.format_option("algorithm"), left.standard[0]
+    words = ["slipstream", "train", env]
+    if algorithm != find_preset(env).get("algorithm", Run.algorithm):
+        words += ["--algorithm", algorithm]
+    for name, value in left.options.items():
+        if name in ("env", "algorithm") or preset.get(name, math.nan) == value:
+            continue
+        words.append(f"--{name.replace('_', '-')}")
+        words += [json.dumps(value)] if isinstance(value, dict) else map(str, value if _is_sequence(value) else [value])
+    return join_command(words)
+
+
+def _is_sequence(value: object) -> bool:
+    return isinstance(value, list | tuple)
+
+
+# -- the same configuration --------------------------------------------------------------------------
+
+
+def group_runs(runs: list[RunFiles]) -> dict[str, list[RunFiles]]:
+    """Group runs by configuration, ignoring seeds, and name each group by the options in which it differs."""
+    grouped: dict[str, list[RunFiles]] = {}
+    for left in runs:
+        key = json.dumps({k: v for k, v in left.options.items() if k != "seed"}, sort_keys=True, default=str)
+        grouped.setdefault(key, []).append(left)
+    first = [members[0].options for members in grouped.values()]
+    names = [n for n in dict.fromkeys(k for o in first for k in o) if n != "seed"]
+    differ = [n for n in names if any(o.get(n) != first[0].get(n) for o in first)]
+    out: dict[str, list[RunFiles]] = {}
+    for members in grouped.values():
+        options = members[0].options
+        said = [f"{'' if n in PLAIN else n.split('.')[-1] + ' '}{options.get(n)}" for n in differ[:4]]
+        name = ", ".join(said) if len(grouped) > 1 else f"{options.get('env')} {options.get('algorithm')}"
+        out[name if name not in out else f"{name} ({members[0].name})"] = members
+    return out

@@ -1,0 +1,271 @@
+"""The actor: pull -> collect -> send to the learner. It waits while there is no room, and is paused like a worker."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from threading import current_thread, main_thread
+from time import perf_counter
+
+import numpy as np
+
+from slipstream.assembly.environment import make_environment, seed_worker
+from slipstream.assembly.exploration import compute_epsilons
+from slipstream.assembly.features import list_features
+from slipstream.assembly.pipeline import get_inference_shapes, make_collector, make_sink
+from slipstream.assembly.policy_copy import PolicyCopy
+from slipstream.assembly.worker_context import WorkerContext, get_arrays
+from slipstream.config.process_layout import Topology
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.config.values import Json
+from slipstream.envs.core.snapshot import get_generator_state, restore_generator
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.errors import ConfigError
+from slipstream.experience.collector import Collector, collect_rollouts
+from slipstream.experience.inference_client import Asking, Mailbox
+from slipstream.experience.rollout_queue import RolloutRing
+from slipstream.exploration.action_noise import ActionNoise
+from slipstream.rollout import Array, Rollout, Saved
+from slipstream.store import episode_ring
+from slipstream.store.counters import Counter, Phase
+from slipstream.store.layout import Word
+from slipstream.store.parameters import Store
+from slipstream.system.processes import lower_priority
+from slipstream.workers.lifecycle import pause, write_state
+
+ACTOR_NICENESS = 5  # where cores are few the learner goes first, as actors soon wait for it (measured: 8 % faster)
+
+
+class Actor:
+    """Steps environments with a policy: its collectors and exploration rates."""
+
+    def __init__(self, context: WorkerContext, learns: bool = False) -> None:
+        """With `learns`, the same worker also computes gradients with this policy."""
+        run, objects, index, incarnation = context.run, context.objects, context.index, context.incarnation
+        self.context = context
+        seed = derive_seeds(run, Role.ENVIRONMENT, index, incarnation)
+        first, outputs = index * run.copies, context.directory / "outputs" / f"worker{index}"
+        seed_worker(run, objects, seed)
+        self.env = make_environment(run, objects, run.columns, seed, training=True, first=first, outputs=outputs)
+        seed_worker(run, objects, seed, self.env)
+        if isinstance(self.env, Copies):
+            self.env.group_size = run.group_size
+        self.policy = PolicyCopy(run, objects, self.env, learns)
+        self.features = list_features(run)
+        hooks = [feature.join_actor(context, self.env) for feature in self.features]
+        self.before_rollout = [hook for hook in hooks if hook is not None]
+        envs = [self.env]
+        if run.split.double_buffer:
+            if not hasattr(self.env, "send"):
+                raise ConfigError(
+                    "split.double_buffer: this environment does not step asynchronously; it is for native Atari"
+                )
+            seed = derive_seeds(run, Role.ENVIRONMENT, index, incarnation, 1)
+            envs.append(make_environment(run, objects, run.columns, seed, training=True))
+        self.collectors = [make_collector(context, self.policy, env, i) for i, env in enumerate(envs)]
+
+    @property
+    def rng(self) -> np.random.Generator:
+        """The generator of its actions."""
+        return self.collectors[0].rng
+
+    def collect(self, rollouts: list[Rollout], stopped: Callable[[], bool]) -> bool:
+        """Fill `rollouts`, one a collector, with the weights pulled last; False if stopped."""
+        context, snap = self.context, self.policy.snapshot
+        self.policy.use_statistics()
+        self._prepare(stopped)
+        self._stagger()
+        context.row[Counter.PULLED], begun = snap.version, perf_counter()
+        for collector, rollout in zip(self.collectors, rollouts, strict=True):
+            collector.rollout = rollout
+
+        def count_step() -> bool:
+            context.row[Counter.OPEN_STEPS] += context.run.copies * self.env.agents
+            return stopped()
+
+        whole = collect_rollouts(self.collectors, snap.version, count_step if context.run.has_slow_steps else stopped)
+        context.row[Counter.OPEN_STEPS] = 0
+        if not whole:
+            return False
+        context.spans.add(Counter.T_COLLECT, begun, snap.version, sum(r.samples for r in rollouts))
+        return True
+
+    def _prepare(self, stopped: Callable[[], bool]) -> None:
+        """Call the features' hooks, and set each environment's epsilon for these weights."""
+        steps = self.policy.snapshot.steps
+        for hook in self.before_rollout:
+            hook(steps, stopped)
+        run, rows = self.context.run, self.context.run.copies * self.env.agents
+        for i, collector in enumerate(self.collectors):
+            if isinstance(noise := collector.selector.sample, ActionNoise):
+                first = self.context.index * rows + i * len(collector.starts)
+                streams = np.arange(first, first + len(collector.starts))
+                noise.epsilon = collector.rollout.epsilon = compute_epsilons(
+                    run, steps, streams, rows * run.worker_count, self.features
+                )
+
+    def _stagger(self) -> None:
+        """See `Run.stagger`."""
+        run, done = self.context.run, self.context.rollouts
+        if 0 < done * run.algo.rollout_steps < run.stagger and isinstance(self.env, Copies):
+            for row in range(0, run.copies, run.group_size):
+                place = (row * run.worker_count + self.context.index * run.group_size) / (run.copies * run.worker_count)
+                if int(place * run.stagger / run.algo.rollout_steps) == done:
+                    self.env.replace(row)
+
+    def check_finite(self, c: Collector) -> bool:
+        """Whether the environment's raw outputs were finite; environments that returned others are reset.
+
+        Checks the values before normalization and clipping.
+        """
+        seen = c.rollout.obs if c.raw is None else c.raw
+        good = np.isfinite(c.raw_reward)
+        if seen.dtype.kind == "f" and np.count_nonzero(finite := np.isfinite(seen[1:])) < finite.size:
+            good = good & finite.reshape(*good.shape, -1).all(-1)
+        if np.count_nonzero(good) == good.size:
+            return True
+        t, b = (int(i[0]) for i in np.nonzero(~good))
+        what = "reward" if not np.isfinite(c.raw_reward[t, b]) else "observation"
+        arrays = {**get_arrays(c.rollout), "raw_reward": c.raw_reward, **({} if c.raw is None else {"raw_obs": c.raw})}
+        why = f"{what} of environment {b} not finite at step {t} of the rollout"
+        self.context.report_non_finite(why, self.policy.snapshot, arrays)
+        c.drop(np.flatnonzero(~good.all(0)))
+        return False
+
+    def screen(self, collector: Collector) -> None:
+        """Invalidate a rollout with NaN. It is still sent, because its slot is reserved."""
+        if self.check_finite(collector):
+            self.context.row[Counter.NONFINITE_IN_A_ROW] = 0
+        else:
+            collector.invalidate_rollout()
+            self.context.row[Counter.ROLLOUTS_DROPPED] += 1
+
+    def report(self, rollout: Rollout, store: Store) -> None:
+        """Write finished episodes to the ring that the parent reads; see `EPISODE_FIELDS`."""
+        report_episodes(rollout, store, self.context.index, self.policy.snapshot.steps)
+
+    def save(self) -> Saved:
+        """Return the state that `restore` takes, as (JSON values, arrays)."""
+        values: Json = {"rng": get_generator_state(self.rng), "env": None}
+        if len(self.collectors) > 1:  # environments stepped by turns cannot give their state
+            return values, {}
+        values["env"], arrays = self.collectors[0].save()
+        return values, arrays
+
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
+        """Restore the state that `save` returned.
+
+        Raises:
+            ValueError: the environment's state could not be saved or does not come back.
+        """
+        for collector in self.collectors:
+            collector.restore(values["env"], arrays)
+        self.collectors[0].rng = restore_generator(values["rng"])
+
+    def close(self) -> None:
+        """Close the environments."""
+        for collector in self.collectors:
+            collector.env.close()
+
+
+def report_episodes(rollout: Rollout, store: Store, worker: int, before: int) -> None:
+    """Publish a rollout's finished episodes; `before` are the steps of the run at its start."""
+    if not rollout.episodes:
+        return
+    row = store.rows[worker]
+    per_row = rollout.valid.sum(1).cumsum()
+    for i, (t, total, length, opponent, success) in enumerate(rollout.episodes):
+        head = int(row[Counter.EPISODE_HEAD])
+        numbers = total, length, before + int(per_row[t]), perf_counter(), opponent, success
+        episode_ring.write(store, worker, head, numbers, episode_ring.encode(rollout.last_infos.get(i)))
+        row[Counter.EPISODE_HEAD] = head + 1
+        row[Counter.EPISODES] += 1
+
+
+def make_actor(context: WorkerContext, store: Store) -> Actor:
+    """Make an actor, and lower its CPU priority below the learner's."""
+    # not a thread that the learner shares the interpreter with, nor an actor whose simulator waits for its actions
+    if current_thread() is main_thread() and not context.run.waits and context.run.replay.throttle:
+        lower_priority(ACTOR_NICENESS)  # before the environment starts threads of its own, which take it over
+    return Actor(context)
+
+
+def ask(actor: Actor, store: Store) -> list[Asking]:
+    """Make an actor's collectors use the inference server."""
+    arrays, made = get_inference_shapes(actor.context.run, actor.env, actor.policy.network), []
+    for i, collector in enumerate(actor.collectors):
+        box = Mailbox(store, actor.context.index, i, arrays)
+        made.append(Asking(store, box, actor.policy.snapshot, collector.act))
+        collector.act = made[-1]
+    return made
+
+
+def mark_oldest_version(asking: list[Asking], rollouts: list[Rollout]) -> None:
+    """Mark rollouts with the oldest version of the weights with which the inference server chose their actions.
+
+    They share one: rollouts of an actor are learned from in their order, and in that of their versions.
+    """
+    for rollout in rollouts if asking else ():
+        rollout.version = min(a.oldest for a in asking)
+    for a in asking:
+        a.oldest = -1
+
+
+def act(actor: Actor, store: Store, directory: Path) -> None:
+    """Collect until the run's steps are used up or the parent says stop."""
+    run, snapshot = actor.context.run, actor.policy.snapshot
+    outbox = make_sink(run, store, actor.env, actor.policy.network, actor.context.index)
+    asking = ask(actor, store) if run.split.inference == "server" else []
+    row, control, parts = store.row, store.control, len(actor.collectors)
+    rounds = outbox.tally if isinstance(outbox, RolloutRing) and run.processes.topology is Topology.ROUNDS else None
+    independent = (
+        run.processes.topology is Topology.INDEPENDENT
+    )  # it neither pauses nor saves its state, and may end anywhere
+
+    stopped = store.is_stopped
+
+    def is_finished() -> bool:  # in rounds the weights that it acts with decide, so that timing does not
+        return stopped() or (snapshot.steps if rounds else store.progress()[1]) >= run.total_steps
+
+    row[Counter.ACTIVE] = 1
+    while True:
+        row[Counter.PHASE] = Phase.WAIT
+        while outbox.full(parts) and not is_finished():  # back-pressure
+            begun = perf_counter()
+            row[Counter.BEAT] += 1
+            store.bell.wait()
+            store.spans.add(Counter.T_BLOCKED, begun)
+        # The learner bounds the policy lag, so it must not assume a later version than the one pulled.
+        row[Counter.PULLED] = store.progress()[0]
+        row[Counter.PHASE], begun = Phase.COLLECT, perf_counter()
+        if rounds is None:
+            store.read(snapshot)
+        else:
+            store.read_kept(rounds.next, snapshot)
+        store.spans.add(Counter.T_PULL, begun, snapshot.version)
+        row[Counter.BYTES_DOWN] += snapshot.weights.nbytes
+        row[Counter.BEAT] += 1
+        requested = control[Word.PAUSE] > row[Counter.PAUSED] and not independent
+        if requested and (rounds is None or rounds.next > control[Word.PAUSE_TICK]):
+            pause(actor, store, directory)
+            continue
+        if is_finished() or control[Word.FINISH]:
+            if not independent:
+                write_state(actor, directory)
+            break
+        rollouts = [outbox.get_free_rollout(i) for i in range(parts)]
+        if not actor.collect(rollouts, is_finished if independent else stopped):
+            break
+        for rollout in rollouts:
+            actor.context.count(rollout, snapshot.tick)
+        mark_oldest_version(asking, rollouts)
+        begun = perf_counter()
+        for collector in actor.collectors:
+            rollout = collector.rollout
+            actor.report(rollout, store)
+            actor.screen(collector)
+            row[Counter.STEPS] += rollout.samples
+            row[Counter.BYTES_ROLLOUTS] += outbox.send(rollout)
+        store.spans.add(Counter.T_SEND, begun, snapshot.version)
+    row[Counter.ACTIVE] = 0
+    row[Counter.PHASE] = Phase.LEFT

@@ -1,0 +1,108 @@
+"""The entry point of each kind of process. torch is imported there, not in the parent."""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import numpy as np
+
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs.core.failures import HEARTBEAT
+from slipstream.store import checkpoint
+from slipstream.workers.job import Job
+
+BEAT = "heartbeat"
+
+
+def use_heartbeat_file(room: Path) -> None:
+    """Before there is a store, a job's heartbeat is a file, which the parent removes."""
+    due = 0.0
+
+    def beat() -> None:
+        nonlocal due
+        if time.monotonic() > due:
+            due = time.monotonic() + 0.1
+            with suppress(OSError):
+                (room / BEAT).touch()
+
+    HEARTBEAT.set(beat)
+
+
+def describe(run: Run, objects: UserObjects, file: Path) -> None:
+    """Write the store's layout and the initial weights to a file. This runs in a worker process."""
+    from slipstream.assembly import store_contents
+
+    use_heartbeat_file(file.parent)
+    layout, weights, parts = store_contents.plan_store(run, objects, file.parents[1])
+    first: checkpoint.Arrays = {
+        "weights": weights,
+        "moments": store_contents.make_initial_moments(run, parts, file.parents[1]),
+    }
+    if model := store_contents.copy_reward_model(run, dataclasses.replace(objects, description=parts.description)):
+        first["reward_model"] = np.frombuffer(model, np.uint8)
+    checkpoint.write_part(file, {"layout": dataclasses.asdict(layout), "parts": parts.to_dict()}, first)
+
+
+def run_worker(job: Job) -> None:
+    """Run a worker, which acts and learns."""
+    from slipstream.workers.lifecycle import Life, run_lifecycle
+    from slipstream.workers.worker import Worker, run_under_rule
+
+    run_lifecycle(Life(lambda context, store: Worker(context), run_under_rule), job)
+
+
+def run_actor(job: Job) -> None:
+    """Run an actor."""
+    if job.run.is_search:
+        _run_search_worker(job)
+        return
+    from slipstream.workers.actor import act, make_actor
+    from slipstream.workers.lifecycle import Life, run_lifecycle
+
+    run_lifecycle(Life(make_actor, act), job)
+
+
+def run_learner(job: Job) -> None:
+    """Run a learner."""
+    if job.run.is_search:
+        _run_search_learner(job)
+        return
+    from slipstream.workers.learner import Learner
+    from slipstream.workers.learner_loop import learn
+    from slipstream.workers.lifecycle import Life, run_lifecycle
+
+    run_lifecycle(Life(Learner, learn), job)
+
+
+def _run_search_worker(job: Job) -> None:
+    from slipstream.workers.evolution.worker import SearchWorker, play_jobs
+    from slipstream.workers.lifecycle import Life, run_lifecycle
+
+    run_lifecycle(Life(SearchWorker, play_jobs), job)
+
+
+def _run_search_learner(job: Job) -> None:
+    from slipstream.workers.evolution.learner import SearchLearner, direct_search
+    from slipstream.workers.lifecycle import Life, run_lifecycle
+
+    run_lifecycle(Life(SearchLearner, direct_search), job)
+
+
+def infer(job: Job) -> None:
+    """Run the inference server."""
+    from slipstream.workers.inference_server import infer
+
+    infer(job)
+
+
+def serve(job: Job) -> None:
+    """Run the parameter server of the rule `server`."""
+    from slipstream.workers.parameter_server import serve
+
+    serve(job)
+
+
+KINDS = {"worker": run_worker, "actor": run_actor, "learner": run_learner, "inference": infer, "server": serve}

@@ -1,0 +1,143 @@
+"""Plays episodes in one batch of environments, each with the weights of its own job."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from slipstream.assembly.environment import make_environment, seed_worker
+from slipstream.assembly.network import make_small_network
+from slipstream.assembly.normalization import make_normalizer
+from slipstream.assembly.search import require_copies
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.envs.core.seeded_episodes import SeededEpisodes
+from slipstream.envs.random_actions import sample_random_actions
+from slipstream.evolution.batches import PURPOSES, BatchEpisode, Purpose
+from slipstream.evolution.measurement import Measurement
+from slipstream.nets.distributions import compute_mode
+from slipstream.nets.small.batched import Views
+from slipstream.rollout import Array
+from slipstream.workers.evolution.exchange import EpisodeJob
+
+
+class PopulationPlayer:
+    """An episode's result depends on its job alone, and not on the others in the batch."""
+
+    def __init__(self, run: Run, objects: UserObjects, worker: int, weights: Array, moments: Array) -> None:
+        """`weights` and `moments` are the store's, of which a base and its normalization are used."""
+        seed = derive_seeds(run, Role.ENVIRONMENT, worker, 0)
+        seed_worker(run, objects, seed)
+        self.env = make_environment(run, objects, run.copies, seed, training=True, first=worker * run.copies)
+        seed_worker(run, objects, seed, self.env)
+        self.episodes = SeededEpisodes(require_copies(run, self.env))
+        self.network = make_small_network(run, objects, self.env)
+        self.network.weights[:] = weights
+        self.network.update_base()
+        self.normalizer = make_normalizer(run, self.env)
+        self.normalizer.use(moments)
+        self.limit = run.algo.episode_steps
+        self.capacity = run.copies
+
+        self.jobs: list[EpisodeJob] = []
+        self.measurements: list[Measurement | None] = []
+        self.weights = np.zeros((run.copies, self.network.blocks.size), np.float32)
+        self.views: dict[int, Views] = {}  # by the number of open episodes
+        self.state = np.zeros((run.copies, self.network.state_size), np.float32)
+        self.totals = np.zeros(run.copies)
+        self.first_steps = np.zeros(run.copies, np.int64)  # the values of `steps` at which they began
+        self.steps = 0
+        self.next_cut = self.limit
+        self.measured = 0  # open episodes with a measurement
+
+    @property
+    def has_room(self) -> bool:
+        """Whether an environment is free."""
+        return len(self.jobs) < self.capacity
+
+    def begin(self, job: EpisodeJob) -> None:
+        """Begin a job's episode in a free environment."""
+        row = len(self.jobs)
+        self.episodes.begin(job.seed)
+        self.jobs.append(job)
+        self.weights[row] = job.weights
+        self.state[row] = 0
+        self.totals[row] = 0
+        self.first_steps[row] = self.steps
+        measurement = None
+        if job.batch % PURPOSES in (Purpose.RANDOM_UNITS, Purpose.UNITS):
+            measurement = Measurement(self.network.blocks)
+            if job.batch % PURPOSES == Purpose.RANDOM_UNITS:
+                measurement.rng = np.random.default_rng([job.seed, 1])  # the environment has the seed's own stream
+            self.measured += 1
+        self.measurements.append(measurement)
+
+    def step(self) -> list[BatchEpisode]:
+        """Step every open episode, and return those that have ended."""
+        count = len(self.jobs)
+        with np.errstate(all="ignore"):  # a diverged plant has a bad return, which says enough
+            raw = self._choose_actions(count)
+        rewards, ended = self.episodes.step(raw)
+        self.totals[:count] += rewards
+        self.steps += 1
+        cut: list[int] = []
+        if self.steps >= self.next_cut:
+            ages = self.steps - self.first_steps[:count]
+            cut = [row for row in np.flatnonzero(ages >= self.limit).tolist() if row not in ended]
+            self.next_cut = self.steps + self.limit - ages[ages < self.limit].max(initial=0)
+        if not (ended or cut):
+            return []
+        return [self._finish(row, row in cut) for row in sorted(ended + cut, reverse=True)]
+
+    def _choose_actions(self, count: int) -> Array:
+        network = self.network
+        obs = self.episodes.obs
+        if self.normalizer.obs:
+            obs = np.empty_like(obs)
+            self.normalizer.observations(self.episodes.obs, obs)
+        if count not in self.views:
+            self.views[count] = network.view_weights(self.weights[:count])
+        inputs, state = network.compute_inputs(obs, self.state[:count])
+        raw = network.compute_outputs(inputs, self.views[count])
+        if network.base is not None or network.head.choices:
+            params, state = network.add_base(raw, obs, state)
+            raw = compute_mode(network.head, params, self.episodes.mask)
+        if network.state_size:
+            self.state[:count] = state
+        if self.measured:
+            self._measure(inputs, raw)
+        return raw
+
+    def _measure(self, inputs: list[Array], raw: Array) -> None:
+        """Add the inputs to the measurements, and put random actions into `raw`."""
+        mask = self.episodes.mask
+        for row, measurement in enumerate(self.measurements):
+            if measurement is None:
+                continue
+            measurement.add([z[row] for z in inputs])
+            if measurement.rng is not None:
+                allowed = None if mask is None else mask[row : row + 1]
+                raw[row] = sample_random_actions(self.network.head, 1, measurement.rng, allowed)[0]
+
+    def _finish(self, row: int, is_cut: bool) -> BatchEpisode:
+        """Close an episode; the last open one takes its row."""
+        job = self.jobs[row]
+        moments = None
+        if (measurement := self.measurements[row]) is not None:
+            moments = measurement.get_moments()
+            self.measured -= 1
+        length = int(self.steps - self.first_steps[row])
+        episode = BatchEpisode(job.batch, job.index, float(self.totals[row]), length, is_cut, moments)
+        last = len(self.jobs) - 1
+        self.episodes.remove(row)
+        for array in (self.weights, self.state, self.totals, self.first_steps):
+            array[row] = array[last]
+        self.jobs[row] = self.jobs[last]
+        self.measurements[row] = self.measurements[last]
+        del self.jobs[last], self.measurements[last]
+        return episode
+
+    def take_failures(self) -> list[str]:
+        """Return the tracebacks of the environments since the last call."""
+        copies = self.episodes.copies
+        failures, copies.failures = copies.failures, []
+        return failures

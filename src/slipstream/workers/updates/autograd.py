@@ -1,0 +1,205 @@
+"""The `Differentiator` of any loss: autograd, on the CPU or a GPU."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import replace
+from typing import Any, cast
+
+import numpy as np
+import torch
+
+from slipstream.algos._tensor_loss import TensorLoss
+from slipstream.assembly.torch_network import GENERATOR
+from slipstream.config.contracts import Algorithm
+from slipstream.config.process_layout import Topology
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Run
+from slipstream.exploration.interface import Predictor
+from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets.device import DeviceCopy, check_views, find_device
+from slipstream.nets.kernels.definitions import find_edited_file
+from slipstream.nets.multi_policy import MultiPolicy, Network
+from slipstream.nets.novelty import Novelty
+from slipstream.nets.precision import configure
+from slipstream.nets.tensors import Tensors, Terms, convert_to_tensors
+from slipstream.nets.transfers import CPU, download, read_terms
+from slipstream.rollout import Array, Batch
+
+
+def _resolve_algorithm(run: Run) -> Algorithm:
+    """Return the algorithm with the user's own `differentiate`, or in a stored run with the one that it began with."""
+    algorithm = find_algorithm(run.algorithm)
+    own = algorithm.differentiate
+    if run.autograd:  # one that is imported from Slipstream was written for another loss
+        return replace(algorithm, differentiate=None) if own and own.__module__.startswith("slipstream.") else algorithm
+    from slipstream.compat.algorithms import GRADIENTS
+
+    return (
+        algorithm
+        if own or find_edited_file(run.algorithm)
+        else replace(algorithm, differentiate=GRADIENTS.get(run.algorithm))
+    )
+
+
+class Backward:
+    """An algorithm's loss and its gradient with respect to a policy's weights."""
+
+    def __init__(
+        self,
+        run: Run,
+        policy: Network,
+        target: Network | None,
+        log: Callable[..., None],
+        target_version: Callable[[], int] = lambda: -1,
+    ) -> None:
+        """`target_version()` is the update at which the target network last changed, or -1 if that is unknown."""
+        self.policy = policy
+        self.run, self.algorithm, self.log, self.batches = run, _resolve_algorithm(run), log, 0
+        networks = [n for n in (policy, target) if n is not None]
+        self.twins: list[DeviceCopy] = []
+        self.networks = networks if run.device == "cpu" else [self.copy_to_device(network) for network in networks]
+        self.device = self.twins[0].device if self.twins else CPU
+        self.takes_tensors, self.stays_on_device = self.algorithm.takes_tensors, run.stays_on_device
+        self.target_version = target_version
+        for level, text in configure(self.networks[0], run.precision, run.compile):
+            log(level, text)
+        for follower in self.networks[1:]:  # the target network, which only evaluates
+            configure(follower, run.precision, compile=False)
+        # With Q-networks, each network of a multi-agent team learns from its own transitions.
+        first = self.networks[0]
+        self.team = first if isinstance(first, MultiPolicy) and isinstance(first.each[0], ActorCritic) else None
+        self.own_torsos = [p for p in (first.each if isinstance(first, MultiPolicy) else [first]) if p.own_torso]
+        self.each: list[Sequence[Network]] = [self.networks]
+        if self.team is not None:
+            members = [n.each for n in self.networks if isinstance(n, MultiPolicy)]
+            self.each = list(zip(*members, strict=True))
+        # Each network's hand-written backward pass; empty where autograd is needed.
+        self.derivatives: list[list[Any]] = [[] for _ in self.each]
+        plain = run.precision == "float32" and not run.compile and not self.twins
+        self.autograd = run.autograd or not plain or run.split.threads > 1  # for an auxiliary loss
+        corrected = (
+            run.decoupled or run.processes.topology is Topology.INDEPENDENT
+        )  # the NumPy derivatives have no such weights
+        if plain and self.algorithm.differentiate is not None and not corrected:
+            from slipstream.compat import by_hand
+
+            self.derivatives = [by_hand.make_derivatives(run, own, log) for own in self.each]
+
+    def copy_to_device(self, network: Network) -> Network:
+        """Return a network's copy on the run's device."""
+        self.twins.append(DeviceCopy(network, find_device(self.run.device)))
+        return self.twins[-1].network
+
+    def choose_predictor(self) -> Predictor:
+        """Return the learning network's part for RND, with NumPy derivatives where a stored run had them."""
+        novelty = cast(Novelty, self.networks[0].novelty)
+        if self.autograd:
+            return novelty
+        from slipstream.compat.novelty_backprop import make_derivative
+
+        return make_derivative(novelty) or novelty
+
+    def _verify(self, g: int, batch: object, steps: int) -> None:
+        """Change to autograd if the user's `differentiate` is not the gradient of their `loss`."""
+        from slipstream.compat import by_hand
+
+        if how := by_hand.compare_with_autograd(self.run, self.each[g], self.derivatives[g], batch, steps):
+            self.log("warning", f"autograd takes the place of `differentiate` from batch {self.batches} on, as {how}")
+            self.derivatives[g] = []
+
+    def training_mode(self, *key: int) -> AbstractContextManager[None]:
+        """Keep a user's torso in `train()` mode while a gradient is computed; `key` seeds its dropout."""
+        return self._use_training_mode(key) if self.own_torsos else nullcontext()
+
+    @contextmanager
+    def _use_training_mode(self, key: tuple[int, ...]) -> Iterator[None]:
+        with GENERATOR, torch.random.fork_rng(devices=[]):
+            torch.default_generator.manual_seed(int(np.random.SeedSequence([self.run.seed, *key]).generate_state(1)[0]))
+            try:
+                for policy in self.own_torsos:
+                    policy.set_training_mode(True)
+                yield
+            finally:
+                for policy in self.own_torsos:
+                    policy.set_training_mode(False)
+
+    def get_network(self) -> Network:
+        """Return the online network with the current weights."""
+        if self.twins and not self.stays_on_device:
+            for twin, version in zip(self.twins, (-1, self.target_version()), strict=False):
+                twin.upload_weights(version)
+        return self.networks[0]
+
+    def compute_gradient(
+        self, batch: object, steps: int, auxiliary: Callable[[], dict[str, float]], key: tuple[int, ...]
+    ) -> dict[str, float]:
+        """Call `differentiate` within `training_mode(*key)`."""
+        with self.training_mode(*key):
+            return self.differentiate(batch, steps, auxiliary)
+
+    def measure_norm(self, gradient: Array) -> float:
+        """See `Differentiator.measure_norm`."""
+        return math.sqrt(np.dot(gradient, gradient))
+
+    def split_by_network(self, gradient: Array, norm: float) -> list[tuple[Array, float]]:
+        """See `Differentiator.split_by_network`."""
+        if not isinstance(self.policy, MultiPolicy):
+            return [(gradient, norm)]
+        parts = np.split(gradient, self.policy.beginnings[1:])
+        return [(part, float(torch.linalg.vector_norm(torch.from_numpy(part)))) for part in parts]
+
+    def differentiate(
+        self, batch: object, steps: int, auxiliary: Callable[[], dict[str, float]] = dict
+    ) -> dict[str, float]:
+        """Add the gradient of the loss to the policy's gradients, which are zero; returns the terms of the loss.
+
+        `steps` are those of the run so far; `auxiliary()` adds the gradient of another loss and returns its terms.
+        """
+        self.get_network()
+        terms = read_terms(self.accumulate_gradient(batch, steps)) | auxiliary()
+        for twin in self.twins[:1]:
+            twin.download_gradient()
+        return terms
+
+    def accumulate_gradient(self, batch: object, steps: int) -> Terms:
+        """Add the gradient of the loss to that of the learning network; the terms may be tensors on its device."""
+        self.batches += 1
+        if self.team is None:
+            return self._learn(0, batch, steps)
+        return self._learn_each(self.team, cast(Batch, batch.host if isinstance(batch, Tensors) else batch), steps)
+
+    def _learn(self, g: int, batch: object, steps: int) -> Terms:
+        """Accumulate the gradient of one of the networks that learn by themselves."""
+        run, algorithm = self.run, self.algorithm
+        # Batches 1, 2, 4, ...: a clipped objective shows nothing of its clipping on the first.
+        if self.derivatives[g] and run.autograd and self.batches.bit_count() == 1:
+            self._verify(g, batch, steps)
+        if self.derivatives[g] and algorithm.differentiate is not None:
+            net, *target = self.derivatives[g]
+            return dict(algorithm.differentiate(run.algo, net, batch, steps, run.total_steps, *target))
+        net, *target = self.each[g]
+        compute_loss, experience = algorithm.loss, batch
+        if isinstance(compute_loss, TensorLoss):
+            compute_loss, experience = compute_loss.function, convert_to_tensors(batch, self.device)
+        loss, terms = compute_loss(run.algo, net, experience, steps, run.total_steps, *target)
+        loss.backward()
+        if self.own_torsos:
+            for network in self.networks:
+                check_views(network)
+        if experience is not batch and isinstance(experience, Tensors) and experience.td_errors is not None:
+            experience.host.set_errors(download([experience.td_errors])[0])
+        return dict(terms)
+
+    def _learn_each(self, team: MultiPolicy, batch: Batch, steps: int) -> Terms:
+        """Each network learns from its own transitions; the terms are the means over all of these."""
+        terms: Terms = {}
+        for g, (mine, own) in enumerate(team.split_batch(batch)):
+            if not len(mine):
+                continue
+            for name, value in read_terms(self._learn(g, own, steps)).items():
+                terms[name] = terms.get(name, 0.0) + value * len(mine) / batch.samples
+            batch.error[mine] = own.error
+        return terms
