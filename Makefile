@@ -104,7 +104,7 @@ browser:  # for the tests that open a page in one; without it they are skipped
 # The second group of extras needs a newer Gymnasium and Ray than the first, so it is installed and tested afterwards.
 LOWEST := .venv-lowest
 LOWEST_INSTALL := $(LOWEST)/bin/uv pip install -q --python $(LOWEST)/bin/python
-LOWEST_EXTRAS := classic,compare,video,export,notebook,search,atari,mujoco,openspiel,pettingzoo,minari,minigrid,mlflow,wandb,cluster
+LOWEST_EXTRAS := classic,video,export,notebook,search,atari,mujoco,openspiel,pettingzoo,minari,minigrid,mlflow,wandb,cluster
 LOWEST_PYTEST := OMP_NUM_THREADS=1 $(LOWEST)/bin/python -m pytest -n 2 --dist worksteal
 test-lowest:
 	rm -rf $(LOWEST) && $(PYTHON) -m venv $(LOWEST) && $(LOWEST)/bin/pip install -q --disable-pip-version-check uv

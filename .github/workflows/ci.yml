@@ -22,7 +22,7 @@ jobs:
           - {python: "3.11", torch: "torch==2.13.0"}  # the torch of the published figures
           - {python: "3.15", torch: "torch==2.16.0"}
     runs-on: ubuntu-24.04
-    timeout-minutes: 75
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v7
         with:

@@ -124,8 +124,8 @@ def describe_lead(ours: np.ndarray, theirs: np.ndarray, statistic: Callable[[np.
 
 
 def print_table(names: list[str], columns: dict[str, np.ndarray], runs: list[dict[str, Any]]) -> None:
-    """Print each task's scores and its delivered attempt, the averages, and the longest call."""
-    print(f"\n| task | {' | '.join(columns)} | delivered attempt |\n{'| --- ' * (len(columns) + 2)}|")
+    """Print each task's scores and its delivered trial, the averages, and the longest call."""
+    print(f"\n| task | {' | '.join(columns)} | delivered trial |\n{'| --- ' * (len(columns) + 2)}|")
     for name, run, *scores in zip(names, runs, *columns.values(), strict=True):
         print(f"| {name} | {' | '.join(f'{score:.2f}' for score in scores)} | {run['winner']} |")
     for title, statistic in {"interquartile mean": compute_iqm, "mean": np.mean, "median": statistics.median}.items():

@@ -34,7 +34,7 @@ from slipstream.store.counters import ROW, Counter
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Lock, Segment, Store
 from slipstream.tools.tune.tuning import run_trial
-from slipstream.training.session.worker_trials import SpeedMeasurement
+from slipstream.training.session.speed import SpeedMeasurement
 from slipstream.training.train import train
 
 HOLD = 1e-3  # seconds a lock is held in the measurement of its hand-over

@@ -150,7 +150,7 @@ def test_an_interrupted_time_budget_resumes(tmp_path: Path) -> None:
     stored = copied(RELEASED["92be953e"] / "unfinished" / "pendulum", tmp_path)
     before = json.loads((stored / "budget.json").read_text())["attempts"]
     result = ss.resume(stored, show="none")
-    assert [attempt["score"] for attempt in result.summary["attempts"][:4]] == [each["score"] for each in before[:4]]
+    assert [trial["score"] for trial in result.summary["attempts"][:4]] == [each["score"] for each in before[:4]]
     assert len(result.summary["attempts"]) > 4
     assert result.verdict.fresh
 

@@ -377,7 +377,7 @@ def test_threads_may_make_and_close_environments_at_the_same_time():
         import threading
         import numpy as np
         from slipstream.envs.families.multi_agent import rows as agents
-        name, kinds = "pettingzoo:mpe/simple_tag_v4", agents.Seen("per-kind")
+        name, kinds = "pettingzoo:mpe/simple_tag_v4", agents.InputOptions("per-kind")
         found = []
         def work():
             for _ in range(40):

@@ -11,6 +11,7 @@ from unittest.mock import Mock
 import gymnasium as gym
 import numpy as np
 import pytest
+from own_envs import Target
 from plants import PI, Alternate, Brittle, Calendar, Idle, Logged, Match, Room, Unseeded, Weather, name_sign
 
 import slipstream as ss
@@ -307,3 +308,17 @@ def test_a_target_that_luck_has_met_is_not_reached(tmp_path: Path) -> None:
     result = train(Weather, tmp_path, **UNTRAINED | {"total_steps": 20_000}, target_return=60, target_window=2)
     assert result.solved_at is not None
     assert result.verdict.advice.startswith("The policy is below the target of 60.0")
+
+
+@pytest.mark.trains
+@pytest.mark.parametrize(("workers", "copies"), [(1, 1), (2, 3), (2, 16)])
+def test_a_verdict_has_the_episodes_of_eval(
+    workers: int, copies: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("slipstream.training.segments.allot_seconds", lambda _: 60.0)
+    monkeypatch.setattr("slipstream.evaluation.fresh_episodes.MANY_EPISODES", 100)
+    run = ss.train(Target, workers=workers, copies=copies, total_steps=4_000, run=tmp_path / "run", show="none")
+    evaluation = ss.evaluate(run, deterministic=True)
+    verdict = run.verdict
+    assert (verdict.episodes, verdict.deterministic) == (100, True)
+    assert verdict.mean == pytest.approx(evaluation.mean, rel=1e-5)

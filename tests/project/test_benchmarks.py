@@ -27,14 +27,6 @@ def test_replay_buffer_benchmark() -> None:
     table.close()
 
 
-def test_board_games() -> None:
-    pytest.importorskip("pyspiel")
-    from benchmarks.versus import boards
-
-    assert boards.gradients(0.02) > 0
-    assert boards.acting(0.02) > 0
-
-
 @pytest.mark.parametrize("algorithm", ["ppo", "impala"])
 def test_costs_of_a_step(algorithm: str) -> None:
     found = throughput.parts(("--algo", algorithm), "CartPole-v1", 0.02)

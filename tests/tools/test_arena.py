@@ -25,8 +25,8 @@ pyspiel = pytest.importorskip("pyspiel")
 TIC_TAC_TOE = "openspiel:tic_tac_toe"
 
 
-def first_legal() -> players.Player:
-    return players.Player("first", lambda positions: [p.list_legal_actions()[0] for p in positions], repeats=True)
+def first_legal() -> players.BoardPlayer:
+    return players.BoardPlayer("first", lambda positions: [p.list_legal_actions()[0] for p in positions], repeats=True)
 
 
 @pytest.fixture(scope="module")
@@ -34,7 +34,7 @@ def game() -> boards.Game:
     return boards.load(TIC_TAC_TOE)
 
 
-def make(spec: str, game: boards.Game, seed: int = 0) -> players.Player:
+def make(spec: str, game: boards.Game, seed: int = 0) -> players.BoardPlayer:
     return players.make_player(spec, game, seed)
 
 

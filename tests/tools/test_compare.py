@@ -35,7 +35,6 @@ from slipstream.tools.compare.statistics import (
     Measured,
     bootstrap_interval,
     compute_iqm,
-    compute_iqm_curve,
     summarize_cell,
     summarize_runs,
 )
@@ -193,14 +192,6 @@ def test_invalid_requests_before_anything_starts(
     assert (code, captured.out) == (2, "")
     assert re.search(said, captured.err), captured.err
     assert [p.name for p in Path().iterdir()] == ["full"]
-
-
-def test_a_missing_extra_is_one_line(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    package = "matplotlib"
-    find = compare_statistics.importlib.util.find_spec
-    monkeypatch.setattr(compare_statistics.importlib.util, "find_spec", lambda p: None if p == package else find(p))
-    assert cli.run(["compare", "CartPole-v1"]) == 2
-    assert capsys.readouterr().err == f"slipstream: compare: needs {package}: pip install 'slipstream-rl[compare]'\n"
 
 
 def test_the_plan_goes_seed_by_seed(tmp_path: Path) -> None:
@@ -579,21 +570,21 @@ def test_the_files(comparison: GridResult, tmp_path: Path) -> None:
     )
     assert "| a3c hogwild | 1/3 | 1 | > 4,000 |" in markdown
     assert r"worker 0 \| <ended>" in markdown
-    assert page.count("<svg") == page.count("</svg>") == 4
+    assert page.count("<figure data-chart") == 4
     for text in (
         "a3c hogwild",
         "worker 0 | &lt;ended&gt;",
         "A &lt;fast&gt; CPU",
         "environment steps",
         "seconds of training",
-        "collect",
-        "staleness (updates)",
+        "stepping and acting",
+        "Staleness of gradients",
     ):
         assert text in page
-    for outside in ("http", "//", "<script", "<link", "<image", "src=", "@import"):
+    assert "default-src 'none'" in page
+    assert "connect-src 'none'" in page
+    for outside in ("<script src", "<image", "<img", "@import"):
         assert outside not in page, f"the page refers to something: {outside}"
-    assert all(found.startswith("#") for found in re.findall(r'href="([^"]*)"', page))
-    assert all(found.startswith("#") for found in re.findall(r"url\(([^)]*)\)", page))
     stored = json.loads((tmp_path / "comparison.json").read_text())
     assert len(stored["runs"]) == 6
     assert stored["statistics"]["a3c hogwild"]["steps_to_target"]["open_median"] is True
@@ -606,17 +597,15 @@ def test_different_machines_are_reported(comparison: GridResult) -> None:
 
 
 def test_curves_are_interquartile_means_with_a_band(comparison: GridResult) -> None:
-    found = compute_iqm_curve(comparison.select_runs("a2c"), "steps")
-    assert found is not None
-    grid, middle, band = found
+    curve, _, target = report.list_charts(comparison)[0]["series"]
+    grid, middle = np.array(curve["x"]), curve["y"]
     assert (grid[0], grid[-1]) == (1000, 4000)
     assert (middle[0], middle[-1]) == (400, 80)
     at = int(np.argmin(abs(grid - 2000)))
-    assert band[0][at] < middle[at] < band[1][at]
+    assert curve["low"][at] < middle[at] < curve["high"][at]
+    assert target["y"] == [95, 95]
     one = comparison.select_runs("a2c")[:1]
-    alone = compute_iqm_curve(one, "wall")
-    assert alone is not None
-    assert alone[2] is None
-    assert (
-        compute_iqm_curve([dataclasses.replace(one[0], curve={"steps": [], "wall": [], "return": []})], "steps") is None
-    )
+    alone = dataclasses.replace(comparison, cells=["a2c"], runs=one)
+    assert "low" not in report.list_charts(alone)[1]["series"][0]
+    empty = [dataclasses.replace(one[0], curve={"steps": [], "wall": [], "return": []})]
+    assert "lines" not in [chart["kind"] for chart in report.list_charts(dataclasses.replace(alone, runs=empty))]

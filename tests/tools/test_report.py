@@ -26,10 +26,10 @@ from slipstream.config.presets import find_preset
 from slipstream.errors import ConfigError
 from slipstream.tools.report import charts, control, server
 from slipstream.tools.report.listing import find_runs
-from slipstream.tools.report.metrics_file import Metrics, sample
 from slipstream.tools.report.page import format_duration, format_number, render_content, render_document
 from slipstream.tools.report.run_files import group_runs, list_commands, read_run
 from slipstream.tools.report.write import report
+from slipstream.watch.reader import Metrics, sample_metrics
 
 HOSTILE = "</script><img src=http://example.com/x onerror=alert(1)>&amp;"
 
@@ -131,7 +131,7 @@ def test_metrics_of_a_resumed_run(tmp_path: Path) -> None:
 def test_a_long_file_is_sampled(tmp_path: Path) -> None:
     file = tmp_path / "metrics.jsonl"
     file.write_text("".join(line(i, float(i)) for i in range(10_000)))
-    steps = [m["steps"] for m in sample(file)]
+    steps = [m["steps"] for m in sample_metrics(file)]
     assert steps[0] == 0
     assert steps[-1] == 9999
     assert steps == sorted(steps)

@@ -10,13 +10,14 @@ from typing import Any
 
 import pytest
 
+from slipstream.cli import tune_workers
 from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.errors import ConfigError, Interrupted
 from slipstream.tools.tune import tuning
-from slipstream.training.session import worker_trials
-from slipstream.training.session.worker_trials import (
+from slipstream.training.session import speed as worker_trials
+from slipstream.training.session.speed import (
     SpeedMeasurement,
     choose_workers,
     list_worker_counts,
@@ -154,14 +155,14 @@ def test_repeats_are_their_median() -> None:
 
 def test_table_and_curve() -> None:
     trials = [a_trial(1, 8, 500, 5), a_trial(2, 16, 1000, 10)]
-    assert len(tuning.format_row(trials[0])) == len(tuning.HEAD)
-    lines = tuning.draw_curve(trials)
+    assert len(tune_workers.format_row(trials[0])) == len(tune_workers.HEAD)
+    lines = tune_workers.draw_curve(trials)
     assert lines[1] == "   2 x 16   " + "#" * 20 + "." * 20
     assert lines[0] == "   1 x 8    " + "#" * 10 + "." * 10
-    said = tuning.explain(trials, "lock")
+    said = tune_workers.explain(trials, "lock")
     assert said[-1] == "recommended: --workers 2 --copies 16"
     assert all(len(text) <= 120 for text in said)
-    assert "for the server" in "\n".join(tuning.explain(trials, "server"))
+    assert "for the server" in "\n".join(tune_workers.explain(trials, "server"))
 
 
 # -- the grid is gone through ------------------------------------------------------------------------
@@ -203,10 +204,10 @@ def test_every_setting_is_tried() -> None:
 
 
 def test_the_command_says_and_returns_the_same() -> None:
-    options, rest = tuning.parse(["CartPole-v1", "--max-workers", "2", "--copies", "4", "8", "--update", "sync"])
+    options, rest = tune_workers.parse(["CartPole-v1", "--max-workers", "2", "--copies", "4", "8", "--update", "sync"])
     assert rest == ["CartPole-v1", "--update", "sync"]
     said: list[str] = []
-    found = tuning.run_command(options, Fake(), RUN, said.append)
+    found = tune_workers.tune_and_print(options, Fake(), RUN, said.append)
     assert said[-1] == f"recommended: {found['options']}"
     assert found["options"] == "--workers {workers} --copies {copies}".format(**found["recommended"])
     assert [t["workers"] for t in found["trials"]] == [1, 1, 2, 2]
@@ -258,4 +259,4 @@ def test_invalid_options(settings: dict[str, Any], named: str) -> None:
 )
 def test_options_that_have_no_meaning(arguments: list[str], named: str) -> None:
     with pytest.raises(ConfigError, match=named):
-        tuning.parse(arguments)
+        tune_workers.parse(arguments)

@@ -99,8 +99,8 @@ def test_a_policy_has_a_name_and_its_burdens(options: dict[str, Any], burdens: l
 def test_a_burden_needs_a_significant_gain_whichever_policy_comes_first(gain: float, wins: bool) -> None:
     plain = [float(episode) for episode in range(40)]
     heavy = [value + gain + (-1) ** index for index, value in enumerate(plain)]
-    assert standings.beats_champion(heavy, plain, True, standings.compare_burdens(["state"], [])) == wins
-    assert standings.beats_champion(plain, heavy, False, standings.compare_burdens([], ["state"])) != wins
+    assert standings.beats_best_checkpoint(heavy, plain, True, standings.compare_burdens(["state"], [])) == wins
+    assert standings.beats_best_checkpoint(plain, heavy, False, standings.compare_burdens([], ["state"])) != wins
 
 
 @pytest.mark.parametrize(
@@ -140,7 +140,7 @@ def test_a_budget_is_described_as_a_whole_also_after_a_move(
     assert cli.run([*command, "first"]) == 0
     printed = capsys.readouterr().out
     assert "one network for all rows of offers" in printed
-    assert "steps of 2 attempts in" in printed
+    assert "steps of 2 trials in" in printed
     assert "policy: PPO, Deep Sets over the rows of offers" in printed
     assert "over the budget" not in printed
     assert "changes nothing" not in printed
@@ -148,12 +148,12 @@ def test_a_budget_is_described_as_a_whole_also_after_a_move(
     Path("first").rename("moved")
     assert cli.run([*command, "moved", "--json"]) == 0
     summary = json.loads(capsys.readouterr().out)
-    assert summary["steps"] == sum(attempt["steps"] for attempt in summary["attempts"]) > summary["policy_steps"]
-    assert summary["seconds"] > max(attempt["seconds"] for attempt in summary["attempts"])
+    assert summary["steps"] == sum(trial["steps"] for trial in summary["attempts"]) > summary["policy_steps"]
+    assert summary["seconds"] > max(trial["seconds"] for trial in summary["attempts"])
     assert cli.run([*shlex.split(summary["command"])[1:], "--run", "again"]) == 0
     page = report([Path("moved")]).read_text(encoding="utf-8")
     assert page.index('id="attempts"') < page.index('id="learning"')
-    assert f"<b>{summary['steps']:,}</b><span>of all attempts" in page
+    assert f"<b>{summary['steps']:,}</b><span>of all trials" in page
 
 
 @pytest.mark.trains

@@ -426,7 +426,7 @@ def test_a_run_continues_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None
 
 @pytest.mark.slow
 @pytest.mark.quiet
-def test_a_time_budget_makes_its_attempts_on_the_nodes(
+def test_a_time_budget_makes_its_trials_on_the_nodes(
     nodes: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     candidates = {"default": {}, "other": {"algo.gamma": 0.98}}  # one wave, which leaves time on any CPU
@@ -439,10 +439,10 @@ def test_a_time_budget_makes_its_attempts_on_the_nodes(
     begun = time.monotonic()
     run = ss.train(make_env, cluster=nodes.address, time_budget=100, run=tmp_path / "run", show="none")
     assert time.monotonic() - begun < 105
-    attempts = [attempt for attempt in run.summary["attempts"] if attempt["score"] is not None]
-    assert len(attempts) >= 2
-    assert max(len(attempt["history"]) for attempt in attempts if attempt["last"]) >= 4
-    assert not any(attempt["failure"] for attempt in run.summary["attempts"])
+    trials = [trial for trial in run.summary["attempts"] if trial["score"] is not None]
+    assert len(trials) >= 2
+    assert max(len(trial["history"]) for trial in trials if trial["last"]) >= 4
+    assert not any(trial["failure"] for trial in run.summary["attempts"])
     assert len(json.loads((run.directory / "attempts" / "2" / "parts.json").read_text())) >= 3  # it was continued
     assert len(list(tmp_path.glob("raylet-[0-9]*"))) >= 2
     assert ss.evaluate(run, 5).mean > 200

@@ -27,8 +27,8 @@ from slipstream.examination.planning import make_plan, make_request
 from slipstream.tools.report.race import make_race_chart
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.race import budget, race, refinement, schedule, standings, state
-from slipstream.training.race.ledger import Attempt, Ledger, read_ledger
-from slipstream.training.race.validation_set import SLOWNESS, START_SECONDS
+from slipstream.training.race.ledger import Ledger, TrialRecord, read_ledger
+from slipstream.training.race.pilot import SLOWNESS, START_SECONDS
 
 TWO = {"default": {}, "other": {"algo.gamma": 0.9}}
 RACES_ON_ANY_CPU = (
@@ -38,11 +38,11 @@ RACES_ON_ANY_CPU = (
 QUICK = {"time_budget": 600, "total_steps": 600, "algorithm": "ppo", "show": "none"}
 
 
-def make_attempt(number: int, returns: list[float | None], learner: str = "a", gain: float = 0.0) -> Attempt:
-    attempt = Attempt(number, str(number), {}, 1, learner=learner, returns=returns)
-    standings.score_attempt(attempt, len(returns))
-    attempt.history = [[1.0, attempt.score - gain], [2.0, attempt.score]]
-    return attempt
+def make_trial(number: int, returns: list[float | None], learner: str = "a", gain: float = 0.0) -> TrialRecord:
+    trial = TrialRecord(number, str(number), {}, 1, learner=learner, returns=returns)
+    standings.score_trial(trial, len(returns))
+    trial.history = [[1.0, trial.score - gain], [2.0, trial.score]]
+    return trial
 
 
 LUCK = np.random.default_rng(0).normal(0, 100, 40)
@@ -53,38 +53,38 @@ def add_luck(mean: float, seed: int = 1) -> list[float | None]:
     return (LUCK + noise - noise.mean() + mean).tolist()
 
 
-def test_the_champion_is_replaced_by_a_paired_test() -> None:
-    champion = add_luck(0.0, seed=2)
-    assert standings.beats_champion(add_luck(1.0), champion, is_preferred=False)
-    assert not standings.beats_champion(add_luck(0.05), champion, is_preferred=False)
-    assert standings.beats_champion(add_luck(-0.05), champion, is_preferred=True)
-    assert not standings.beats_champion(add_luck(-1.0), champion, is_preferred=True)
-    assert not standings.beats_champion([None] * 20 + add_luck(50.0)[20:], champion, is_preferred=True)
-    assert not standings.beats_champion([], champion, is_preferred=True)
+def test_the_best_checkpoint_is_replaced_by_a_paired_test() -> None:
+    best_checkpoint = add_luck(0.0, seed=2)
+    assert standings.beats_best_checkpoint(add_luck(1.0), best_checkpoint, is_preferred=False)
+    assert not standings.beats_best_checkpoint(add_luck(0.05), best_checkpoint, is_preferred=False)
+    assert standings.beats_best_checkpoint(add_luck(-0.05), best_checkpoint, is_preferred=True)
+    assert not standings.beats_best_checkpoint(add_luck(-1.0), best_checkpoint, is_preferred=True)
+    assert not standings.beats_best_checkpoint([None] * 20 + add_luck(50.0)[20:], best_checkpoint, is_preferred=True)
+    assert not standings.beats_best_checkpoint([], best_checkpoint, is_preferred=True)
 
 
 def test_another_kind_of_learner_stays_until_it_is_clearly_worse() -> None:
-    members = [
-        make_attempt(1, add_luck(3.0)),
-        make_attempt(2, add_luck(2.0, 2)),
-        make_attempt(3, add_luck(0.0, 3), "b"),
+    trials = [
+        make_trial(1, add_luck(3.0)),
+        make_trial(2, add_luck(2.0, 2)),
+        make_trial(3, add_luck(0.0, 3), "b"),
     ]
-    assert [each.number for each in standings.choose_entrants(members, 2, is_early=True)] == [1, 3]
-    assert [each.number for each in standings.choose_entrants(members, 2)] == [1, 2]
-    members[2] = make_attempt(3, add_luck(1.9, 3), "b")
-    assert [each.number for each in standings.choose_entrants(members, 2)] == [1, 3]
+    assert [each.number for each in standings.choose_survivors(trials, 2, is_early=True)] == [1, 3]
+    assert [each.number for each in standings.choose_survivors(trials, 2)] == [1, 2]
+    trials[2] = make_trial(3, add_luck(1.9, 3), "b")
+    assert [each.number for each in standings.choose_survivors(trials, 2)] == [1, 3]
 
 
-@pytest.mark.parametrize(("gain", "finalists"), [(0.0, [1]), (5.0, [1, 2])])
-def test_a_finalist_that_is_catching_up_is_not_dropped(gain: float, finalists: list[int]) -> None:
-    entrants = [make_attempt(1, add_luck(3.0)), make_attempt(2, add_luck(0.0, 2), gain=gain)]
-    assert [each.number for each in standings.choose_finalists(entrants, 1)] == finalists
+@pytest.mark.parametrize(("gain", "last survivors"), [(0.0, [1]), (5.0, [1, 2])])
+def test_a_finalist_that_is_catching_up_is_not_dropped(gain: float, last_survivors: list[int]) -> None:
+    survivors = [make_trial(1, add_luck(3.0)), make_trial(2, add_luck(0.0, 2), gain=gain)]
+    assert [each.number for each in standings.choose_last_survivors(survivors, 1)] == last_survivors
 
 
 class Simulation:
     """A race of the real schedule and choices, whose clock, runs and validations are arithmetic.
 
-    Each lane has a clock of its own. A turn takes `OVERHEAD` seconds in which its cores do nothing.
+    Each lane has a clock of its own. A time slice takes `OVERHEAD` seconds in which its cores do nothing.
     """
 
     OVERHEAD = 0.3
@@ -105,12 +105,12 @@ class Simulation:
         patch.setattr(state.BudgetState, "save", lambda _: None)
         patch.setattr(refinement.source, "read", lambda _: Mock())
         self.state = state.BudgetState(plan, objects, directory, self.ledger, "plain")
-        self.state.runner.map = self.run_lanes
+        self.state.runner.map = self.run_slots
         trainer = budget.Trainer(self.state, Callbacks(), lambda _: None)
         trainer.train = self.train
         race.Race(self.state, trainer, self, budget.list_candidates(plan, "gaussian")).run()
 
-    def run_lanes(self, work: Any, items: Any, on_poll: Any) -> None:
+    def run_slots(self, work: Any, items: Any, on_poll: Any) -> None:
         begun, ends = self.time, []
         for item in items:
             self.time = begun
@@ -118,24 +118,24 @@ class Simulation:
             ends.append(self.time)
         self.time = max(ends)
 
-    def train(self, attempt: Attempt, cores: int, end: float, turns: object) -> None:
+    def train(self, trial: TrialRecord, cores: int, end: float, slices: object) -> None:
         self.busy += cores * (end - self.time - self.OVERHEAD)
-        attempt.core_seconds += cores * (end - self.time)
+        trial.core_seconds += cores * (end - self.time)
         self.time = end
 
-    def validate(self, attempt: Attempt, result: None) -> None:
-        attempt.validation_seconds = (self.ledger.validation.seconds - START_SECONDS) / SLOWNESS
-        self.time += attempt.validation_seconds
-        self.busy += attempt.validation_seconds
-        level = math.log(attempt.core_seconds) - attempt.number % 5 if self.improves else 0.0
-        attempt.returns = (LUCK + level).tolist()
-        standings.score_attempt(attempt, len(LUCK))
-        attempt.history.append([self.time, attempt.score])
-        if standings.beats_champion(attempt.returns, self.ledger.champion.returns, is_preferred=False):
-            self.ledger.best = attempt.number
-            self.ledger.champion.returns = attempt.returns
+    def validate(self, trial: TrialRecord, result: None) -> None:
+        trial.validation_seconds = (self.ledger.validation.seconds - START_SECONDS) / SLOWNESS
+        self.time += trial.validation_seconds
+        self.busy += trial.validation_seconds
+        level = math.log(trial.core_seconds) - trial.number % 5 if self.improves else 0.0
+        trial.returns = (LUCK + level).tolist()
+        standings.score_trial(trial, len(LUCK))
+        trial.history.append([self.time, trial.score])
+        if standings.beats_best_checkpoint(trial.returns, self.ledger.best_checkpoint.returns, is_preferred=False):
+            self.ledger.best = trial.number
+            self.ledger.best_checkpoint.returns = trial.returns
 
-    def validate_champion_again(self) -> None:
+    def validate_best_checkpoint_again(self) -> None:
         pass
 
 
@@ -145,40 +145,40 @@ def test_a_simulated_race_keeps_its_cores_busy(
     cores: int, seconds: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     simulation = Simulation(cores, seconds, True, tmp_path, monkeypatch)
-    attempts = simulation.ledger.attempts
-    assert seconds - schedule.MIN_TURN_SECONDS < simulation.time <= seconds + 1
+    trials = simulation.ledger.trials
+    assert seconds - schedule.MIN_SLICE_SECONDS < simulation.time <= seconds + 1
     assert simulation.busy >= 0.9 * cores * seconds
-    assert len({attempt.name for attempt in attempts}) == len(attempts) >= max(cores, 6)
-    assert len({attempt.learner for attempt in attempts}) >= 3
+    assert len({trial.name for trial in trials}) == len(trials) >= max(cores, 6)
+    assert len({trial.learner for trial in trials}) >= 3
     is_large = cores == 64 or seconds > 120
-    assert any("net.hidden" in attempt.options and "units" in attempt.name for attempt in attempts) == is_large
-    assert any("seed" in attempt.options for attempt in attempts if not attempt.parent) == is_large
-    validations = sorted(time for attempt in attempts for time, _ in attempt.history)
+    assert any("net.hidden" in trial.options and "units" in trial.name for trial in trials) == is_large
+    assert any("seed" in trial.options for trial in trials if not trial.parent) == is_large
+    validations = sorted(time for trial in trials for time, _ in trial.history)
     assert np.diff(validations).max() <= max(30, 0.08 * seconds)
 
 
 @pytest.mark.heavy
-def test_a_later_heat_combines_the_best_candidates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    attempts = {attempt.name: attempt for attempt in Simulation(2, 600, True, tmp_path, monkeypatch).ledger.attempts}
-    (combined,) = [name for name in attempts if " and " in name and ", " not in name]
-    first, second = (attempts[name].options for name in combined.split(" and "))
-    assert attempts[combined].options == first | second
+def test_a_later_bracket_combines_the_best_candidates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    trials = {trial.name: trial for trial in Simulation(2, 600, True, tmp_path, monkeypatch).ledger.trials}
+    (combined,) = [name for name in trials if " and " in name and ", " not in name]
+    first, second = (trials[name].options for name in combined.split(" and "))
+    assert trials[combined].options == first | second
     assert len(first | second) == len(first) + len(second)
 
 
 @pytest.mark.heavy
 @pytest.mark.parametrize(("episode_steps", "is_refined"), [(200, True), (20_000, False)])
-def test_a_heat_ends_with_refinements_if_they_get_enough_episodes(
+def test_a_bracket_ends_with_refinements_if_they_get_enough_episodes(
     episode_steps: int, is_refined: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Simulation, "EPISODE_STEPS", episode_steps)
     ledger = Simulation(2, 120, True, tmp_path, monkeypatch).ledger
-    refinements = [attempt for attempt in ledger.attempts if attempt.parent]
+    refinements = [trial for trial in ledger.trials if trial.parent]
     assert bool(refinements) == is_refined
-    for attempt in refinements:
-        parent = ledger.attempts[attempt.parent - 1]
+    for trial in refinements:
+        parent = ledger.trials[trial.parent - 1]
         assert parent.learner == "policy gradient"
-        assert parent.history[-1][0] <= 0.81 * 120 < attempt.history[0][0]
+        assert parent.history[-1][0] <= 0.81 * 120 < trial.history[0][0]
 
 
 @pytest.mark.heavy
@@ -218,16 +218,16 @@ class Weather(gym.Env):
 def two_candidates(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget, "list_candidates", lambda *_: TWO)
     monkeypatch.setattr(budget, "PILOT_FRACTION", 0.0)
-    monkeypatch.setattr("slipstream.training.race.validation_set.HEAT_FRACTION", 0.0)
+    monkeypatch.setattr("slipstream.training.race.pilot.BRACKET_FRACTION", 0.0)
     monkeypatch.setattr(budget.TimeBudget, "_allot_verdict_seconds", lambda _: 0.5)
 
 
 @pytest.mark.trains
 @pytest.mark.usefixtures("two_candidates")
-def test_attempts_play_the_same_whole_episodes_of_the_training_data(tmp_path: Path, capsys: Any) -> None:
+def test_trials_play_the_same_whole_episodes_of_the_training_data(tmp_path: Path, capsys: Any) -> None:
     held_out = {"env_kwargs": {"length": 600}, "evaluate_env_kwargs": {"price": 5_000}, "against": lambda obs: 0}
     result = ss.train(Weather, run=tmp_path, **QUICK | held_out | {"show": "plain"})
-    first, second = (attempt["score"] for attempt in result.summary["attempts"])
+    first, second = (trial["score"] for trial in result.summary["attempts"])
     assert 1_000 < first == second < 1_100
     assert "validation return at" in capsys.readouterr().out
     chart = make_race_chart(json.loads((tmp_path / "budget.json").read_text()))
@@ -235,13 +235,13 @@ def test_attempts_play_the_same_whole_episodes_of_the_training_data(tmp_path: Pa
     assert 1_000 < chart["series"][-1]["y"][0] < 1_100
 
 
-def test_the_chart_has_the_best_attempts_and_a_refinement_branches_off() -> None:
-    attempts = [
+def test_the_chart_has_the_best_trials_and_a_refinement_branches_off() -> None:
+    trials = [
         {"number": number, "name": "a", "history": [[10, -number], [20, -number], [40, -number]]}
         for number in range(1, 9)
     ]
-    attempts.append({"number": 9, "name": "refined", "parent": 2, "history": [[30, 5]]})
-    chart = make_race_chart({"attempts": attempts, "best": 8, "rules": {}})
+    trials.append({"number": 9, "name": "refined", "parent": 2, "history": [[30, 5]]})
+    chart = make_race_chart({"attempts": trials, "best": 8, "rules": {}})
     assert [series["name"][0] for series in chart["series"]] == list("8912345")
     assert (chart["series"][1]["x"], chart["series"][1]["y"]) == ([20, 30], [-2, 5])
     assert "the best 7 of 9" in chart["about"]
@@ -249,9 +249,9 @@ def test_the_chart_has_the_best_attempts_and_a_refinement_branches_off() -> None
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("two_candidates")
-def test_a_failure_of_the_first_attempt_costs_only_that(tmp_path: Path) -> None:
+def test_a_failure_of_the_first_trial_costs_only_that(tmp_path: Path) -> None:
     result = ss.train(Weather, env_kwargs={"broken": str(tmp_path)}, workers=os.cpu_count(), run=tmp_path, **QUICK)
-    assert [bool(attempt["failure"]) for attempt in result.summary["attempts"]] == [True, False]
+    assert [bool(trial["failure"]) for trial in result.summary["attempts"]] == [True, False]
     assert result.summary["best_attempt"] == 2
 
 
@@ -264,10 +264,10 @@ def test_a_curriculum_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("two_candidates")
-def test_patience_ends_one_attempt_and_a_target_the_budget(tmp_path: Path) -> None:
+def test_patience_ends_one_trial_and_a_target_the_budget(tmp_path: Path) -> None:
     options = QUICK | {"total_steps": 400_000, "time_budget": 3_000, "workers": os.cpu_count()}
     patient = ss.train(Weather, evaluate_every=1_000, evaluate_patience=1, run=tmp_path / "patience", **options)
-    assert [attempt["steps"] < 400_000 for attempt in patient.summary["attempts"]] == [True, True]
+    assert [trial["steps"] < 400_000 for trial in patient.summary["attempts"]] == [True, True]
     reached = ss.train(Weather, target_return=500, run=tmp_path / "target", **options)
     assert len(reached.summary["attempts"]) == 1
     assert reached.solved_at
@@ -286,20 +286,20 @@ def test_a_repeated_call_with_a_larger_budget_goes_on(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.quiet
-def test_a_second_heat_continues_the_leader_beside_its_variants(
+def test_a_second_bracket_continues_the_leader_beside_its_variants(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(budget, "list_candidates", lambda *_: TWO)
-    monkeypatch.setattr(schedule, "MIN_TURN_STEPS", 500)
-    monkeypatch.setattr(schedule, "MIN_TURN_SECONDS", 2.0)
-    monkeypatch.setattr(schedule, "MIN_HEAT_SECONDS", 10.0)
+    monkeypatch.setattr(schedule, "MIN_SLICE_STEPS", 500)
+    monkeypatch.setattr(schedule, "MIN_SLICE_SECONDS", 2.0)
+    monkeypatch.setattr(schedule, "MIN_BRACKET_SECONDS", 10.0)
     result = ss.train(Match, time_budget=85, run=tmp_path, show="none")
-    attempts = result.summary["attempts"]
-    wider = next(attempt for attempt in attempts if attempt["name"].endswith("128 units"))
-    second_heat = wider["history"][0][0]
-    assert second_heat > 14
-    assert any(attempt["history"][0][0] < 14 < second_heat < attempt["history"][-1][0] for attempt in attempts)
-    assert not any(attempt["failure"] for attempt in attempts)
+    trials = result.summary["attempts"]
+    wider = next(trial for trial in trials if trial["name"].endswith("128 units"))
+    second_bracket = wider["history"][0][0]
+    assert second_bracket > 14
+    assert any(trial["history"][0][0] < 14 < second_bracket < trial["history"][-1][0] for trial in trials)
+    assert not any(trial["failure"] for trial in trials)
     assert result.verdict.mean > 9
 
 
@@ -309,7 +309,7 @@ def test_a_second_heat_continues_the_leader_beside_its_variants(
 def test_a_race_that_is_killed_in_its_last_round_is_resumed(tmp_path: Path) -> None:
     def is_in_last_round() -> bool:
         ledger = read_ledger(run)
-        return bool(ledger and ledger.heat and ledger.heat.round == 3)
+        return bool(ledger and ledger.bracket and ledger.bracket.round == 3)
 
     run = tmp_path / "run"
     options = ["--time-budget", 70, "--against", "plants:name_sign", "--run", run]
@@ -322,9 +322,9 @@ def test_a_race_that_is_killed_in_its_last_round_is_resumed(tmp_path: Path) -> N
     result = ss.resume(run, show="none")
     after = read_ledger(run)
     assert after.finished
-    assert len(after.attempts) == len(before.attempts)
-    grown = [new.number for old, new in zip(before.attempts, after.attempts, strict=True) if new.steps > old.steps]
-    assert grown == sorted(before.heat.entrants)
+    assert len(after.trials) == len(before.trials)
+    grown = [new.number for old, new in zip(before.trials, after.trials, strict=True) if new.steps > old.steps]
+    assert grown == sorted(before.bracket.survivors)
     assert result.verdict.mean > 9
     assert after.rules == {f"the controller {name_sign.__name__}": 10}
     assert result.summary["race_seconds"] == 70
@@ -339,21 +339,21 @@ def test_a_refinement_is_resumed_elsewhere_and_delivered_as_an_ordinary_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupt_refinement(
-        self: budget.Trainer, attempt: Attempt, *others: Any, train: Any = budget.Trainer.train
+        self: budget.Trainer, trial: TrialRecord, *others: Any, train: Any = budget.Trainer.train
     ) -> Any:
-        if attempt.parent and self.state.directory.name == "first":
+        if trial.parent and self.state.directory.name == "first":
             raise KeyboardInterrupt
-        return train(self, attempt, *others)
+        return train(self, trial, *others)
 
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"default": {}, "search": {"algorithm": "cmaes"}})
-    monkeypatch.setattr(schedule, "MIN_TURN_STEPS", 500)
-    monkeypatch.setattr(schedule, "MIN_TURN_SECONDS", 2.0)
+    monkeypatch.setattr(schedule, "MIN_SLICE_STEPS", 500)
+    monkeypatch.setattr(schedule, "MIN_SLICE_SECONDS", 2.0)
     monkeypatch.setattr(refinement, "MIN_EPISODES", 1)
-    monkeypatch.setattr("slipstream.training.race.entrants.Entrants._gets_enough_steps", lambda *_: True)
+    monkeypatch.setattr("slipstream.training.race.proposals.Proposer._gets_enough_steps", lambda *_: True)
     monkeypatch.setattr(
-        standings, "choose_finalists", lambda entrants, _: [each for each in entrants if each.number == 1]
+        standings, "choose_finalists", lambda survivors, _: [each for each in survivors if each.number == 1]
     )
-    monkeypatch.setattr(standings, "beats_champion", lambda *_: True)
+    monkeypatch.setattr(standings, "beats_best_checkpoint", lambda *_: True)
     monkeypatch.setattr(budget.Trainer, "train", interrupt_refinement)
     with pytest.raises(KeyboardInterrupt):
         ss.train("Pendulum-v1", time_budget=45, preset=False, run=tmp_path / "first", show="none")

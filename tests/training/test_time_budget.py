@@ -1,4 +1,4 @@
-"""A time budget: its attempts, its deadline, and what it leaves after a kill."""
+"""A time budget: its trials, its deadline, and what it leaves after a kill."""
 
 from __future__ import annotations
 
@@ -21,10 +21,11 @@ from slipstream.config.portfolio import load_portfolio
 from slipstream.config.run import UserObjects
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
 from slipstream.evaluation import rounds
-from slipstream.training.race import budget, champion, schedule
+from slipstream.training.race import budget, schedule
+from slipstream.training.race import referee as best_checkpoint
 from slipstream.training.race.delivery import deliver
 from slipstream.training.race.pilot import fly_pilot
-from slipstream.training.race.turns import Trainer
+from slipstream.training.race.trainer import Trainer
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
 
@@ -41,7 +42,7 @@ def test_other_texts_are_no_durations(text: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_budget_that_is_killed_in_its_third_attempt_is_resumed(tmp_path: Path) -> None:
+def test_a_budget_that_is_killed_in_its_third_trial_is_resumed(tmp_path: Path) -> None:
     run = tmp_path / "run"
     fixed = ["--total-steps", 5_000, "--algo", "ppo", "--net.core", "none", "--explore", "none", "--workers", 1]
     process = start("train", "plants:Match", "--time-budget", "5m", *fixed, "--run", run)
@@ -50,13 +51,13 @@ def test_a_budget_that_is_killed_in_its_third_attempt_is_resumed(tmp_path: Path)
     finish(process)
     assert ss.evaluate(run, 32).mean > 8
     summary = ss.resume(run, show="none").summary
-    attempts, best = summary["attempts"], run / "attempts" / str(summary["best_attempt"])
-    names = [attempt["name"] for attempt in attempts]
+    trials, best = summary["attempts"], run / "attempts" / str(summary["best_attempt"])
+    names = [trial["name"] for trial in trials]
     applicable = ["default", "long horizon", "short horizon", "less noise"]
     assert names == [name for name in load_portfolio() if name in applicable or name.startswith("shared seeds")]
-    assert all(attempt["steps"] >= 5_000 for attempt in attempts)
-    winner = attempts[summary["best_attempt"] - 1]
-    assert all(winner["score"] >= attempt["score"] - attempt["margin"] for attempt in attempts)
+    assert all(trial["steps"] >= 5_000 for trial in trials)
+    winner = trials[summary["best_attempt"] - 1]
+    assert all(winner["score"] >= trial["score"] - trial["margin"] for trial in trials)
     assert ss.evaluate(run, 16).returns == ss.evaluate(best, 16).returns
     assert cli.run([*shlex.split(summary["command"])[1:], "--run", str(tmp_path / "again")]) == 0
     assert load_config(tmp_path / "again/config.yaml") == load_config(best / "config.yaml")
@@ -65,7 +66,7 @@ def test_a_budget_that_is_killed_in_its_third_attempt_is_resumed(tmp_path: Path)
 
 
 @pytest.mark.slow
-def test_ctrl_c_in_the_first_attempt_leaves_its_policy(tmp_path: Path) -> None:
+def test_ctrl_c_in_the_first_trial_leaves_its_policy(tmp_path: Path) -> None:
     run, options = tmp_path / "run", ["--total-steps", 10**9, "--env-kwargs", "{wait: 0.0001}", "--exclusive"]
     process = start("train", "plants:Match", "--time-budget", "5m", *options, "--run", run)
     until(lambda: any(file.stat().st_size for file in run.glob("attempts/1/metrics.jsonl")), 100)
@@ -85,11 +86,9 @@ def started_launcher(tmp_path: Path) -> None:
 @pytest.mark.trains
 @pytest.mark.quiet
 @pytest.mark.usefixtures("started_launcher")
-def test_the_best_attempt_is_continued_for_the_rest_of_the_time(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(schedule, "MIN_TURN_STEPS", 500)
-    monkeypatch.setattr(schedule, "MIN_TURN_SECONDS", 1.0)
+def test_the_best_trial_is_continued_for_the_rest_of_the_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(schedule, "MIN_SLICE_STEPS", 500)
+    monkeypatch.setattr(schedule, "MIN_SLICE_SECONDS", 1.0)
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"frozen": {"algo.learning_rate": 1e-12}, "default": {}})
     begun, result = time.monotonic(), ss.train(Match, time_budget=20, run=tmp_path / "run", show="none")
     assert 13 < time.monotonic() - begun < 20 + MIN_TOLERANCE_SECONDS
@@ -116,7 +115,7 @@ def test_a_slow_simulator_keeps_its_steps_and_its_deadline(tmp_path: Path, limit
 
 
 @pytest.mark.slow
-def test_all_attempts_start_from_one_clone(tmp_path: Path) -> None:
+def test_all_trials_start_from_one_clone(tmp_path: Path) -> None:
     options = {"total_steps": 600, "algo": {"gamma": 0.9}, "run": tmp_path / "run", "show": "none"}
     result = ss.train(Match, init=name_sign, time_budget="3m", **options)
     clones = [file.read_bytes() for file in tmp_path.glob("run/attempts/*/init.safetensors")]
@@ -125,7 +124,7 @@ def test_all_attempts_start_from_one_clone(tmp_path: Path) -> None:
     assert result.verdict.mean > 9
 
 
-def write_attempt(place: Path, steps: int) -> Path:
+def write_trial(place: Path, steps: int) -> Path:
     (place / "checkpoints" / str(steps)).mkdir(parents=True)
     for name in ("config.yaml", "metrics.jsonl", f"checkpoints/{steps}/state.json"):
         (place / name).write_text(str(steps))
@@ -133,7 +132,7 @@ def write_attempt(place: Path, steps: int) -> Path:
 
 
 @pytest.mark.parametrize(("kept_open", "delivered"), [("metrics.jsonl", "2"), ("checkpoints", "1")])
-def test_an_open_file_leaves_one_whole_attempt(
+def test_an_open_file_leaves_one_whole_trial(
     kept_open: str, delivered: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def replace_as_windows(source: Path, target: Path, real=os.replace) -> None:
@@ -142,17 +141,17 @@ def test_an_open_file_leaves_one_whole_attempt(
         real(source, target)
 
     (run := tmp_path / "run").mkdir()
-    assert deliver(write_attempt(tmp_path / "first", 1), run) == []
+    assert deliver(write_trial(tmp_path / "first", 1), run) == []
     monkeypatch.setattr(os, "replace", replace_as_windows)
-    assert deliver(write_attempt(tmp_path / "second", 2), run) == ([] if delivered == "2" else [kept_open])
+    assert deliver(write_trial(tmp_path / "second", 2), run) == ([] if delivered == "2" else [kept_open])
     assert {file.read_text() for file in run.rglob("*.*")} == {delivered}
 
 
 @pytest.mark.trains
-def test_a_budget_whose_policy_cannot_be_delivered_returns_its_attempt(
+def test_a_budget_whose_policy_cannot_be_delivered_returns_its_trial(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(champion, "deliver", lambda *_: ["checkpoints"])
+    monkeypatch.setattr(best_checkpoint, "deliver", lambda *_: ["checkpoints"])
     result = ss.train(Match, time_budget=60, total_steps=500, verdict=False, run=tmp_path, show="none")
     assert result.directory == tmp_path / "attempts" / "1"
     assert ss.load(result).steps == result.steps
@@ -168,11 +167,11 @@ def test_a_budget_that_is_late_still_has_a_verdict(tmp_path: Path, monkeypatch: 
         time.sleep(1.5 * budget.MIN_VERDICT_SECONDS)
         return run_jobs(*arguments)
 
-    def train_for_too_long(self: budget.TimeBudget, make_attempts=budget.TimeBudget._make_attempts) -> None:
-        make_attempts(self)
+    def train_for_too_long(self: budget.TimeBudget, make_trials=budget.TimeBudget._make_trials) -> None:
+        make_trials(self)
         self.state.begun -= 100
 
-    monkeypatch.setattr(budget.TimeBudget, "_make_attempts", train_for_too_long)
+    monkeypatch.setattr(budget.TimeBudget, "_make_trials", train_for_too_long)
     monkeypatch.setattr(rounds, "run_jobs", start_slowly)
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {})
     assert ss.train(Match, time_budget=60, total_steps=500, run=tmp_path, show="none").verdict.fresh
@@ -194,7 +193,7 @@ def test_a_slow_start_is_not_taken_for_a_slow_environment() -> None:
 
 
 @pytest.mark.slow
-def test_an_attempt_that_is_continued_reports_its_whole_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_trial_that_is_continued_reports_its_whole_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Trainer, "estimate_steps", lambda *_: 20_000)
     run = ss.train(Match, time_budget=15, verdict=False, run=tmp_path, show="none")
     assert run.steps > 25_000

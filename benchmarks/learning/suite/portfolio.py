@@ -29,7 +29,7 @@ from benchmarks.learning.suite import scoring as suite
 from slipstream.config import portfolio
 from slipstream.config.values import Json, nest_options
 from slipstream.examination.planning import make_plan, make_request
-from slipstream.training.race import turns
+from slipstream.training.race import trainer as turns
 
 SCORES = Path(__file__).with_name("portfolio_scores.json")
 PORTFOLIO = Path(portfolio.__file__).with_suffix(".yaml")
@@ -62,7 +62,7 @@ def measure_rules(task: str) -> list[float]:
 
 
 def measure_score(task: str, candidate: str, seconds: float) -> float | None:
-    """Train one candidate on one task, as the single attempt of a time budget."""
+    """Train one candidate on one task, as the single trial of a time budget."""
     suite.silence_packages()
     env = demanding.TASKS[task] if task in demanding.TASKS else suite.TASKS[task].make
     plan = make_plan(*make_request(env, None, {"seed": SEED}))

@@ -87,12 +87,12 @@ class Feature:
         """Return a line about slow work that precedes training."""
         return ""
 
-    def share_among_attempts(self, plan: Plan) -> Plan:
-        """Fix the options that all attempts of a time budget must have in common."""
+    def share_among_trials(self, plan: Plan) -> Plan:
+        """Fix the options that all trials of a time budget must have in common."""
         return plan
 
-    def prepare_attempts(self, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> None:
-        """Do the work that all attempts of a time budget share."""
+    def prepare_trials(self, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> None:
+        """Do the work that all trials of a time budget share."""
 
     def list_services(self) -> Sequence[type]:
         """List the subclasses of `session.context.Service` that the parent polls."""

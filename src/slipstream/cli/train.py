@@ -35,6 +35,7 @@ The spaces, the algorithm, the network and whatever else the weights were traine
 
 
 def train_command(arguments: list[str], launcher: Launcher | None) -> int:
+    """Run `slipstream train`, and return the exit code."""
     from slipstream.training.train import train
 
     asked = parse_train_arguments(arguments)
@@ -53,6 +54,7 @@ def train_command(arguments: list[str], launcher: Launcher | None) -> int:
 
 
 def resume_command(arguments: list[str], launcher: Launcher | None) -> int:
+    """Run `slipstream resume`, and return the exit code."""
     from slipstream.tools.report.run_files import is_run, suggest_run
     from slipstream.training.train import resume
 
@@ -75,6 +77,7 @@ def resume_command(arguments: list[str], launcher: Launcher | None) -> int:
 
 
 def print_result(result: Any, as_json: bool, verdict_shown: bool = True) -> int:
+    """Print the end of a run, and return the exit code."""
     s = result.summary
     code = int(not s["steps"] and s["steps_asked"] > 0)  # the time ran out before the first step
     if as_json:
@@ -99,13 +102,13 @@ def print_result(result: Any, as_json: bool, verdict_shown: bool = True) -> int:
 
 
 def _print_budget_figures(s: Json) -> None:
-    attempts = len(s["attempts"])
+    trials = len(s["attempts"])
     print(
-        f"\n{s['steps']:,} steps of {attempts} {'attempt' if attempts == 1 else 'attempts'} in {s['seconds']:.1f} s: "
+        f"\n{s['steps']:,} steps of {trials} {'trial' if trials == 1 else 'trials'} in {s['seconds']:.1f} s: "
         f"{s['steps_per_second']:,.0f} steps/s; the delivered policy has had {s['policy_steps']:,} steps"
     )
     if s["solved_at"] is not None:
-        print(f"solved: mean return {format_figure(s['mean_return'])} at step {s['solved_at']:,} of its attempt")
+        print(f"solved: mean return {format_figure(s['mean_return'])} at step {s['solved_at']:,} of its trial")
 
 
 def _print_run_figures(s: Json) -> None:

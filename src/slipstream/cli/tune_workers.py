@@ -17,7 +17,7 @@ from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.tools.tune.tuning import COPIES, PROXY, tune
 from slipstream.training.segments import join_cluster
-from slipstream.training.session.worker_trials import (
+from slipstream.training.session.speed import (
     SpeedMeasurement,
     list_worker_counts,
     recommend,

@@ -75,6 +75,8 @@ class Remote(Generic[Held]):
 
     def _exchange(self, function: object, patience: float = 0.0) -> object:
         """Send a call and wait for its result. A busy process gets `patience` seconds, as it may still be importing."""
+        if self.process.returncode is not None:
+            raise RunFailed("the environment's process has ended")
         assert self.process.stdin is not None
         assert self.process.stdout is not None
         try:

@@ -75,7 +75,7 @@ def _beats_rules(finished: FinishedRun, verdict: Verdict) -> bool:
 
 
 def _suggest_improvement(finished: FinishedRun, verdict: Verdict) -> str:
-    """Suggest more steps only outside a race, as they would continue its champion alone."""
+    """Suggest more steps only outside a race, as they would continue its best checkpoint alone."""
     if verdict.trend == "improving" and "race_seconds" not in finished.summary:
         return _suggest_steps(finished)
     return _suggest_budget(finished)

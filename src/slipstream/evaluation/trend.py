@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import math
-from contextlib import suppress
 from pathlib import Path
 from typing import Literal
 
 import numpy as np
 
 from slipstream.watch.digits import format_figure
+from slipstream.watch.reader import read_metrics
 
 Trend = Literal["improving", "level", "falling", "unknown"]
 MIN_EPISODES = 5  # in each quarter
@@ -45,12 +44,9 @@ def _read_intervals(directory: Path) -> list[tuple[int, float, int]]:
     """Read the steps, the mean return and the number of episodes of each interval of the metrics."""
     intervals = []
     counted = 0
-    with suppress(OSError), (directory / "metrics.jsonl").open("rb") as lines:
-        for line in lines:
-            with suppress(ValueError, LookupError, TypeError):  # a line without an episode, or one that is cut off
-                metrics = json.loads(line)
-                mean = float(metrics["return_interval"])
-                if math.isfinite(mean):
-                    intervals.append((metrics["steps"], mean, max(0, metrics["episodes"] - counted)))
-                counted = metrics["episodes"]
+    for metrics in read_metrics(directory):
+        if (mean := metrics.get("return_interval")) is not None:  # else no episode has ended
+            if math.isfinite(mean):
+                intervals.append((metrics["steps"], mean, max(0, metrics["episodes"] - counted)))
+            counted = metrics["episodes"]
     return intervals

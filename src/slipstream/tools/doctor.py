@@ -43,7 +43,6 @@ def examine() -> list[Json]:
         ("pettingzoo", "mpe2", "PettingZoo's multi-agent environments"),
         ("bench", "stable_baselines3", "comparisons with Stable-Baselines3"),
         ("plot", "matplotlib", "plots of learning curves"),
-        ("compare", "matplotlib", "comparisons of algorithms and update rules (slipstream compare)"),
         ("video", "imageio_ffmpeg", "videos of a policy at play (slipstream watch)"),
         ("export", "onnxruntime", "trained policies as ONNX files (slipstream export)"),
         ("wandb", "wandb", "metrics in Weights & Biases (--watch.wandb)"),

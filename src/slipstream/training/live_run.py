@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import atexit
-import json
 import os
 import queue
 import sys
@@ -15,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Unpack, cast
 from slipstream.config.request import read_request
 from slipstream.config.run import Run
 from slipstream.config.typed_options import TrainOptions
-from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.training.callbacks import Callback, Callbacks, Progress
 from slipstream.training.new_run import begin
@@ -23,6 +21,7 @@ from slipstream.training.pending import Pending, finish
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
 from slipstream.watch.digits import format_figure
+from slipstream.watch.reader import read_metrics
 
 if TYPE_CHECKING:
     from slipstream.policies.policy import Policy
@@ -60,7 +59,7 @@ def start(
         on_checkpoint=on_checkpoint,
     )
     if read_request(None, settings).stated.get("time_budget", options and options.time_budget):
-        raise ConfigError("time_budget: a background run is a single attempt; use limits.max_seconds, or ss.train")
+        raise ConfigError("time_budget: a background run is a single trial; use limits.max_seconds, or ss.train")
     pending = begin(
         env, run, torso, settings, show=show, options=options, launcher=None, callbacks=called, preset=preset
     )
@@ -121,7 +120,7 @@ class LiveRun:
         return str(self.directory)
 
     def __repr__(self) -> str:
-        last = (self._read_metric_lines() or [{}])[-1]
+        last = (read_metrics(self.directory) or [{}])[-1]
         state = "running" if self.running else "ended" if self._error is None else f"ended: {self._error}"
         mean = last.get("return")
         seen = f"{last.get('steps', 0):,} steps" + ("" if mean is None else f", mean return {format_figure(mean)}")
@@ -132,18 +131,13 @@ class LiveRun:
         """Whether the run is still training."""
         return not self._over.is_set()
 
-    def _read_metric_lines(self) -> list[Json]:
-        file = self.directory / "metrics.jsonl"
-        text = file.read_text(encoding="utf-8") if file.exists() else ""
-        return [json.loads(line) for line in text.splitlines(keepends=True) if line.endswith("\n")]
-
     def metrics(self) -> Any:
         """The metrics so far as a pandas DataFrame: a row per second, a column per metric."""
         try:
             import pandas
         except ImportError:
             raise ConfigError("metrics: needs pandas: pip install 'slipstream-rl[notebook]'") from None
-        return pandas.DataFrame(self._read_metric_lines())
+        return pandas.DataFrame(read_metrics(self.directory))
 
     def plot(self, *names: str, axes: Any = None) -> Any:
         """Plot metrics against environment steps, by default the mean return; returns the matplotlib axes."""
@@ -151,7 +145,7 @@ class LiveRun:
             from matplotlib import pyplot
         except ImportError:
             raise ConfigError("plot: needs matplotlib: pip install 'slipstream-rl[notebook]'") from None
-        lines = self._read_metric_lines()
+        lines = read_metrics(self.directory)
         known = {name for line in lines for name, value in line.items() if isinstance(value, int | float)}
         if axes is None:
             _, axes = pyplot.subplots()

@@ -9,9 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from slipstream.assembly.features import list_features
-from slipstream.assembly.user_objects import write_user_objects
 from slipstream.config.completion import complete_run
-from slipstream.config.files import save_config
 from slipstream.config.plan import OptionSource, Origin, Plan, list_values
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run, UserObjects
@@ -27,7 +25,7 @@ from slipstream.training.population import Population
 from slipstream.training.race.budget import TimeBudget
 from slipstream.training.race.ledger import Ledger
 from slipstream.training.segments import Segments, choose_fastest_workers, join_cluster
-from slipstream.training.session.run_directory import make_directory
+from slipstream.training.session.run_directory import make_directory, store_inputs
 
 
 def begin(
@@ -82,8 +80,7 @@ def open_run(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | Non
     options = plan.run
     is_new = not (run and Path(run).exists())
     directory = make_directory(options, run)
-    save_config(options, directory / "config.yaml")
-    write_user_objects(directory, objects, options)
+    store_inputs(directory, options, objects)
     if segments.show in ("auto", "plain"):
         for feature in list_features(options):
             if line := feature.announce(objects):
@@ -97,10 +94,10 @@ def open_run(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | Non
 
 
 def _open_budget(plan: Plan, objects: UserObjects, directory: Path, segments: Segments) -> TimeBudget:
-    """Each attempt makes its own plan from this one's request."""
+    """Each trial makes its own plan from this one's request."""
     seconds = parse_duration(plan.run.time_budget)
     common = resolve_again(plan)
     for feature in list_features(plan.run):
-        common = feature.share_among_attempts(common)
+        common = feature.share_among_trials(common)
     ledger = replace(Ledger.for_plan(common, seconds), used=time.monotonic() - segments.begun)
     return TimeBudget(common, objects, directory, ledger, segments.show, segments.callbacks)

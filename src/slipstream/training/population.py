@@ -39,6 +39,7 @@ from slipstream.training.session.result import Result, from_summary
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
 from slipstream.watch import terminal
+from slipstream.watch.reader import read_metrics
 
 FILE = "population.json"
 REPLACED_FRACTION = 0.25  # the fraction of members that are replaced, and that are copied
@@ -251,9 +252,9 @@ class Population:
         replace_path(temporary, room / (f"{steps:012d}.{max(again) + 1}" if again else f"{steps:012d}"))
         for old in checkpoint.list_checkpoints(self.directory)[: -max(1, self.base.watch.keep_checkpoints)]:
             shutil.rmtree(old, ignore_errors=True)
-        if (file := self.get_directory(best) / "metrics.jsonl").exists():
+        if lines := read_metrics(self.get_directory(best)):
             with (self.directory / "metrics.jsonl").open("a", encoding="utf-8") as f:
-                f.write(file.read_text(encoding="utf-8").splitlines()[-1] + "\n")
+                f.write(json.dumps(lines[-1]) + "\n")
 
     def _write(self) -> None:
         state = {"round": self.round, "steps": self.steps, "solved": self.solved, "lives": self.lives}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import statistics
 import warnings
@@ -12,10 +11,10 @@ from pathlib import Path
 
 from gymnasium.vector import VectorEnv
 
-from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs, write_user_objects
+from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
 from slipstream.config.arguments import External
 from slipstream.config.checks import check_resumed
-from slipstream.config.files import load_config, save_config
+from slipstream.config.files import load_config
 from slipstream.config.request import Request
 from slipstream.config.resolver import resolve, resolve_again
 from slipstream.config.run import Run, UserObjects
@@ -35,6 +34,8 @@ from slipstream.training.race.ledger import Ledger, read_ledger
 from slipstream.training.segments import Segments, apply_overrides, join_cluster
 from slipstream.training.session.conclusion import TIME_FRACTION
 from slipstream.training.session.result import Result
+from slipstream.training.session.run_directory import store_inputs
+from slipstream.watch.reader import read_metrics
 
 
 def repeat_request(
@@ -91,10 +92,12 @@ def reopen_run(
 
 
 def _can_go_on(directory: Path, ledger: Ledger) -> bool:
-    """Tell whether more time serves a finished budget. A new champion would replace what `resume` has trained since."""
+    """Tell whether more time serves a finished budget. A new winner would replace what `resume` has trained since."""
     stored = checkpoint.list_checkpoints(directory)
-    is_champion = bool(stored) and checkpoint.get_sort_key(stored[-1])[0] == ledger.champion.summary.get("steps")
-    return is_champion and ledger.can_use_more_time()
+    is_best_checkpoint = bool(stored) and checkpoint.get_sort_key(stored[-1])[0] == ledger.best_checkpoint.summary.get(
+        "steps"
+    )
+    return is_best_checkpoint and ledger.can_use_more_time()
 
 
 def _raise_budget(directory: Path, ledger: Ledger, seconds: float) -> None:
@@ -160,8 +163,7 @@ def _reopen_population(
     check_resumed(old, new)
     if new.population != old.population:
         raise ConfigError(f"population: the run has {old.population} members, not {new.population}")
-    save_config(new, directory / "config.yaml")
-    write_user_objects(directory, objects, new)
+    store_inputs(directory, new, objects)
     return Population(new, objects, directory, segments.show, segments.callbacks, resumed=True)
 
 
@@ -182,7 +184,7 @@ def _reopen_budget(
         changes.append("env")
     if changes:
         raise ConfigError(
-            f"{changes[0]}: {directory} has an unfinished time budget, whose attempts must stay comparable; resume it "
+            f"{changes[0]}: {directory} has an unfinished time budget, whose trials must stay comparable; resume it "
             f"with no option but time_budget, or resume one of the runs in {directory / 'attempts'}"
         )
     plan = resolve(request, find_access(request, objects), facts, describe_machine())
@@ -195,6 +197,5 @@ def _reopen_budget(
 def _estimate_total_steps(directory: Path, seconds: float) -> int:
     """Estimate a stored run's total steps after `seconds` more, from its latest speed."""
     with explain_read_errors(f"time_budget: {directory} has no record of its speed; give total_steps too"):
-        lines = (directory / "metrics.jsonl").read_bytes().splitlines()[-100:-1]
-        speed = statistics.fmean(json.loads(line)["steps_per_second"] for line in lines)
+        speed = statistics.fmean(line["steps_per_second"] for line in read_metrics(directory)[-100:-1])
     return int(checkpoint.load_newest(directory).state["steps"] + max(1, (1 - TIME_FRACTION) * seconds * speed))

@@ -33,8 +33,8 @@ from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result
 from slipstream.training.session.resumption import Resumption
 from slipstream.training.session.session import Session
+from slipstream.training.session.speed import choose_workers
 from slipstream.training.session.start import Start
-from slipstream.training.session.worker_trials import choose_workers
 from slipstream.workers.job import Job
 
 START_SECONDS = 2.0  # of a call's start that do not count towards `limits.max_seconds`
@@ -154,6 +154,6 @@ def choose_fastest_workers(with_workers: Callable[[int], Run], objects: UserObje
 
     def train(run: Run, directory: Path) -> Result:
         directory.mkdir()
-        return Session(Start(Context(run, objects, directory)), "none", None).run()
+        return Segments("none", None, Callbacks()).start(run, objects, directory).session.run()
 
     return complete_run(with_workers(choose_workers(train, lambda workers: complete_run(with_workers(workers)))))

@@ -27,6 +27,7 @@ from slipstream.config.values import Json, flatten_options
 from slipstream.system.files import replace_path, wait_for_pipe
 from slipstream.system.processes import OWN_GROUP_FLAGS, exit_when, kill_session
 from slipstream.watch.log import Log
+from slipstream.watch.reader import parse_line
 from slipstream.watch.tensorboard import select_scalars
 
 FLUSH_SECONDS = 15.0  # seconds that the end of a run waits for what is still to be sent
@@ -196,8 +197,8 @@ class Sender:
     def _read(self) -> None:
         """Read the new complete lines, skipping steps that were sent before a resume repeated them."""
         while (line := self.lines.readline()).endswith(b"\n"):
-            metrics = json.loads(line)
-            if metrics["steps"] > self.known.get("steps", -1):
+            metrics = parse_line(line)
+            if metrics is not None and metrics["steps"] > self.known.get("steps", -1):
                 self.waiting.append(metrics)
         self.lines.seek(-len(line), os.SEEK_CUR)
 

@@ -19,6 +19,7 @@ from slipstream.store.layout import Snapshot, Word
 from slipstream.store.parameters import Store
 from slipstream.watch.append import Appender
 from slipstream.watch.log import Log
+from slipstream.watch.reader import parse_line
 from slipstream.watch.trackers import FLUSH_SECONDS, INTERRUPTED_FLUSH_SECONDS, Outcome, Trackers
 
 
@@ -89,10 +90,8 @@ def _cut(file: Path, first_step: int) -> None:
     with suppress(OSError):
         raw, kept = file.read_bytes(), 0
         for line in raw.splitlines(keepends=True):
-            try:
-                if json.loads(line)["steps"] >= first_step:
-                    break
-            except ValueError:  # cut off by a kill
+            metrics = parse_line(line)
+            if metrics is None or metrics["steps"] >= first_step:  # the former was cut off by a kill
                 break
             kept += len(line)
         os.truncate(file, kept)

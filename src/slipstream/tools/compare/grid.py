@@ -34,10 +34,11 @@ from slipstream.system.desktop import join_command
 from slipstream.system.files import open_descriptor
 from slipstream.system.locks import lock_file
 from slipstream.tools.compare import report
-from slipstream.tools.compare.one_run import collect, describe_machine, read_json
-from slipstream.tools.compare.statistics import GridResult, Measured, require
+from slipstream.tools.compare.one_run import collect, describe_machine
+from slipstream.tools.compare.statistics import GridResult, Measured
 from slipstream.tools.compare.target import choose_common_target
 from slipstream.training.trials.runner import TrialRunner
+from slipstream.watch.reader import read_json
 
 SYNCHRONOUS = ("a2c", "ppo")
 EXPLORING = "as the environment's preset has them, with each of --explore"
@@ -403,10 +404,9 @@ def compare(options: CompareOptions, say: Callable[[str], None], resolve: Resolv
         resolve: the run that `slipstream train` would make of its arguments.
 
     Raises:
-        ConfigError: an option is invalid, an extra is missing, or a run was rejected.
+        ConfigError: an option is invalid, or a run was rejected.
         Interrupted: Ctrl-C or SIGTERM; finished runs are kept.
     """
-    require()
     options = read_stored_options(options)
     registry.find(options.env)
     out = choose_directory(options)

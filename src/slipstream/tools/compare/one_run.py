@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import platform
 import re
 from contextlib import suppress
@@ -14,8 +13,10 @@ import numpy as np
 
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.values import Json
-from slipstream.tools.compare.statistics import MOVED, PHASES, Measured
+from slipstream.tools.compare.statistics import MOVED, Measured
+from slipstream.tools.report.charts import PHASES
 from slipstream.version import __version__
+from slipstream.watch.reader import read_json, read_metrics
 
 CURVE = {**{k: k for k in ("steps", "wall", "updates", "return")}, "episodes": "return_episodes"}  # keys in metrics
 
@@ -33,30 +34,9 @@ def describe_machine() -> Json:
     return {"cpu": cpu, "cores": count_usable_cores(), "system": platform.platform(), "versions": versions}
 
 
-# -- what a run left -------------------------------------------------------------------------------
-
-
-def read_json(path: Path) -> Json:
-    """A JSON object, or an empty one where there is none."""
-    with suppress(OSError, ValueError):
-        content = json.loads(path.read_text(encoding="utf-8"))
-        return content if isinstance(content, dict) else {}
-    return {}
-
-
-def read_lines(path: Path) -> list[Json]:
-    """The objects of a JSON Lines file; skips a truncated last line."""
-    objects = []
-    with suppress(OSError):
-        for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
-            with suppress(ValueError):
-                objects.append(json.loads(line))
-    return objects
-
-
 def collect(directory: Path, record: Json) -> Measured:
     """The figures of a run from its directory and its record; what the run did not write is None."""
-    summary, lines = read_json(directory / "summary.json"), read_lines(directory / "metrics.jsonl")
+    summary, lines = read_json(directory / "summary.json"), read_metrics(directory)
     last: Json = lines[-1] if lines else {}
     failure = _describe_failure(record, summary)
     solved = summary.get("solved_at") if failure is None else None

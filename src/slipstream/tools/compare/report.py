@@ -6,10 +6,9 @@ import csv
 import html
 import io
 import json
-import re
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 
@@ -17,17 +16,16 @@ from slipstream.config.values import Json
 from slipstream.tools.compare.statistics import (
     FIGURES,
     MOVED,
-    PHASES,
     TO_TARGET,
     GridResult,
     Measured,
     Statistic,
-    compute_iqm_curve,
     summarize_cell,
 )
 from slipstream.tools.compare.target import TARGET_FRACTION
+from slipstream.tools.report import charts, page
+from slipstream.tools.report.charts import PHASES, Chart
 
-Draw = Callable[[Any, list[Any]], None]
 Table = tuple[str, list[list[str]]]
 """Title and rows; the first row is the head."""
 
@@ -204,106 +202,47 @@ def _format_run_figure(r: Measured, name: str) -> str:
 # -- pictures --------------------------------------------------------------------------------------
 
 
-def draw_plots(c: GridResult) -> list[tuple[str, str]]:
-    """The title and SVG of each plot."""
-    n = len(c.cells)
-    return [
-        ("Return against environment steps", _render_svg(_plot_curves(c, "steps", "environment steps"), n)),
-        ("Return against wall time", _render_svg(_plot_curves(c, "wall", "seconds of training"), n)),
-        ("Time spent per phase", _render_svg(_plot_phases(c), n, 1.5 + 0.35 * n)),
-        ("Staleness", _render_svg(_plot_staleness(c), n)),
+def list_charts(c: GridResult) -> list[Chart]:
+    """List the charts of the page, which are those of `slipstream report`."""
+    cells = {cell: c.select_runs(cell) for cell in c.cells}
+    seconds = {cell: [sum(r.phases[name] for r in runs) for name in PHASES] for cell, runs in cells.items()}
+    phases = {cell: [100 * part / sum(parts) for part in parts] for cell, parts in seconds.items() if any(parts)}
+    found = [
+        _chart_returns(c, charts.LEARNING[0], "steps", "environment steps"),
+        _chart_returns(c, charts.LEARNING[1], "wall", "seconds of training"),
+        charts.stack_phases(phases, charts.PHASE_NAMES, "") if phases else None,
+        charts.chart_staleness({cell: [r.staleness_histogram for r in runs] for cell, runs in cells.items()}),
     ]
+    return [chart for chart in found if chart is not None]
 
 
-def _render_svg(draw: Draw, cells: int, height: float = 4.2) -> str:
-    """An SVG element that refers to nothing outside itself."""
-    import matplotlib
-    from matplotlib.figure import Figure
-
-    figure = Figure(figsize=(9, height), layout="constrained")
-    colours = matplotlib.colormaps["tab10" if cells <= 10 else "turbo"]
-    out = io.StringIO()
-    with matplotlib.rc_context({"svg.fonttype": "none"}):
-        draw(figure.subplots(), [colours(i if cells <= 10 else i / cells) for i in range(cells)])
-        figure.savefig(out, format="svg")
-    svg = re.sub(r"<metadata>.*?</metadata>", "", out.getvalue(), flags=re.DOTALL)
-    svg = re.sub(r' xmlns(:xlink)?="[^"]*"', "", svg[svg.index("<svg") :])  # HTML knows them
-    return svg.replace("xlink:href", "href")
-
-
-def _plot_curves(c: GridResult, against: str, label: str) -> Draw:
-    def draw(axes: Any, colours: list[Any]) -> None:
-        for cell, colour in zip(c.cells, colours, strict=True):
-            runs = c.select_runs(cell)
-            found, known = compute_iqm_curve(runs, against), sum(bool(r.curve["return"]) for r in runs)
-            if found is not None:
-                x, middle, band = found
-                name = cell + (f" [{known} of {len(runs)} runs]" if known < len(runs) else "")
-                axes.plot(x, middle, color=colour, label=name, marker="." if x[0] == x[-1] else "")
-                if band is not None:
-                    axes.fill_between(x, *band, color=colour, alpha=0.2, linewidth=0)
-        if c.target is not None:
-            axes.axhline(c.target, color="0.5", linestyle=":", linewidth=1)
-        axes.set(xlabel=label, ylabel="return (IQM over seeds, 95 % interval)")
-        if axes.get_legend_handles_labels()[0]:
-            axes.legend(fontsize="small")
-
-    return draw
-
-
-def _plot_phases(c: GridResult) -> Draw:
-    def draw(axes: Any, _: list[Any]) -> None:
-        totals = {cell: sum(sum(r.phases.values()) for r in c.select_runs(cell)) or 1.0 for cell in c.cells}
-        left = np.zeros(len(c.cells))
-        for name in PHASES:
-            share = np.array(
-                [100 * sum(r.phases[name] for r in c.select_runs(cell)) / totals[cell] for cell in c.cells]
-            )
-            axes.barh(c.cells, share, left=left, label=name)
-            left += share
-        axes.invert_yaxis()
-        axes.set(xlabel="% of the workers' time")
-        axes.legend(fontsize="small", ncols=len(PHASES), loc="lower center", bbox_to_anchor=(0.5, 1.0))
-
-    return draw
-
-
-def _plot_staleness(c: GridResult) -> Draw:
-    def draw(axes: Any, colours: list[Any]) -> None:
-        for cell, colour in zip(c.cells, colours, strict=True):
-            rows = [r.staleness_histogram for r in c.select_runs(cell)]
-            total = np.zeros(max(map(len, rows), default=0))
-            for row in rows:
-                total[: len(row)] += row
-            if total.any():
-                total = total[: int(np.flatnonzero(total)[-1]) + 1]
-                axes.step(
-                    np.arange(len(total)), 100 * total / total.sum(), where="mid", color=colour, label=cell, marker="."
-                )
-        axes.set(xlabel="staleness (updates)", ylabel="% of gradients")
-        if axes.lines:
-            axes.legend(fontsize="small")
-
-    return draw
-
-
-STYLE = (
-    "body{font:15px/1.45 system-ui,sans-serif;max-width:75em;margin:2em auto;padding:0 1em}table{border-collapse:"
-    "collapse;display:block;overflow-x:auto}td,th{padding:.25em .7em;border-bottom:1px solid #ddd;text-align:left;"
-    "white-space:nowrap}svg{max-width:100%;height:auto}"
-)
+def _chart_returns(c: GridResult, spec: charts.Lines, against: str, unit: str) -> Chart | None:
+    series: list[Json] = []
+    for hue, cell in enumerate(c.cells):
+        runs = c.select_runs(cell)
+        known = [(np.array(r.curve[against]), np.array(r.curve["return"])) for r in runs if r.curve["return"]]
+        if known:
+            name = cell + (f" [{len(known)} of {len(runs)} runs]" if len(known) < len(runs) else "")
+            series.append({"name": name, "hue": hue, "dash": 0} | charts.make_curve(known))
+    if not series:
+        return None
+    if c.target is not None:
+        ends = [min(each["x"][0] for each in series), max(each["x"][-1] for each in series)]
+        series.append({"name": "target", "hue": len(c.cells), "dash": 1, "faint": 1, "x": ends, "y": [c.target] * 2})
+    return charts.frame_lines(replace(spec, about="The IQM over seeds, with its 95 % interval."), unit, series)
 
 
 def render_page(c: GridResult) -> str:
     """The whole comparison as a self-contained HTML page."""
-    e = html.escape
-    body = [f"<h1>{e(format_title(c))}</h1>", "<ul>", *(f"<li>{e(n)}</li>" for n in list_caveats(c)), "</ul>"]
-    for title, (head, *rows) in build_tables(c):
-        marked = ["".join(f"<th>{e(x)}</th>" for x in head), *("".join(f"<td>{e(x)}</td>" for x in r) for r in rows)]
-        body += [f"<h2>{e(title)}</h2>", "<table>", *(f"<tr>{m}</tr>" for m in marked), "</table>"]
-    body += [f"<h2>{e(title)}</h2>\n{svg}" for title, svg in draw_plots(c)]
-    top = f'<meta charset="utf-8"><title>{e(format_title(c))}</title><style>{STYLE}</style>'
-    return f"<!doctype html>\n<html lang=en><head>{top}</head><body>\n" + "\n".join(body) + "\n</body></html>\n"
+    drawn = list_charts(c)
+    caveats = "".join(f"<li>{html.escape(line)}</li>" for line in list_caveats(c))
+    parts = [f"<h1>{html.escape(format_title(c))}</h1><ul>{caveats}</ul>"]
+    for index, (title, (head, *rows)) in enumerate(build_tables(c)):
+        parts.append(page.render_section(f"table-{index}", title, page.render_table(head, rows, title)))
+    figures = "".join(map(page.render_figure, drawn))
+    parts.append(page.render_section("curves", "Charts", f'<div class="charts">{figures}</div>'))
+    content = page.Content(format_title(c), "\n".join(parts), {chart["name"]: chart for chart in drawn})
+    return page.render_document(content)
 
 
 def write(c: GridResult, out: Path) -> None:

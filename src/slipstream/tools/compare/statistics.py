@@ -8,7 +8,6 @@ environment, so the seeds of a cell are resampled within that cell.
 from __future__ import annotations
 
 import dataclasses
-import importlib.util
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -17,13 +16,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError
 from slipstream.watch.intervals import bootstrap_iqm
 from slipstream.watch.iqm import compute_iqm
 
 Array = NDArray[np.float64]
 UNREACHED_COST = 1e30  # stands for a target that was not reached: large, yet finite, so that quantiles can interpolate
-PHASES = ("collect", "gradient", "pull", "wait", "apply")
 MOVED = {"": "", "_down": "down", "_up": "up", "_trajectories": "trajectories"}  # what is moved: its short title
 TO_TARGET = {"steps": "environment steps", "seconds": "wall seconds", "updates": "updates"}
 FIGURES = (
@@ -41,16 +38,6 @@ FIGURES = (
     "wait_share",
     "torn_share",
 )
-
-
-def require() -> None:
-    """Check the dependencies before hours of runs.
-
-    Raises:
-        ConfigError: matplotlib is not installed.
-    """
-    if importlib.util.find_spec("matplotlib") is None:
-        raise ConfigError("compare: needs matplotlib: pip install 'slipstream-rl[compare]'")
 
 
 @dataclass(frozen=True)
@@ -162,17 +149,3 @@ def summarize_cell(c: GridResult, cell: str) -> dict[str, Statistic | None]:
     for key in FIGURES:
         out[key] = summarize_runs([v for r in runs if (v := r.figures.get(key)) is not None])
     return out
-
-
-def compute_iqm_curve(runs: Sequence[Measured], against: str, points: int = 100) -> tuple[Array, Array, Any] | None:
-    """IQM of the return over runs on a common grid, and its interval; a run that has ended keeps its last return.
-
-    Returns:
-        Grid `[points]`, IQM `[points]`, and (low, high) or None; None if no run has a return.
-    """
-    known = [r.curve for r in runs if r.curve["return"]]
-    if not known:
-        return None
-    grid = np.linspace(max(k[against][0] for k in known), max(k[against][-1] for k in known), points)
-    returns = np.array([np.interp(grid, k[against], k["return"]) for k in known])
-    return grid, compute_iqm(returns), bootstrap_interval(returns)

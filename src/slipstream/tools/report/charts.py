@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import pairwise
@@ -14,16 +14,17 @@ from numpy.typing import NDArray
 from slipstream.config.values import Json
 from slipstream.errors import SlipstreamError
 from slipstream.evaluation.traces import PLOT_FILE
-from slipstream.tools.compare.one_run import read_json
-from slipstream.tools.compare.statistics import PHASES
 from slipstream.tools.report.run_files import RunFiles, read_options_without_imports
 from slipstream.watch.budget import WHAT, budget
 from slipstream.watch.intervals import bootstrap_iqm
 from slipstream.watch.iqm import compute_iqm
+from slipstream.watch.reader import read_json
 
 Array = NDArray[np.float64]
 Groups = dict[str, list[RunFiles]]
 Chart = dict[str, Any]
+PHASES = ("collect", "gradient", "pull", "wait", "apply")
+PHASE_NAMES = ("stepping and acting", "gradients", "reading weights", "waiting", "applying updates")
 CURVE_POINTS = 300  # per curve; each bucket keeps its minimum and maximum
 BAND_POINTS = 200  # points of a band
 RESAMPLES = 1000
@@ -132,10 +133,9 @@ def plot_episode(left: RunFiles) -> list[Chart]:
     by_column: dict[str, list[Json]] = {}
     for hue, (player, curves) in enumerate(read_json(left.directory / PLOT_FILE).items()):
         for column, values in curves.items():
-            x, y = downsample_curve(np.arange(len(values), dtype=np.float64), np.array(values, np.float64))
-            if len(x):
-                curve = {"name": player, "hue": hue, "dash": hue, "x": _round_values(x), "y": _round_values(y)}
-                by_column.setdefault(column, []).append(curve)
+            curve = make_curve([(np.arange(len(values), dtype=np.float64), np.array(values, np.float64))])
+            if curve["x"]:
+                by_column.setdefault(column, []).append({"name": player, "hue": hue, "dash": hue} | curve)
     common = {"kind": "lines", "unit": "", "x": "steps of the episode", "about": "", "extremes": True}
     return [
         {"name": f"episode-{index}", "title": column, "series": series, **common}
@@ -176,46 +176,29 @@ def make_line_chart(spec: Lines, groups: Groups) -> Chart | None:
     for g, (group, runs) in enumerate(groups.items()):
         for m, (metric, label) in enumerate(spec.metrics.items()):
             name = label if len(groups) == 1 else group if len(spec.metrics) == 1 else f"{group}: {label}"
-            read_run = {"name": name, "hue": m if len(groups) == 1 else g, "dash": m if len(groups) > 1 else 0}
+            style = {"name": name, "hue": m if len(groups) == 1 else g, "dash": m if len(groups) > 1 else 0}
             known = [c for r in runs if len((c := _read_curve(r, spec.against, metric, factor))[0])]
-            if len(known) > 1:
-                x, middle, low, high = compute_iqm_band(known)
-                series.append(
-                    {
-                        **read_run,
-                        "x": _round_values(x),
-                        "y": _round_values(middle),
-                        "low": _round_values(low),
-                        "high": _round_values(high),
-                    }
-                )
-            elif known:
-                x, y = downsample_curve(*known[0])
-                series.append({**read_run, "x": _round_values(x), "y": _round_values(y)})
+            if known:
+                series.append(style | make_curve(known))
     if not series:
         return None
     only = [r for runs in groups.values() for r in runs]
     if spec.faint and len(only) == 1 and only[0].metrics.has(spec.faint):
-        x, y = downsample_curve(*_read_curve(only[0], spec.against, spec.faint, factor))
-        series.append(
-            {
-                "name": "episodes of each moment",
-                "hue": 0,
-                "dash": 0,
-                "faint": 1,
-                "x": _round_values(x),
-                "y": _round_values(y),
-            }
-        )
-    return {
-        "name": spec.name,
-        "title": spec.title,
-        "kind": "lines",
-        "unit": spec.unit,
-        "x": unit,
-        "about": spec.about,
-        "series": series,
-    }
+        faint = make_curve([_read_curve(only[0], spec.against, spec.faint, factor)])
+        series.append({"name": "episodes of each moment", "hue": 0, "dash": 0, "faint": 1} | faint)
+    return frame_lines(spec, unit, series)
+
+
+def frame_lines(spec: Lines, x_unit: str, series: list[Json]) -> Chart:
+    """Give curves the title and the axes of their chart."""
+    texts = {"name": spec.name, "title": spec.title, "unit": spec.unit, "x": x_unit, "about": spec.about}
+    return texts | {"kind": "lines", "series": series}
+
+
+def make_curve(curves: Sequence[tuple[Array, Array]]) -> Json:
+    """Return the points of one run, or the IQM of several with its interval."""
+    arrays = compute_iqm_band(curves) if len(curves) > 1 else downsample_curve(*curves[0])
+    return dict(zip(("x", "y", "low", "high"), map(_round_values, arrays), strict=False))
 
 
 def _read_curve(left: RunFiles, against: str, metric: str, factor: float) -> tuple[Array, Array]:
@@ -249,10 +232,18 @@ def make_score_chart(groups: Groups) -> Chart | None:
 
 
 def make_staleness_chart(groups: Groups) -> Chart | None:
-    """A histogram of gradient staleness in percent; the last bar collects the top 0.1 %."""
+    """Chart the staleness of each group's gradients."""
+
+    def read_counts(run: RunFiles) -> list[float]:
+        return run.metrics.staleness or run.summary.get("staleness_histogram") or []
+
+    return chart_staleness({group: [read_counts(run) for run in runs] for group, runs in groups.items()})
+
+
+def chart_staleness(groups: Mapping[str, Sequence[Sequence[float]]]) -> Chart | None:
+    """Make a histogram in percent from each run's counts by staleness; the last bar collects the top 0.1 %."""
     histograms = []
-    for g, (group, runs) in enumerate(groups.items()):
-        rows = [r.metrics.staleness or r.summary.get("staleness_histogram") or [] for r in runs]
+    for g, (group, rows) in enumerate(groups.items()):
         total = np.zeros(max(map(len, rows)))
         for row in rows:
             total[: len(row)] += row
@@ -285,7 +276,7 @@ def make_phase_chart(groups: Groups) -> Chart | None:
     found = _read_time_fractions(alone[0]) if len(alone) == 1 else None
     if found is not None:
         rows = {w["name"]: [100 * w["shares"][kind] for kind in WHAT] for w in found["workers"][-MAX_WORKERS_SHOWN:]}
-        return _stack(rows, list(WHAT), f"{found['bottleneck']['text']}.")
+        return stack_phases(rows, list(WHAT), f"{found['bottleneck']['text']}.")
     rows = {}
     for group, runs in groups.items():
         spent, whole = np.zeros(len(PHASES)), 0.0
@@ -295,8 +286,7 @@ def make_phase_chart(groups: Groups) -> Chart | None:
             spent += [float(np.nansum(seconds * r.metrics[f"{p}_share"])) for p in PHASES]
         if spent.any():
             rows[group if len(groups) > 1 else ""] = [*(100 * spent / whole), max(0.0, 100 * (1 - spent.sum() / whole))]
-    names = ["stepping and acting", "gradients", "reading weights", "waiting", "applying updates", "other"]
-    return _stack(rows, names, "") if rows else None
+    return stack_phases(rows, [*PHASE_NAMES, "other"], "") if rows else None
 
 
 def _read_time_fractions(left: RunFiles) -> Json | None:
@@ -306,7 +296,8 @@ def _read_time_fractions(left: RunFiles) -> Json | None:
     return None
 
 
-def _stack(rows: dict[str, list[float]], names: list[str], about: str) -> Chart:
+def stack_phases(rows: dict[str, list[float]], names: Sequence[str], about: str) -> Chart:
+    """Chart the percentages of each row as one bar."""
     series = [
         {"name": n, "hue": i + 2, "y": _round_values(np.array([row[i] for row in rows.values()]))}
         for i, n in enumerate(names)

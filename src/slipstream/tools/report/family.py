@@ -6,7 +6,7 @@ from html import escape as e
 from pathlib import Path
 
 from slipstream.config.values import Json
-from slipstream.tools.compare.one_run import read_json
+from slipstream.watch.reader import read_json
 
 WIDTH, LANE, LEFT, TOP, RIGHT = 900, 44, 80, 14, 30  # pixels
 

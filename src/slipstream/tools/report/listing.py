@@ -13,11 +13,10 @@ import numpy as np
 from slipstream.config.files import read_config
 from slipstream.errors import ConfigError
 from slipstream.store.run_lock import find_trainer
-from slipstream.tools.compare.one_run import read_json
-from slipstream.tools.report.metrics_file import sample
-from slipstream.tools.report.metrics_file import to_number as as_number
 from slipstream.tools.report.page import Content, e, format_number, render_part
 from slipstream.tools.report.run_files import is_run, log_end, read_state
+from slipstream.watch.reader import read_json, sample_metrics
+from slipstream.watch.reader import to_number as as_number
 
 MAX_DEPTH = 3  # search depth below the root; comparisons nest their runs
 MAX_RUNS = 200
@@ -80,7 +79,7 @@ def render_row(directory: Path, name: str, token: str) -> str:
         options = read_config(directory / "config.yaml")
     except ConfigError:
         options = {}
-    lines = sample(directory / "metrics.jsonl")
+    lines = sample_metrics(directory / "metrics.jsonl")
     last = lines[-1] if lines else {}
     steps = as_number(last.get("steps"))
     summary = read_json(directory / "summary.json")

@@ -17,12 +17,12 @@ from pathlib import Path
 from slipstream.config.source_files import hide_folders
 from slipstream.config.values import Json
 from slipstream.evaluation.comparison import Comparison
-from slipstream.tools.compare.one_run import read_json
 from slipstream.tools.report import charts
 from slipstream.tools.report.charts import Chart, Groups
 from slipstream.tools.report.family import draw_family_tree
 from slipstream.tools.report.race import make_race_chart
 from slipstream.tools.report.run_files import RunFiles, group_runs, list_commands
+from slipstream.watch.reader import read_json
 
 HERE = Path(__file__).parent
 VIDEO_BYTES = 1_500_000  # a larger video is named, not embedded
@@ -184,8 +184,8 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
 
     terms, said_in_info = charts.list_run_specific_charts(runs)
     budget = read_json(first.directory / "budget.json") if len(runs) == 1 else {}
-    add_chart_section("attempts", "Attempts", [make_race_chart(budget)], _list_attempts(budget))
-    learning = "Learning of the delivered attempt" if len(budget.get("attempts", ())) > 1 else "Learning"
+    add_chart_section("attempts", "Trials", [make_race_chart(budget)], _list_trials(budget))
+    learning = "Learning of the delivered trial" if len(budget.get("attempts", ())) > 1 else "Learning"
     add_chart_section("learning", learning, make_line_charts(charts.LEARNING))
     if len(runs) == 1 and (tree := draw_family_tree(first.directory)):
         add("population", "Population", render_part("family", tree))
@@ -250,21 +250,21 @@ def _show_verdict(left: RunFiles) -> str:
     return f'<div class="verdict">{"".join(f"<p>{text}</p>" for text in paragraphs)}</div>' if lines else ""
 
 
-def _list_attempts(state: Json) -> str:
-    """Tabulate the attempts of a time budget, and the user's rules."""
+def _list_trials(state: Json) -> str:
+    """Tabulate the trials of a time budget, and the user's rules."""
     rows = [
         [
-            f"{attempt['number']}: {attempt['name']}" + " (delivered)" * (attempt["number"] == state["best"]),
-            format_number(attempt["steps"]),
-            format_duration(attempt["seconds"]),
-            attempt["failure"] or format_number(attempt["score"]),
+            f"{trial['number']}: {trial['name']}" + " (delivered)" * (trial["number"] == state["best"]),
+            format_number(trial["steps"]),
+            format_duration(trial["seconds"]),
+            trial["failure"] or format_number(trial["score"]),
         ]
-        for attempt in state.get("attempts", [])
+        for trial in state.get("attempts", [])
     ]
     rows += [[name, DASH, DASH, format_number(score)] for name, score in state.get("rules", {}).items()]
     if not rows:
         return ""
-    return render_part("tried", render_table(["attempt", "steps", "time", "last validation return"], rows, "Attempts"))
+    return render_part("tried", render_table(["trial", "steps", "time", "last validation return"], rows, "Trials"))
 
 
 def _render_linear_weights(left: RunFiles) -> str:
@@ -344,11 +344,11 @@ def _list_effort(left: RunFiles, budget: Json) -> list[tuple[str, str, str]]:
             ),
             ("Speed", format_number(m.speed), "steps a second"),
         ]
-    steps = sum(attempt["steps"] for attempt in budget["attempts"])
+    steps = sum(trial["steps"] for trial in budget["attempts"])
     if budget["finished"] and "policy_steps" in left.summary:  # it counts the steps of a shared clone once
         steps = left.summary["steps"]
     return [
-        ("Steps", format_number(steps), f"of all attempts; {format_number(own_steps)} of the delivered one"),
+        ("Steps", format_number(steps), f"of all trials; {format_number(own_steps)} of the delivered one"),
         ("Time", format_duration(budget["used"]), f"of a budget of {format_duration(budget['seconds'])}"),
         ("Speed", format_number(steps / budget["used"]), "steps a second"),
     ]

@@ -20,8 +20,7 @@ from slipstream.errors import ConfigError, nearest
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import find_trainer
 from slipstream.system.desktop import join_command
-from slipstream.tools.compare.one_run import read_json
-from slipstream.tools.report.metrics_file import Metrics
+from slipstream.watch.reader import Metrics, read_json
 
 if TYPE_CHECKING:
     from slipstream.policies.linear_weights import LinearWeights

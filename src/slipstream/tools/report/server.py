@@ -19,9 +19,9 @@ from urllib.parse import parse_qs, quote, unquote, urlsplit
 
 from slipstream.errors import ConfigError
 from slipstream.tools.report import control, listing
-from slipstream.tools.report.metrics_file import Metrics
 from slipstream.tools.report.page import Content, e, render_content, render_document, render_part
 from slipstream.tools.report.run_files import is_run, read_run
+from slipstream.watch.reader import Metrics
 
 PORTS = range(6007, 6027)  # the first that is free, unless another is asked for
 SAFE = {

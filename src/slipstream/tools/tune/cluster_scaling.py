@@ -14,7 +14,7 @@ from typing import Any
 
 from slipstream.config.run import Run
 from slipstream.config.values import Json
-from slipstream.training.session.worker_trials import SpeedMeasurement
+from slipstream.training.session.speed import SpeedMeasurement
 
 SIZES = ((1, 1), (2, 2), (4, 2), (16, 4), (64, 8), (256, 16), (1024, 64))  # workers and nodes predicted
 BANDWIDTH_PROBE_BYTES = 1 << 24  # bytes of a message that shows the bandwidth

@@ -17,7 +17,7 @@ from slipstream.assembly.user_objects import collect_user_objects
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted
-from slipstream.training.session.worker_trials import (
+from slipstream.training.session.speed import (
     DURATION_FACTORS,
     SpeedMeasurement,
     estimate_critical_batch,

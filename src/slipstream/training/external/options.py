@@ -46,7 +46,7 @@ def read_external_request(settings: Json, base: Run | None) -> Request:
             if (value := request.stated.get(option)) and value != usual.get(option):
                 raise ConfigError(f"{option}: {abbreviate_value(value)} is not for an external environment, as {why}")
         request = _drop_options(request, names)
-    if seconds := parse_duration(request.stated.get("time_budget", 0)):  # a program allows a single attempt
+    if seconds := parse_duration(request.stated.get("time_budget", 0)):  # a program allows a single trial
         request = _drop_options(request, ("time_budget",)).with_arguments({"limits.max_seconds": seconds})
     draft_run(_drop_options(request, ("init", "replay.demonstrations")), Access())
     return request

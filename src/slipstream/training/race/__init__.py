@@ -1,1 +1,1 @@
-"""`time_budget`: several whole attempts within a wall time, and a longer run of the best."""
+"""`time_budget`: successive halving. A bracket has rounds, and the best trials of each round continue in the next."""

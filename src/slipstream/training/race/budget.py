@@ -1,9 +1,10 @@
-"""Spends a time budget: a pilot run, then a race of attempts or else a single one, and then the verdict."""
+"""Spends a time budget: a pilot run, then a race of trials or else a single one, and then the verdict."""
 
 from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from slipstream.assembly.features import list_features
@@ -21,14 +22,13 @@ from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.training.callbacks import Callbacks
-from slipstream.training.race import placement, race, refinement, schedule
-from slipstream.training.race.champion import Referee
-from slipstream.training.race.delivery import LOGS, write_command
-from slipstream.training.race.ledger import Attempt, Ledger
-from slipstream.training.race.pilot import Pilot, fly_pilot
-from slipstream.training.race.state import BudgetState
-from slipstream.training.race.turns import Trainer
-from slipstream.training.race.validation_set import measure_episode_steps
+from slipstream.training.race import race, refinement, schedule
+from slipstream.training.race.delivery import LOGS, format_command
+from slipstream.training.race.ledger import Ledger, TrialRecord
+from slipstream.training.race.pilot import Pilot, fly_pilot, measure_episode_steps
+from slipstream.training.race.referee import Referee
+from slipstream.training.race.state import BudgetState, count_node_cores, count_slots, resolve_trial, uses_node
+from slipstream.training.race.trainer import Trainer
 from slipstream.training.session.conclusion import TIME_FRACTION, add_verdict
 from slipstream.training.session.result import Result, from_summary
 from slipstream.training.trials import on_cluster
@@ -41,11 +41,11 @@ MIN_VERDICT_SECONDS = 1.0  # however late the training has ended
 MAX_SLOW_STEPS = 200_000  # of a budget in which no step is spent on a pilot run
 PILOT_FRACTION, MIN_PILOT_SECONDS, MAX_PILOT_SECONDS = 0.005, 0.7, 10.0
 MIN_CLUSTER_PILOT_SECONDS = 4 * on_cluster.REPORT_SECONDS
-MIN_REST_SECONDS, MIN_REST_FRACTION = 5.0, 0.15  # of a budget, for which a single attempt is continued
+MIN_REST_SECONDS, MIN_REST_FRACTION = 5.0, 0.15  # of a budget, for which a single trial is continued
 
 
 class TimeBudget:
-    """The attempts of one directory, which always holds the best policy so far as an ordinary run."""
+    """The trials of one directory, which always holds the best policy so far as an ordinary run."""
 
     def __init__(
         self, plan: Plan, objects: UserObjects, directory: Path, ledger: Ledger, show: str, callbacks: Callbacks
@@ -63,11 +63,11 @@ class TimeBudget:
         self.actions = plan.facts.actions if plan.facts else ""
 
     def run(self) -> Result:
-        """Use the time, and return the champion with its verdict.
+        """Use the time, and return the best checkpoint with its verdict.
 
         Raises:
             Interrupted: a signal has come; the directory has the best policy so far.
-            SlipstreamError: the pilot run or every attempt has failed.
+            SlipstreamError: the pilot run or every trial has failed.
         """
         state = self.state
         state.view.say(
@@ -76,7 +76,7 @@ class TimeBudget:
         with hold_directory(self.directory):
             try:
                 with state.runner:
-                    self._make_attempts()
+                    self._make_trials()
             except Interrupted as error:
                 text = f"; `slipstream resume {quote_shell_word(self.directory)}` continues"
                 if checkpoint.list_checkpoints(self.directory):
@@ -84,7 +84,7 @@ class TimeBudget:
                 raise Interrupted.by(error, text) from None
             finally:
                 state.save()
-                if self.objects.keeper is not None:  # no attempt may have begun
+                if self.objects.keeper is not None:  # no trial may have begun
                     self.objects.keeper.close()
             return self._conclude()
 
@@ -103,31 +103,31 @@ class TimeBudget:
             seconds = min(MAX_VERDICT_FRACTION * budget, max(needed, seconds))
         return min(seconds, MAX_VERDICT_FRACTION_OF_REST * max(0.0, budget - self.ledger.used))
 
-    def _make_attempts(self) -> None:
+    def _make_trials(self) -> None:
         state = self.state
         ledger = self.ledger
         state.save()
         self.referee.complete_delivery()
         if list_features(self.plan.run):
-            state.runner.map(lambda _: self._prepare_features(), [None], state.poll)
-        if not ledger.attempts or (ledger.is_race and not (ledger.step_seconds and self.actions)):
-            state.runner.map(lambda _: self._measure_costs(), [None], state.poll)
+            state.runner.call(self._prepare_features, state.poll)
+        if not ledger.trials or (ledger.is_race and not (ledger.step_seconds and self.actions)):
+            state.runner.call(self._measure_costs, state.poll)
         candidates = self._list_candidates()
-        if not ledger.attempts:
+        if not ledger.trials:
             ledger.is_race = self._is_worth_a_race(len(candidates))
         if not ledger.is_race:
-            state.runner.map(lambda _: self._train_single_attempt(), [None], state.poll)
+            state.runner.call(self._train_single_trial, state.poll)
             return
         contest = race.Race(state, self.trainer, self.referee, candidates)
         contest.run()
         if not ledger.best:
-            raise contest.first_error or RunFailed("time_budget: no attempt has had the time to begin")
+            raise contest.first_error or RunFailed("time_budget: no trial has had the time to begin")
 
     def _prepare_features(self) -> None:
         state = self.state
-        run = placement.resolve_attempt(state, {}, self.plan.machine.cores).run
+        run = resolve_trial(state, {}, self.plan.machine.cores).run
         for feature in list_features(replace(run, time_budget=self.ledger.seconds)):
-            feature.prepare_attempts(self.objects, self.directory, state.runner.stopping.is_set)
+            feature.prepare_trials(self.objects, self.directory, state.runner.stopping.is_set)
 
     def _measure_costs(self) -> None:
         """Fly a pilot run of the default configuration, unless its steps are too precious."""
@@ -136,10 +136,10 @@ class TimeBudget:
         is_slow = plan.run.has_slow_steps and plan.facts is not None and plan.run.total_steps <= MAX_SLOW_STEPS
         if is_slow or exists_once(plan.run, self.objects):
             return
-        ledger.slots = placement.count_slots(self.state)
+        ledger.slots = count_slots(self.state)
         cores = plan.machine.cores
-        if plan.run.cluster:  # a run across nodes says little about an attempt on one node
-            cores = min(cores // ledger.slots, placement.count_node_cores(plan))
+        if plan.run.cluster:  # a run across nodes says little about a trial on one node
+            cores = min(cores // ledger.slots, count_node_cores(plan))
         pilot = self._fly_pilot(cores)
         ledger.speed = pilot.speed
         ledger.overhead = pilot.overhead
@@ -148,7 +148,7 @@ class TimeBudget:
         ledger.busy_seconds += cores * pilot.seconds
         if self.judged and pilot.env is not None and not (pilot.env.two_players or pilot.env.turns):
             self.actions = pilot.env.head.kind
-            if not ledger.episode_steps and (ledger.is_race or self._is_worth_a_race(schedule.USUAL_ENTRANTS)):
+            if not ledger.episode_steps and (ledger.is_race or self._is_worth_a_race(schedule.USUAL_SURVIVORS)):
                 ledger.episode_steps = measure_episode_steps(self.state, pilot)
         else:
             self.actions = ""
@@ -159,15 +159,14 @@ class TimeBudget:
         step_seconds = self.plan.facts.step_seconds if self.plan.facts else 0.0
         steps = Run.total_steps
         if step_seconds and not self.plan.run.has_slow_steps:  # a larger batch would prolong the pilot
-            steps = min(steps, max(schedule.MIN_TURN_STEPS // 2, int(seconds / step_seconds / 2)))
-        run = replace(placement.resolve_attempt(state, {"total_steps": steps}, cores).run, total_steps=Run.total_steps)
+            steps = min(steps, max(schedule.MIN_SLICE_STEPS // 2, int(seconds / step_seconds / 2)))
+        run = replace(resolve_trial(state, {"total_steps": steps}, cores).run, total_steps=Run.total_steps)
         shortest = MIN_CLUSTER_PILOT_SECONDS if self.plan.run.cluster else MIN_PILOT_SECONDS
         duration = max(shortest, min(MAX_PILOT_SECONDS, PILOT_FRACTION * seconds))
         deadline = state.begun + state.now + seconds / 8 + duration
-        on_node = placement.uses_node(state, cores)
-        return fly_pilot(
-            lambda trial: state.runner.train(trial, on_node), run, self.objects, duration, deadline, step_seconds
-        )
+        on_node = uses_node(state, cores)
+        train = partial(state.runner.train, cluster=on_node)
+        return fly_pilot(train, run, self.objects, duration, deadline, step_seconds)
 
     def _list_candidates(self) -> dict[str, Json]:
         ledger = self.ledger
@@ -177,67 +176,67 @@ class TimeBudget:
         candidates = list_candidates(
             self.plan, self.actions, lambda name, why: skipped.append(f"{name} is skipped: {why}")
         )
-        if not ledger.attempts and self._is_worth_a_race(len(candidates)):
+        if not ledger.trials and self._is_worth_a_race(len(candidates)):
             self.state.view.say(
                 "\n  ".join([self.plan.describe()[0], *(note.strip() for note in self.plan.notes), *skipped])
             )
         return candidates
 
     def _is_worth_a_race(self, candidates: int) -> bool:
-        """Tell whether two attempts would get enough time. One candidate races its variants in a large budget."""
+        """Tell whether two trials would get enough time. One candidate races its variants in a large budget."""
         state = self.state
         if not candidates:
             return False
         left = state.end_of_training - state.now
         seconds = left
         if not state.has_fixed_steps:
-            seconds = schedule.choose_heat_seconds(left, race.estimate_turn_seconds(state), 0.0)
+            seconds = schedule.choose_bracket_seconds(left, race.estimate_slice_seconds(state), 0.0)
             if seconds < left or self.plan.machine.cores > schedule.MAX_USEFUL_CORES:
-                candidates = schedule.USUAL_ENTRANTS
+                candidates = schedule.USUAL_SURVIVORS
         return candidates > 1 and race.count_places(state, seconds, candidates)[0] > 1
 
-    def _train_single_attempt(self) -> None:
+    def _train_single_trial(self) -> None:
         """Train the default configuration on all cores, and continue it if it was much faster than measured."""
         state = self.state
         ledger = self.ledger
         cores = self.plan.machine.cores
-        if not ledger.attempts:
+        if not ledger.trials:
             learner = classify_learner(self.plan.run).name
-            first = Attempt(
+            first = TrialRecord(
                 1, "default", {}, ledger.speed_cores or cores, last=True, learner=learner, speed=ledger.speed
             )
-            ledger.attempts.append(first)
-        attempt = ledger.attempts[0]
+            ledger.trials.append(first)
+        trial = ledger.trials[0]
         least = 0.0
-        while not (attempt.done or state.is_stopping):
+        while not (trial.done or state.is_stopping):
             left = state.end_of_training - state.now
             if ledger.best and left <= least:
                 return
-            turns = [schedule.Turn(cores, max(left, ledger.overhead))]
-            result = self.trainer.train(attempt, cores, state.end_of_training, turns, self.show)
-            self.referee.crown(attempt, result.summary, [])
+            slices = [schedule.TimeSlice(cores, max(left, ledger.overhead))]
+            result = self.trainer.train(trial, cores, state.end_of_training, slices, self.show)
+            self.referee.crown(trial, result.summary, [])
             least = max(MIN_REST_SECONDS, MIN_REST_FRACTION * ledger.seconds)
 
     def _conclude(self) -> Result:
-        """Judge the champion on other episodes than those that have chosen it."""
+        """Judge the best checkpoint on other episodes than those that have chosen it."""
         state = self.state
         ledger = self.ledger
         self.referee.complete_delivery()
-        best = ledger.attempts[ledger.best - 1]
+        best = ledger.trials[ledger.best - 1]
         home = self.directory if set(self.referee.undelivered) <= set(LOGS) else state.locate(best.number)
-        command = self._write_command(best, home, ledger.champion.summary["steps"])
-        summary = ledger.champion.summary | {"run": str(home), "best_attempt": best.number, "command": command}
-        summary["attempts"] = [_summarize_attempt(each) for each in ledger.attempts if each.steps or each.failure]
+        command = self._format_command(best, home, ledger.best_checkpoint.summary["steps"])
+        summary = ledger.best_checkpoint.summary | {"run": str(home), "best_attempt": best.number, "command": command}
+        summary["attempts"] = [_summarize_trial(each) for each in ledger.trials if each.steps or each.failure]
         summary["busy_fraction"] = ledger.busy_seconds / (state.now * self.plan.machine.cores)
         if ledger.is_race and home == self.directory and ledger.can_use_more_time():
             summary["race_seconds"] = round(ledger.seconds)
-        summary |= self._sum_up_attempts()
-        parent = ledger.attempts[best.parent - 1] if best.parent else None
+        summary |= self._sum_up_trials()
+        parent = ledger.trials[best.parent - 1] if best.parent else None
         summary["policy"] = self._describe_policy(best, parent)
         state.view.say(f"{best}, is delivered after {summary['policy_steps']:,} steps: {summary['policy']}")
         state.view.say(f"This trains it again:\n  {command}")
         if parent is not None:
-            summary["start_command"] = self._write_command(parent, state.locate(parent.number), parent.steps)
+            summary["start_command"] = self._format_command(parent, state.locate(parent.number), parent.steps)
             state.view.say(f"This trains its start again:\n  {summary['start_command']}")
         seconds = self._allot_verdict_seconds()
         limits = VerdictLimits(seconds, parallel_runs=ledger.slots, reserved=True, has_own_start=bool(best.parent))
@@ -247,12 +246,12 @@ class TimeBudget:
         state.save()
         return result
 
-    def _sum_up_attempts(self) -> Json:
-        """Return the steps and the time of the whole budget. All attempts share the steps of cloning."""
+    def _sum_up_trials(self) -> Json:
+        """Return the steps and the time of the whole budget. All trials share the steps of cloning."""
         ledger = self.ledger
         first = self.plan.run.first_step
-        steps = sum(max(0, each.steps - first) for each in ledger.attempts)
-        own = ledger.champion.summary
+        steps = sum(max(0, each.steps - first) for each in ledger.trials)
+        own = ledger.best_checkpoint.summary
         return {
             "steps": max(first + steps, own["steps"]),
             "seconds": self.state.now,
@@ -261,17 +260,17 @@ class TimeBudget:
             "policy_seconds": own["seconds"],
         }
 
-    def _describe_policy(self, attempt: Attempt, parent: Attempt | None) -> str:
-        place = self.state.locate(attempt.number)
+    def _describe_policy(self, trial: TrialRecord, parent: TrialRecord | None) -> str:
+        place = self.state.locate(trial.number)
         env = read_description(checkpoint.load_newest(place).state["parts"])
         start = load_config(self.state.locate(parent.number) / "config.yaml") if parent else None
         return describe_policy(load_config(place / "config.yaml"), env, self.objects.torso is not None, start)
 
-    def _write_command(self, attempt: Attempt, place: Path, steps: int) -> str:
-        plan, options = self.plan, attempt.options
+    def _format_command(self, trial: TrialRecord, place: Path, steps: int) -> str:
+        plan, options = self.plan, trial.options
         with suppress(ConfigError):  # a start that is gone is still named in the configuration
-            plan, options = refinement.add_start(self.state, attempt)
-        return write_command(plan, options, place, self.objects, steps)
+            plan, options = refinement.add_start(self.state, trial)
+        return format_command(plan, options, place, self.objects, steps)
 
     def _allot_verdict_seconds(self) -> float:
         """Training that has ended late takes its delay from the budget's tolerance, and not from the verdict."""
@@ -282,5 +281,5 @@ class TimeBudget:
         return min(TIME_FRACTION * budget, max(max(0.0, left) + MIN_VERDICT_SECONDS, reserved))
 
 
-def _summarize_attempt(attempt: Attempt) -> Json:
-    return {name: value for name, value in vars(attempt).items() if name != "returns"}
+def _summarize_trial(trial: TrialRecord) -> Json:
+    return {name: value for name, value in vars(trial).items() if name != "returns"}

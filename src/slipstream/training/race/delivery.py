@@ -1,4 +1,4 @@
-"""Makes a budget's directory a copy of its best attempt, and says how to train that attempt again."""
+"""Makes a budget's directory a copy of its best trial, and says how to train that trial again."""
 
 from __future__ import annotations
 
@@ -22,21 +22,21 @@ from slipstream.errors import ConfigError
 from slipstream.system.desktop import join_command
 from slipstream.system.files import replace_path
 
-# TensorBoard shows the attempts themselves.
+# TensorBoard shows the trials themselves.
 NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json", "sources.json")
 LOGS = ("metrics.jsonl", "log.jsonl", "episode.json")  # no policy, resume or replay depends on them
 
 
-def deliver(attempt: Path, directory: Path) -> list[str]:
-    """Copy an attempt's files, each of which replaces the older one at once. The attempt keeps its own.
+def deliver(trial: Path, directory: Path) -> list[str]:
+    """Copy a trial's files, each of which replaces the older one at once. The trial keeps its own.
 
     Windows cannot replace what another program has open. Those names are returned; if the checkpoints are among them,
-    the directory keeps the earlier attempt whole.
+    the directory keeps the earlier trial whole.
     """
     staging = directory / ".delivery"
     shutil.rmtree(staging, ignore_errors=True)
     ignored = shutil.ignore_patterns(".*", *NOT_COPIED)
-    shutil.copytree(attempt, staging, ignore=ignored, copy_function=_copy_file, dirs_exist_ok=True)
+    shutil.copytree(trial, staging, ignore=ignored, copy_function=_copy_file, dirs_exist_ok=True)
     undelivered = []
     for path in sorted(staging.iterdir(), key=lambda path: (path.name != "checkpoints", path.name)):
         try:
@@ -74,9 +74,9 @@ def _copy_file(source: str, target: str) -> None:
     shutil.copyfile(source, target)
 
 
-def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects, steps: int) -> str:
-    """Write the plain command, or the call, that trains the attempt again, which has made so many `steps`."""
-    trained, request = load_config(attempt / "config.yaml"), plan.request
+def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects, steps: int) -> str:
+    """Format the plain command, or the call, that trains the trial again, which has made so many `steps`."""
+    trained, request = load_config(trial / "config.yaml"), plan.request
     options = request.stated | options | {"workers": trained.workers, "total_steps": trained.total_steps}
     plain = False
     with suppress(ConfigError):
@@ -89,7 +89,7 @@ def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects
         )
     options.pop("time_budget", None)
     options.pop("against", None)
-    options = options if plain else {"config": str(attempt / "config.yaml")}
+    options = options if plain else {"config": str(trial / "config.yaml")}
     if trained.is_search:  # its deadline has ended it
         options["total_steps"] = min(steps, trained.total_steps)
     if objects.env is not None or objects.torso is not None or objects.controller is not None:

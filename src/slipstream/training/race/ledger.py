@@ -1,4 +1,4 @@
-"""budget.json: the request of a time budget, its attempts, the state of their race, and the time used."""
+"""budget.json: the request of a time budget, its trials, the state of their race, and the time used."""
 
 from __future__ import annotations
 
@@ -19,18 +19,27 @@ from slipstream.evaluation.validation import ValidationSet
 
 FILE = "budget.json"
 Returns = list[float | None]  # of the validation episodes in their order; None where the environment has raised
+STORED_KEYS = {  # of the fields whose keys in the file differ from their names
+    "trials": "attempts",
+    "best_checkpoint": "champion",
+    "bracket": "heat",
+    "last_bracket_seconds": "last_heat_seconds",
+    "futile_brackets": "futile_heats",
+    "numbers": "members",
+    "survivors": "entrants",
+}
 _writing = threading.Lock()
 
 
 @dataclass
-class Attempt:
+class TrialRecord:
     """One run within a budget.
 
     Attributes:
         options: the candidate's. The `total_steps` for which the others are derived joins them when it begins.
-        cores, speed: those of its last turn, and its steps/s there.
-        allotted: the seconds of all its turns.
-        last: it has reached the last round of a heat.
+        cores, speed: those of its last time slice, and its steps/s there.
+        allotted: the seconds of all its time slices.
+        last: it has reached the last round of a bracket.
         done: it cannot be continued.
         seconds, core_seconds: of its training.
         score, margin: the mean return of its last validation, and half the width of the 95 % interval.
@@ -39,7 +48,7 @@ class Attempt:
         learner: the kind of its learner.
         history: the seconds of the budget and the score of each validation.
         validation_seconds: of its last validation.
-        parent: the number of the attempt whose policy it refines, and whose core-seconds it begins with; or 0.
+        parent: the number of the trial whose policy it refines, and whose core-seconds it begins with; or 0.
     """
 
     number: int
@@ -65,16 +74,16 @@ class Attempt:
     parent: int = 0
 
     def __str__(self) -> str:
-        return f"attempt {self.number}, {self.name}"
+        return f"trial {self.number}, {self.name}"
 
 
 @dataclass
-class Champion:
-    """The checkpoint that the directory holds; its attempt may have gone on since.
+class BestCheckpoint:
+    """The checkpoint that the directory holds; its trial may have gone on since.
 
     Attributes:
         core_seconds: of its training.
-        summary: its attempt's at that time.
+        summary: its trial's at that time.
         is_delivered: False while its files are being copied.
     """
 
@@ -85,22 +94,22 @@ class Champion:
 
 
 @dataclass
-class Heat:
-    """A race of some rounds, at whose end the schedules of its finalists are complete.
+class Bracket:
+    """A race of some rounds, at whose end the schedules of its last survivors are complete.
 
     Attributes:
         end: in seconds of the budget; None: when training ends.
         sizes: the places in each round.
-        members: the numbers of its attempts; `entrants` are in the present round, and `waiting` await their turn.
+        numbers: of its trials; `survivors` are in the present round, and `waiting` await their time slice.
         round_ends: of the finished rounds, in seconds of the budget.
-        first_returns: the champion's when it began.
+        first_returns: the best checkpoint's when it began.
     """
 
     begin: float
     end: float | None
     sizes: list[int]
-    members: list[int]
-    entrants: list[int]
+    numbers: list[int]
+    survivors: list[int]
     waiting: list[int]
     round_ends: list[float] = field(default_factory=list)
     first_returns: Returns = field(default_factory=list)
@@ -117,16 +126,16 @@ class Ledger:
 
     Attributes:
         seconds, used: the budget of wall time, and the part that is spent.
-        best: the number of the champion's attempt; 0 before there is one.
-        slots: the attempts that can run at the same time.
+        best: the number of the best checkpoint's trial; 0 before there is one.
+        slots: the trials that can run at the same time.
         speed: steps/s of the default configuration on `speed_cores`; 0 if no pilot run has measured it.
         overhead: the seconds that a run needs to start and to stop.
         step_seconds: of choosing an action and making a step among many environments.
         episode_steps: the usual length of a whole episode; 0 if none has ended.
         max_steps: unused; a ledger of version 0.5 has it.
-        is_race: else one attempt has all the time.
+        is_race: else one trial has all the time.
         is_satisfied: a target is reached, or a callback has asked to stop.
-        last_heat_seconds, futile_heats: of the last finished heat; and how many in a row have improved nothing.
+        last_heat_seconds, futile_heats: of the last finished bracket; and how many in a row have improved nothing.
         rules: the scores of the user's rules by their names.
         busy_seconds: the core-seconds of all training and validation.
     """
@@ -135,7 +144,7 @@ class Ledger:
     facts: Json | None
     seconds: float
     used: float = 0.0
-    attempts: list[Attempt] = field(default_factory=list)
+    trials: list[TrialRecord] = field(default_factory=list)
     best: int = 0
     finished: bool = False
     slots: int = 1
@@ -147,11 +156,11 @@ class Ledger:
     episode_steps: int = 0
     is_race: bool = False
     is_satisfied: bool = False
-    champion: Champion = field(default_factory=Champion)
-    heat: Heat | None = None
+    best_checkpoint: BestCheckpoint = field(default_factory=BestCheckpoint)
+    bracket: Bracket | None = None
     validation: ValidationSet | None = None
-    last_heat_seconds: float = 0.0
-    futile_heats: int = 0
+    last_bracket_seconds: float = 0.0
+    futile_brackets: int = 0
     rules: dict[str, float] = field(default_factory=dict)
     busy_seconds: float = 0.0
 
@@ -169,25 +178,25 @@ class Ledger:
             return restored, None
         return restored, Facts.from_dict(facts)
 
-    def get_attempts(self, numbers: list[int]) -> list[Attempt]:
-        """Return attempts by their numbers."""
-        return [self.attempts[number - 1] for number in numbers]
+    def get_trials(self, numbers: list[int]) -> list[TrialRecord]:
+        """Return trials by their numbers."""
+        return [self.trials[number - 1] for number in numbers]
 
     def can_use_more_time(self) -> bool:
-        """Tell whether an attempt could go on, which fixed steps, a met target and a callback's stop rule out."""
+        """Tell whether a trial could go on, which fixed steps, a met target and a callback's stop rule out."""
         has_steps = "total_steps" in self.restore_inputs()[0].stated
-        is_open = any(not attempt.done for attempt in self.attempts)
+        is_open = any(not trial.done for trial in self.trials)
         return is_open and not (has_steps or self.is_satisfied)
 
     def clear_ending(self) -> None:
         """Let a finished budget go on, also one that has ended early."""
         self.finished = False
-        self.futile_heats = 0
+        self.futile_brackets = 0
 
     def write(self, directory: Path) -> None:
         """Write it atomically, from any thread."""
         with _writing:
-            write_file(directory / FILE, json.dumps(self, default=vars).encode())
+            write_file(directory / FILE, json.dumps(self, default=_to_stored_keys).encode())
 
 
 def read_ledger(directory: Path) -> Ledger | None:
@@ -200,7 +209,17 @@ def read_ledger(directory: Path) -> Ledger | None:
             from slipstream.compat.budgets import migrate_ledger
 
             values = migrate_ledger(values)
-        values["attempts"] = [Attempt(**attempt) for attempt in values["attempts"]]
-        for name, kind in (("champion", Champion), ("heat", Heat), ("validation", ValidationSet)):
-            values[name] = values.get(name) and kind(**values[name])
+        values = _from_stored_keys(values)
+        values["trials"] = [TrialRecord(**trial) for trial in values["trials"]]
+        for name, kind in (("best_checkpoint", BestCheckpoint), ("bracket", Bracket), ("validation", ValidationSet)):
+            values[name] = values.get(name) and kind(**_from_stored_keys(values[name]))
         return Ledger(**values)
+
+
+def _to_stored_keys(record: object) -> Json:
+    return {STORED_KEYS.get(name, name): value for name, value in vars(record).items()}
+
+
+def _from_stored_keys(values: Json) -> Json:
+    names = {key: name for name, key in STORED_KEYS.items()}
+    return {names.get(key, key): value for key, value in values.items()}

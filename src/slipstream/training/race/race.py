@@ -1,4 +1,4 @@
-"""Races attempts in heats of several rounds. The leaders of a round continue, with more time and cores."""
+"""Races trials in brackets of several rounds. The leaders of a round continue, with more time and cores."""
 
 from __future__ import annotations
 
@@ -9,55 +9,55 @@ from slipstream.config.portfolio import OFF_POLICY
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.training.callbacks import ChangeRefused
-from slipstream.training.race import placement, refinement, schedule, standings
-from slipstream.training.race.champion import Referee
-from slipstream.training.race.display import format_standings
-from slipstream.training.race.entrants import Entrants
-from slipstream.training.race.ledger import Attempt, Heat
-from slipstream.training.race.schedule import Turn
-from slipstream.training.race.state import BudgetState
-from slipstream.training.race.turns import Trainer
-from slipstream.training.race.validation_set import SLOWNESS, START_SECONDS, size_validation_set
+from slipstream.training.race import refinement, schedule, standings
+from slipstream.training.race.ledger import Bracket, TrialRecord
+from slipstream.training.race.pilot import SLOWNESS, START_SECONDS, size_validation_set
+from slipstream.training.race.proposals import Proposer
+from slipstream.training.race.referee import Referee
+from slipstream.training.race.schedule import TimeSlice
+from slipstream.training.race.standings import format_standings
+from slipstream.training.race.state import BudgetState, count_node_cores, scale_speed
+from slipstream.training.race.trainer import Trainer
 from slipstream.watch.terminal import format_duration
 
-MAX_FUTILE_HEATS = 2
-VALIDATION_INTERVAL_SECONDS, VALIDATION_INTERVAL_FRACTION = 30.0, 0.08  # of a heat, if that is longer
-MIN_TRAINING_SECONDS = 2.0  # for which it pays to continue an attempt
+MAX_FUTILE_BRACKETS = 2
+VALIDATION_INTERVAL_SECONDS, VALIDATION_INTERVAL_FRACTION = 30.0, 0.08  # of a bracket, if that is longer
+MIN_TRAINING_SECONDS = 2.0  # for which it pays to continue a trial
 
 
-def estimate_turn_seconds(state: BudgetState) -> float:
-    """Estimate the shortest turn that ranks the default configuration; with fixed steps, its whole run.
+def estimate_slice_seconds(state: BudgetState) -> float:
+    """Estimate the shortest time slice that ranks the default configuration; with fixed steps, its whole run.
 
-    Half of the usual steps must do where the first round would otherwise have room for only one wave of attempts.
+    Half of the usual steps must do where the first round would otherwise have room for only one wave of trials.
     """
     ledger = state.ledger
     cores = max(1, state.plan.machine.cores // ledger.slots)
-    speed = placement.scale_speed(ledger.speed, ledger.speed_cores, cores, ledger.speed_cores)
+    speed = scale_speed(ledger.speed, ledger.speed_cores, cores, ledger.speed_cores)
     if state.has_fixed_steps:
         return state.plan.run.total_steps / speed + ledger.overhead
-    usual = schedule.MIN_TURN_STEPS / speed + ledger.overhead
-    least = schedule.MIN_TURN_STEPS / 2 / speed + ledger.overhead
+    usual = schedule.MIN_SLICE_STEPS / speed + ledger.overhead
+    least = schedule.MIN_SLICE_STEPS / 2 / speed + ledger.overhead
     left = state.end_of_training - state.now
     first_round = schedule.ROUND_FRACTIONS[0] * left
     if 2 * least <= first_round < 2 * usual:
         usual = first_round / 2.5
-    return max(schedule.MIN_TURN_SECONDS, usual)
+    return max(schedule.MIN_SLICE_SECONDS, usual)
 
 
 def count_places(state: BudgetState, seconds: float, candidates: int) -> list[int]:
-    """Count the places in each round of a heat. With fixed steps it has one round of whole runs."""
+    """Count the places in each round of a bracket. With fixed steps it has one round of whole runs."""
     slots = state.ledger.slots
-    turn_seconds = estimate_turn_seconds(state)
+    slice_seconds = estimate_slice_seconds(state)
     if state.has_fixed_steps:
-        return [max(1, min(candidates, int(seconds / turn_seconds) * slots))]
-    return schedule.count_places(seconds, turn_seconds, candidates, slots, state.plan.machine.cores)
+        return [max(1, min(candidates, int(seconds / slice_seconds) * slots))]
+    return schedule.count_places(seconds, slice_seconds, candidates, slots, state.plan.machine.cores)
 
 
 class Race:
     """The race of a budget.
 
     Attributes:
-        first_error: of an attempt that has failed.
+        first_error: of a trial that has failed.
     """
 
     def __init__(self, state: BudgetState, trainer: Trainer, referee: Referee, candidates: dict[str, Json]) -> None:
@@ -65,9 +65,9 @@ class Race:
         self.ledger = state.ledger
         self.trainer = trainer
         self.referee = referee
-        self.entrants = Entrants(state, candidates)
+        self.proposer = Proposer(state, candidates)
         self.cores = state.plan.machine.cores
-        self.node_cores = placement.count_node_cores(state.plan)
+        self.node_cores = count_node_cores(state.plan)
         self.first_error: SlipstreamError | None = None
 
     def run(self) -> None:
@@ -78,144 +78,151 @@ class Race:
         """
         state = self.state
         ledger = self.ledger
-        waiting = ledger.heat.waiting if ledger.heat else []
-        for attempt in ledger.get_attempts(waiting):
-            attempt.done = bool(attempt.failure)  # a kill may have come between its end and its validation
-        while not ledger.is_satisfied and (ledger.heat is not None or self._begin_heat()):
-            heat = ledger.heat
-            assert heat is not None
-            self._play_round(heat)
-            heat.round_ends.append(round(state.now, 1) + 0.1)
-            if not self._begin_round(heat) and not self._end_heat(heat):
+        waiting = ledger.bracket.waiting if ledger.bracket else []
+        for trial in ledger.get_trials(waiting):
+            trial.done = bool(trial.failure)  # a kill may have come between its end and its validation
+        while not ledger.is_satisfied and (ledger.bracket is not None or self._begin_bracket()):
+            bracket = ledger.bracket
+            assert bracket is not None
+            self._play_round(bracket)
+            bracket.round_ends.append(round(state.now, 1) + 0.1)
+            if not self._begin_round(bracket) and not self._end_bracket(bracket):
                 return
 
-    def _begin_heat(self) -> bool:
+    def _begin_bracket(self) -> bool:
         state = self.state
         ledger = self.ledger
         left = state.end_of_training - state.now
-        if ledger.best and left < schedule.MIN_TURN_SECONDS:
+        if ledger.best and left < schedule.MIN_SLICE_SECONDS:
             return False
         seconds = left
-        candidates = len(self.entrants.candidates)
+        candidates = len(self.proposer.candidates)
         if not state.has_fixed_steps:
-            seconds = schedule.choose_heat_seconds(left, estimate_turn_seconds(state), ledger.last_heat_seconds)
-            if ledger.attempts or candidates == 1:  # there are always variants
-                candidates = schedule.USUAL_ENTRANTS
+            seconds = schedule.choose_bracket_seconds(left, estimate_slice_seconds(state), ledger.last_bracket_seconds)
+            if ledger.trials or candidates == 1:  # there are always variants
+                candidates = schedule.USUAL_SURVIVORS
         sizes = count_places(state, seconds, candidates)
-        if len(sizes) > 1 and refinement.is_worth_a_round(state, self.entrants.candidates, seconds):
+        if len(sizes) > 1 and refinement.is_worth_a_round(state, self.proposer.candidates, seconds):
             sizes.append(max(sizes[-1], min(2, ledger.slots)))  # a small search gains little from a second core
-        turns = schedule.list_later_turns(seconds, sizes, -1, ledger.slots, self.cores)
-        members = [each.number for each in self.entrants.choose(sizes[0], partial(self._estimate_steps, turns))]
-        if not members:
+        slices = schedule.list_later_slices(seconds, sizes, -1, ledger.slots, self.cores)
+        trials = [
+            each.number for each in self.proposer.choose(sizes[0], partial(self.trainer.estimate_steps, slices=slices))
+        ]
+        if not trials:
             return False
         ledger.validation = size_validation_set(state, seconds)
         end = None if seconds == left else state.now + seconds
-        state.runner.map(lambda _: self.referee.validate_champion_again(), [None], state.poll)
-        ledger.heat = Heat(state.now, end, sizes, members, list(members), list(members))
-        ledger.heat.first_returns = ledger.champion.returns
-        lanes = min(ledger.slots, len(members))
+        state.runner.call(self.referee.validate_best_checkpoint_again, state.poll)
+        ledger.bracket = Bracket(state.now, end, sizes, trials, list(trials), list(trials))
+        ledger.bracket.first_returns = ledger.best_checkpoint.returns
+        slots = min(ledger.slots, len(trials))
         state.say(
-            f"{len(members)} attempts race for {format_duration(seconds)}, {lanes} at a time; "
+            f"{len(trials)} trials race for {format_duration(seconds)}, {slots} at a time; "
             f"each is validated on the same {ledger.validation.episodes} episodes"
         )
         return True
 
-    def _estimate_steps(self, turns: list[Turn], attempt: Attempt) -> int:
-        return self.trainer.estimate_steps(attempt, turns)
-
-    def _begin_round(self, heat: Heat) -> bool:
-        """Choose the entrants of the next round, if there is one."""
-        if heat.round == len(heat.sizes) or self.ledger.is_satisfied:
+    def _begin_round(self, bracket: Bracket) -> bool:
+        """Choose the survivors of the next round, if there is one."""
+        if bracket.round == len(bracket.sizes) or self.ledger.is_satisfied:
             return False
-        chosen = self._choose_entrants(heat)
-        heat.entrants = [attempt.number for attempt in chosen]
-        heat.waiting = list(heat.entrants)
+        chosen = self._choose_survivors(bracket)
+        bracket.survivors = [trial.number for trial in chosen]
+        bracket.waiting = list(bracket.survivors)
         if chosen:
             self.state.say(
-                f"round {heat.round + 1} of {len(heat.sizes)}: attempts {', '.join(map(str, heat.entrants))}"
+                f"round {bracket.round + 1} of {len(bracket.sizes)}: trials {', '.join(map(str, bracket.survivors))}"
             )
         return bool(chosen)
 
-    def _choose_entrants(self, heat: Heat) -> list[Attempt]:
-        if heat.round == schedule.REFINEMENT_ROUND:
-            return refinement.choose_entrants(self.state, heat)
-        members = self.ledger.get_attempts(heat.members)
-        places = heat.sizes[heat.round]
-        chosen = standings.choose_entrants(members, places, is_early=heat.round == 1)
-        if heat.round == schedule.FINAL_ROUND and chosen:
+    def _choose_survivors(self, bracket: Bracket) -> list[TrialRecord]:
+        if bracket.round == schedule.REFINEMENT_ROUND:
+            return refinement.choose_survivors(self.state, bracket)
+        trials = self.ledger.get_trials(bracket.numbers)
+        places = bracket.sizes[bracket.round]
+        chosen = standings.choose_survivors(trials, places, is_early=bracket.round == 1)
+        if bracket.round == schedule.FINAL_ROUND and chosen:
             if chosen[0].learner == OFF_POLICY.name:  # it cannot take further cores
-                places = min(len(heat.entrants), self.ledger.slots)
-            chosen = standings.choose_finalists(self.ledger.get_attempts(heat.entrants), places) or chosen
-            for attempt in members:
-                attempt.last = attempt in chosen
+                places = min(len(bracket.survivors), self.ledger.slots)
+            chosen = standings.choose_last_survivors(self.ledger.get_trials(bracket.survivors), places) or chosen
+            for trial in trials:
+                trial.last = trial in chosen
         return chosen
 
-    def _end_heat(self, heat: Heat) -> bool:
-        """Show the standings, and tell whether another heat is to follow."""
+    def _end_bracket(self, bracket: Bracket) -> bool:
+        """Show the standings, and tell whether another bracket is to follow."""
         state = self.state
         ledger = self.ledger
-        state.view.say(f"\n{format_standings(ledger, heat)}\n")
-        has_improved = not heat.first_returns or standings.is_clearly_better(
-            ledger.champion.returns, heat.first_returns
+        state.view.say(f"\n{format_standings(ledger, bracket)}\n")
+        has_improved = not bracket.first_returns or standings.is_clearly_better(
+            ledger.best_checkpoint.returns, bracket.first_returns
         )
-        ledger.futile_heats = 0 if has_improved else ledger.futile_heats + 1
-        ledger.last_heat_seconds = state.now - heat.begin
-        ledger.heat = None
-        if heat.end is None or not ledger.best:
+        ledger.futile_brackets = 0 if has_improved else ledger.futile_brackets + 1
+        ledger.last_bracket_seconds = state.now - bracket.begin
+        ledger.bracket = None
+        if bracket.end is None or not ledger.best:
             return False
-        if ledger.futile_heats >= MAX_FUTILE_HEATS:
-            state.say(f"the budget ends early, as {ledger.futile_heats} heats in a row have not improved the champion")
+        if ledger.futile_brackets >= MAX_FUTILE_BRACKETS:
+            state.say(
+                f"the budget ends early, as {ledger.futile_brackets} brackets in a row have found no better policy"
+            )
             return False
         return True
 
-    def _play_round(self, heat: Heat) -> None:
+    def _play_round(self, bracket: Bracket) -> None:
         state = self.state
-        waiting = [attempt for attempt in self.ledger.get_attempts(heat.waiting) if not attempt.done]
+        waiting = [trial for trial in self.ledger.get_trials(bracket.waiting) if not trial.done]
         if not waiting:
             return
-        heat_end = min(state.end_of_training, heat.end or math.inf)
-        fraction = len(waiting) / len(heat.entrants)
-        end = state.now + schedule.allot_round_seconds(heat_end - state.now, len(heat.sizes), heat.round, fraction)
-        later = schedule.list_later_turns(heat_end - end, heat.sizes, heat.round, self.ledger.slots, self.cores)
-        lanes = min(self.ledger.slots, len(waiting))
-        cores = schedule.divide_cores(self.cores, lanes, self.node_cores)
+        bracket_end = min(state.end_of_training, bracket.end or math.inf)
+        fraction = len(waiting) / len(bracket.survivors)
+        end = state.now + schedule.allot_round_seconds(
+            bracket_end - state.now, len(bracket.sizes), bracket.round, fraction
+        )
+        later = schedule.list_later_slices(
+            bracket_end - end, bracket.sizes, bracket.round, self.ledger.slots, self.cores
+        )
+        slots = min(self.ledger.slots, len(waiting))
+        cores = schedule.divide_cores(self.cores, slots, self.node_cores)
         if state.has_fixed_steps:  # whole runs are compared, so the last gets no more cores than the first
-            cores = [min(self.node_cores, max(1, self.cores // self.ledger.slots))] * lanes
+            cores = [min(self.node_cores, max(1, self.cores // self.ledger.slots))] * slots
 
-        def play_lane(lane: int) -> None:
-            self._play_lane(heat, waiting[lane::lanes], cores[lane], end, later)
+        def play_slot(slot: int) -> None:
+            self._play_slot(bracket, waiting[slot::slots], cores[slot], end, later)
 
-        state.runner.map(play_lane, range(lanes), state.poll)
+        state.runner.map(play_slot, range(slots), state.poll)
 
-    def _play_lane(self, heat: Heat, queue: list[Attempt], cores: int, end: float, later: list[Turn]) -> None:
-        """Give attempts their turns one after another. The best that was left out takes the time of one that ends."""
+    def _play_slot(
+        self, bracket: Bracket, queue: list[TrialRecord], cores: int, end: float, later: list[TimeSlice]
+    ) -> None:
+        """Train trials one after another. The best that was left out takes the time of one that ends."""
         state = self.state
         while queue and not state.is_stopping:
-            attempt = queue.pop(0)
+            trial = queue.pop(0)
             sharing = 1 if state.has_fixed_steps else len(queue) + 1
-            self._play_turn(heat, attempt, cores, state.now + (end - state.now) / sharing, later)
+            self._play_slice(bracket, trial, cores, state.now + (end - state.now) / sharing, later)
             with state.lock:
                 if not state.runner.stopping.is_set():
-                    heat.waiting.remove(attempt.number)
-                if not queue and end - state.now > schedule.MIN_TURN_SECONDS:
-                    queue += self._take_substitute(heat)
+                    bracket.waiting.remove(trial.number)
+                if not queue and end - state.now > schedule.MIN_SLICE_SECONDS:
+                    queue += self._take_substitute(bracket)
                 state.save()
 
-    def _take_substitute(self, heat: Heat) -> list[Attempt]:
-        others = self.ledger.get_attempts([number for number in heat.members if number not in heat.entrants])
-        chosen = standings.choose_entrants(others, 1)
-        heat.entrants += [attempt.number for attempt in chosen]
-        heat.waiting += [attempt.number for attempt in chosen]
+    def _take_substitute(self, bracket: Bracket) -> list[TrialRecord]:
+        others = self.ledger.get_trials([number for number in bracket.numbers if number not in bracket.survivors])
+        chosen = standings.choose_survivors(others, 1)
+        bracket.survivors += [trial.number for trial in chosen]
+        bracket.waiting += [trial.number for trial in chosen]
         return chosen
 
-    def _play_turn(self, heat: Heat, attempt: Attempt, cores: int, end: float, later: list[Turn]) -> None:
-        """Train an attempt until `end`, and validate it at intervals and then. A failure ends only this attempt."""
+    def _play_slice(self, bracket: Bracket, trial: TrialRecord, cores: int, end: float, later: list[TimeSlice]) -> None:
+        """Train a trial until `end`, and validate it at intervals and then. A failure ends only this trial."""
         state = self.state
-        heat_seconds = (heat.end or state.end_of_training) - heat.begin
-        interval = max(VALIDATION_INTERVAL_SECONDS, VALIDATION_INTERVAL_FRACTION * heat_seconds)
+        bracket_seconds = (bracket.end or state.end_of_training) - bracket.begin
+        interval = max(VALIDATION_INTERVAL_SECONDS, VALIDATION_INTERVAL_FRACTION * bracket_seconds)
         is_first = True
-        while not (attempt.done or state.is_stopping):
-            validation = attempt.validation_seconds or self._estimate_validation_seconds()
+        while not (trial.done or state.is_stopping):
+            validation = trial.validation_seconds or self._estimate_validation_seconds()
             left = end - state.now
             least = 0.0 if is_first else MIN_TRAINING_SECONDS + self.ledger.overhead
             if left - validation < least and (self.ledger.best or not is_first):
@@ -223,24 +230,24 @@ class Race:
             is_first = False
             parts = max(1, math.ceil(left / interval))
             seconds = max(left / parts - validation, left / parts / 2, self.ledger.overhead)
-            turns = [Turn(cores, seconds)] * parts
-            turns += [Turn(each.cores, max(0.0, each.seconds - validation)) for each in later]
+            slices = [TimeSlice(cores, seconds)] * parts
+            slices += [TimeSlice(each.cores, max(0.0, each.seconds - validation)) for each in later]
             try:
-                result = self.trainer.train(attempt, cores, state.now + seconds, turns)
+                result = self.trainer.train(trial, cores, state.now + seconds, slices)
             except ChangeRefused:
                 raise
             except (ConfigError, RunFailed) as error:
-                self._note_failure(attempt, error)
+                self._note_failure(trial, error)
                 return
-            self.referee.validate(attempt, result)
+            self.referee.validate(trial, result)
 
     def _estimate_validation_seconds(self) -> float:
         assert self.ledger.validation is not None
         return (self.ledger.validation.seconds - START_SECONDS) / SLOWNESS
 
-    def _note_failure(self, attempt: Attempt, error: SlipstreamError) -> None:
+    def _note_failure(self, trial: TrialRecord, error: SlipstreamError) -> None:
         with self.state.lock:
             self.first_error = self.first_error or error
-            attempt.done = True
-            attempt.failure = str(error).splitlines()[0]
-            self.state.say(f"{attempt}, has failed: {attempt.failure}")
+            trial.done = True
+            trial.failure = str(error).splitlines()[0]
+            self.state.say(f"{trial}, has failed: {trial.failure}")

@@ -1,4 +1,4 @@
-"""The last round of a heat with continuous actions: the evolution strategy refines the policies of the finalists.
+"""The last round of a bracket with continuous actions: the evolution strategy refines the surviving policies.
 
 A policy gradient optimizes a noisy policy for a discounted return. The search adds a small correction to the frozen
 network, and ranks it by the true return of the deterministic policy.
@@ -16,7 +16,7 @@ from slipstream.config.portfolio import POLICY_GRADIENT, SEARCH, TABLES, classif
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.training.race import schedule, standings
-from slipstream.training.race.ledger import Attempt, Heat
+from slipstream.training.race.ledger import Bracket, TrialRecord
 from slipstream.training.race.state import BudgetState
 
 ALGORITHM = "cmaes"
@@ -24,61 +24,61 @@ REFINED_LEARNERS = (POLICY_GRADIENT.name, TABLES.name)
 MIN_EPISODES = 500  # of one refinement, which are about 20 generations with their tests
 
 
-def is_worth_a_round(state: BudgetState, candidates: dict[str, Json], heat_seconds: float) -> bool:
-    """Tell whether a heat is to end with refinements. They gain nothing with discrete actions."""
+def is_worth_a_round(state: BudgetState, candidates: dict[str, Json], bracket_seconds: float) -> bool:
+    """Tell whether a bracket is to end with refinements. They gain nothing with discrete actions."""
     plan = state.plan
     ledger = state.ledger
     if not any(options.get("algorithm") == ALGORITHM for options in candidates.values()):
         return False
     if plan.run.cluster or plan.facts is None or plan.facts.actions != "gaussian" or not ledger.episode_steps:
         return False
-    steps = schedule.FRACTIONS_WITH_REFINEMENT[-1] * heat_seconds / ledger.step_seconds
+    steps = schedule.FRACTIONS_WITH_REFINEMENT[-1] * bracket_seconds / ledger.step_seconds
     return classify_learner(plan.run).name in REFINED_LEARNERS and steps >= MIN_EPISODES * ledger.episode_steps
 
 
-def choose_entrants(state: BudgetState, heat: Heat) -> list[Attempt]:
-    """Replace each finalist by its refinement, if it can have one. Spare places refine the best with other seeds."""
+def choose_survivors(state: BudgetState, bracket: Bracket) -> list[TrialRecord]:
+    """Replace each survivor by its refinement, if it can have one. Spare places refine the best with other seeds."""
     ledger = state.ledger
-    places = heat.sizes[-1]
-    finalists = standings.choose_finalists(ledger.get_attempts(heat.entrants), heat.sizes[-2])[:places]
-    chosen = [_add_refinement(state, heat, each) or each for each in finalists]
-    ranked = standings.rank_attempts(ledger.get_attempts(heat.members))
+    places = bracket.sizes[-1]
+    last_survivors = standings.choose_last_survivors(ledger.get_trials(bracket.survivors), bracket.sizes[-2])[:places]
+    chosen = [_add_refinement(state, bracket, each) or each for each in last_survivors]
+    ranked = standings.rank_trials(ledger.get_trials(bracket.numbers))
     best = next((each for each in ranked if _can_be_refined(each)), None)
-    while best and len(chosen) < places and (further := _add_refinement(state, heat, best)):
+    while best and len(chosen) < places and (further := _add_refinement(state, bracket, best)):
         chosen.append(further)
     return chosen
 
 
-def add_start(state: BudgetState, attempt: Attempt) -> tuple[Plan, Json]:
-    """Return the plan and the options from which an attempt is resolved; those of a refinement name its start.
+def add_start(state: BudgetState, trial: TrialRecord) -> tuple[Plan, Json]:
+    """Return the plan and the options from which a trial is resolved; those of a refinement name its start.
 
     Raises:
         ConfigError: the start cannot be read.
     """
     plan = state.plan
-    if not attempt.parent:
-        return plan, attempt.options
-    options = attempt.options | {"init": str(state.locate_start(attempt.number).absolute())}
+    if not trial.parent:
+        return plan, trial.options
+    options = trial.options | {"init": str(state.locate_start(trial.number).absolute())}
     inherited = inherit_options(source.read(options["init"]), plan.request.stated | options)
     return replace(plan, request=replace(plan.request, inherited=inherited)), options
 
 
-def _can_be_refined(attempt: Attempt) -> bool:
-    return attempt.learner in REFINED_LEARNERS and attempt.score is not None
+def _can_be_refined(trial: TrialRecord) -> bool:
+    return trial.learner in REFINED_LEARNERS and trial.score is not None
 
 
-def _add_refinement(state: BudgetState, heat: Heat, parent: Attempt) -> Attempt | None:
-    """Store the parent's best policy, as the parent may go on in a later heat, and add an attempt that starts there."""
+def _add_refinement(state: BudgetState, bracket: Bracket, parent: TrialRecord) -> TrialRecord | None:
+    """Store the parent's best policy, as the parent may go on in a later bracket, and add a trial that starts there."""
     if not _can_be_refined(parent):
         return None
     ledger = state.ledger
-    number = len(ledger.attempts) + 1
-    is_champion = parent.number == ledger.best and ledger.champion.is_delivered
-    place = state.directory if is_champion else state.locate(parent.number)
+    number = len(ledger.trials) + 1
+    is_best_checkpoint = parent.number == ledger.best and ledger.best_checkpoint.is_delivered
+    place = state.directory if is_best_checkpoint else state.locate(parent.number)
     with suppress(ConfigError, OSError):  # the parent goes on instead, and reports a full disk
         source.read(str(place)).write(state.locate_start(number))
-        count = 1 + sum(each.parent == parent.number for each in ledger.attempts)
-        attempt = Attempt(
+        count = 1 + sum(each.parent == parent.number for each in ledger.trials)
+        trial = TrialRecord(
             number,
             f"{parent.name}, refinement {count}",
             {"algorithm": ALGORITHM, "seed": state.derive_seed(number)},
@@ -88,7 +88,7 @@ def _add_refinement(state: BudgetState, heat: Heat, parent: Attempt) -> Attempt 
             core_seconds=parent.core_seconds,
             parent=parent.number,
         )
-        ledger.attempts.append(attempt)
-        heat.members.append(number)
-        return attempt
+        ledger.trials.append(trial)
+        bracket.numbers.append(number)
+        return trial
     return None

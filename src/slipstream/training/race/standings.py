@@ -1,4 +1,4 @@
-"""Ranks attempts by their validation returns, and decides which go on and which is the champion."""
+"""Ranks trials by their validation returns, decides which go on and which checkpoint is best, and tabulates them."""
 
 from __future__ import annotations
 
@@ -7,22 +7,25 @@ from statistics import fmean
 
 from slipstream.evaluation.comparison import ROUNDING
 from slipstream.evaluation.estimate import Rate, fails_more_often
-from slipstream.training.race.ledger import Attempt, Returns
+from slipstream.training.race.ledger import Bracket, Ledger, Returns, TrialRecord
+from slipstream.watch.digits import format_figure
 from slipstream.watch.intervals import Interval, estimate_margin
+from slipstream.watch.terminal import format_duration
 
 ASSUMED_MARGIN = 0.25  # of a score from too few episodes for an interval
-CHAMPION_MARGIN = 0.25  # of the 95 % margin, so about half a standard error
+BEST_CHECKPOINT_MARGIN = 0.25  # of the 95 % margin, so about half a standard error
+MAX_ROWS = 12
 
 
-def score_attempt(attempt: Attempt, episodes: int) -> None:
-    """Set an attempt's figures from its first so many validation episodes."""
-    returns = attempt.returns[:episodes]
+def score_trial(trial: TrialRecord, episodes: int) -> None:
+    """Set a trial's figures from its first so many validation episodes."""
+    returns = trial.returns[:episodes]
     completed = [value for value in returns if value is not None]
-    attempt.episodes = len(returns)
-    attempt.failed_episodes = len(returns) - len(completed)
-    attempt.score = fmean(completed) if completed else None
+    trial.episodes = len(returns)
+    trial.failed_episodes = len(returns) - len(completed)
+    trial.score = fmean(completed) if completed else None
     margin = estimate_margin(completed)
-    attempt.margin = margin if math.isfinite(margin) else ASSUMED_MARGIN * abs(attempt.score or 0)
+    trial.margin = margin if math.isfinite(margin) else ASSUMED_MARGIN * abs(trial.score or 0)
 
 
 def subtract_returns(first: Returns, second: Returns) -> Interval | None:
@@ -44,67 +47,67 @@ def is_clearly_better(first: Returns, second: Returns) -> bool:
     return difference is not None and difference.low > 0
 
 
-def compare_burdens(challenger: list[str], champion: list[str]) -> int:
-    """Return 1 if the challenger has a burden that the champion lacks, else -1 if it has fewer, and else 0."""
-    if set(challenger) - set(champion):
+def compare_burdens(challenger: list[str], best_checkpoint: list[str]) -> int:
+    """Return 1 if the challenger has a burden that the best checkpoint lacks, else -1 if it has fewer, and else 0."""
+    if set(challenger) - set(best_checkpoint):
         return 1
-    return -1 if len(challenger) < len(champion) else 0
+    return -1 if len(challenger) < len(best_checkpoint) else 0
 
 
-def beats_champion(challenger: Returns, champion: Returns, is_preferred: bool, burden: int = 0) -> bool:
+def beats_best_checkpoint(challenger: Returns, best_checkpoint: Returns, is_preferred: bool, burden: int = 0) -> bool:
     """Test a challenger in pairs; fewer failed episodes count before a higher return.
 
-    A champion's score is flattered by its selection, so a challenger that `is_preferred` for its longer training wins
+    The best score is flattered by its selection, so a challenger that `is_preferred` for its longer training wins
     a close test. Any other loses it. `burden` is that of `compare_burdens`: the plainer policy wins unless the other is
     clearly better.
     """
-    if not (challenger and champion):
-        return bool(challenger) or (is_preferred and not champion)
-    difference = subtract_returns(challenger, champion)
-    if difference is None or None in challenger or None in champion:
+    if not (challenger and best_checkpoint):
+        return bool(challenger) or (is_preferred and not best_checkpoint)
+    difference = subtract_returns(challenger, best_checkpoint)
+    if difference is None or None in challenger or None in best_checkpoint:
         own = _count_failures(challenger)
-        other = _count_failures(champion)
+        other = _count_failures(best_checkpoint)
         if difference is None or fails_more_often(own, other) or fails_more_often(other, own):
             return own.fraction < other.fraction
     if burden:
         return difference.low > 0 if burden > 0 else difference.high >= 0
     if is_preferred:
-        return difference.mean >= -CHAMPION_MARGIN * difference.margin
-    return difference.mean > CHAMPION_MARGIN * difference.margin
+        return difference.mean >= -BEST_CHECKPOINT_MARGIN * difference.margin
+    return difference.mean > BEST_CHECKPOINT_MARGIN * difference.margin
 
 
-def rank_attempts(attempts: list[Attempt]) -> list[Attempt]:
-    """Sort attempts, the best first. Equal scores keep the order of the portfolio."""
-    counted = [each for each in attempts if each.episodes] if any(each.failed_episodes for each in attempts) else []
+def rank_trials(trials: list[TrialRecord]) -> list[TrialRecord]:
+    """Sort trials, the best first. Equal scores keep the order of the portfolio."""
+    counted = [each for each in trials if each.episodes] if any(each.failed_episodes for each in trials) else []
     rates = {each.number: Rate.from_count(each.failed_episodes, each.episodes) for each in counted}
     lowest = min(rates.values(), key=lambda rate: rate.fraction, default=None)
 
-    def get_key(attempt: Attempt) -> tuple[bool, float, float, int]:
-        rate = rates.get(attempt.number)
+    def get_key(trial: TrialRecord) -> tuple[bool, float, float, int]:
+        rate = rates.get(trial.number)
         failures = rate.fraction if rate and lowest and fails_more_often(rate, lowest) else 0.0
-        return attempt.score is None, failures, -float(f"{attempt.score or 0:.6g}"), attempt.number
+        return trial.score is None, failures, -float(f"{trial.score or 0:.6g}"), trial.number
 
-    return sorted(attempts, key=get_key)
+    return sorted(trials, key=get_key)
 
 
-def is_outclassed(attempt: Attempt, by: Attempt) -> bool:
-    """Tell whether an attempt would be clearly worse even after gaining once more what its last turn has gained."""
-    gap = subtract_returns(by.returns, attempt.returns)
+def is_outclassed(trial: TrialRecord, by: TrialRecord) -> bool:
+    """Tell whether a trial would be clearly worse even after gaining once more what its last time slice has gained."""
+    gap = subtract_returns(by.returns, trial.returns)
     if gap is None:
-        return attempt.score is None and by.score is not None
-    if len(attempt.history) < 2:
+        return trial.score is None and by.score is not None
+    if len(trial.history) < 2:
         return False
-    gain = attempt.history[-1][1] - attempt.history[-2][1]
+    gain = trial.history[-1][1] - trial.history[-2][1]
     return gap.low > max(0.0, gain)
 
 
-def choose_entrants(members: list[Attempt], places: int, is_early: bool = False) -> list[Attempt]:
+def choose_survivors(trials: list[TrialRecord], places: int, is_early: bool = False) -> list[TrialRecord]:
     """Choose the best for a round. Another kind of learner gets the last place, later unless it is clearly worse."""
-    ranked = rank_attempts([attempt for attempt in members if not attempt.done])
+    ranked = rank_trials([trial for trial in trials if not trial.done])
     chosen = ranked[:places]
-    if len(chosen) < 2 or len({attempt.learner for attempt in chosen}) > 1:
+    if len(chosen) < 2 or len({trial.learner for trial in chosen}) > 1:
         return chosen
-    other = next((attempt for attempt in ranked if attempt.learner != chosen[0].learner), None)
+    other = next((trial for trial in ranked if trial.learner != chosen[0].learner), None)
     if other is None or other.score is None:
         return chosen
     if is_early or not is_clearly_better(chosen[-1].returns, other.returns):
@@ -112,11 +115,37 @@ def choose_entrants(members: list[Attempt], places: int, is_early: bool = False)
     return chosen
 
 
-def choose_finalists(entrants: list[Attempt], places: int) -> list[Attempt]:
-    """Choose the best for the last round, and those other entrants that the leader has not outclassed."""
-    ranked = rank_attempts([attempt for attempt in entrants if not attempt.done])
+def choose_last_survivors(survivors: list[TrialRecord], places: int) -> list[TrialRecord]:
+    """Choose the best for the last round, and those other survivors that the leader has not outclassed."""
+    ranked = rank_trials([trial for trial in survivors if not trial.done])
     return ranked[:places] + [each for each in ranked[places:] if not is_outclassed(each, ranked[0])]
 
 
 def _count_failures(returns: Returns) -> Rate:
     return Rate.from_count(returns.count(None), len(returns))
+
+
+def format_standings(ledger: Ledger, bracket: Bracket) -> str:
+    """Tabulate the last score of each round in which a trial has had a time slice."""
+    trials = sorted(rank_trials(ledger.get_trials(bracket.numbers)), key=lambda each: each.number != ledger.best)
+    rows = [["validation return at", *map(format_duration, bracket.round_ends)]]
+    for trial in trials[:MAX_ROWS]:
+        mark = "*" if trial.number == ledger.best else " "
+        rows.append([f"{mark}{trial.number:>2} {trial.name}", *_list_cells(trial, bracket)])
+    for name, score in ledger.rules.items():
+        rows.append([f"    {name}", *[format_figure(score)] * len(bracket.round_ends)])
+    first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
+    lines = ["  ".join([name.ljust(first), *map(str.rjust, cells, widths)]).rstrip() for name, *cells in rows]
+    if len(trials) > MAX_ROWS:
+        lines.append(f"    and {len(trials) - MAX_ROWS} more")
+    return "\n".join(lines)
+
+
+def _list_cells(trial: TrialRecord, bracket: Bracket) -> list[str]:
+    cells = []
+    for begin, end in zip([bracket.begin, *bracket.round_ends], bracket.round_ends, strict=False):
+        scores = [score for seconds, score in trial.history if begin < seconds <= end]
+        cells.append(format_figure(scores[-1]) if scores else "")
+    if trial.failure and "" in cells:
+        cells[cells.index("")] = "failed"
+    return cells

@@ -1,24 +1,33 @@
-"""What all parts of a running time budget share: its inputs, its ledger, its clock and its runner of trials."""
+"""What all parts of a running time budget share: its inputs, its ledger, its clock, its runner and its cores."""
 
 from __future__ import annotations
 
 import threading
 import time
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
-from slipstream.config.plan import Plan
-from slipstream.config.run import UserObjects
+from slipstream.config.completion import complete_run
+from slipstream.config.memory import USABLE_FRACTION, estimate_mib
+from slipstream.config.plan import OptionSource, Origin, Plan, list_values
+from slipstream.config.resolver import LAYOUT_OPTIONS, resolve_again
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
+from slipstream.envs import registry
+from slipstream.examination.precision import decide_precision
 from slipstream.store import checkpoint
 from slipstream.training.race.ledger import Ledger
+from slipstream.training.trials import on_cluster
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.watch import terminal
 
 LEDGER_SECONDS, LEDGER_FRACTION = 1.0, 0.001  # of the budget; so much of its time a kill may leave uncounted
 PROGRESS_SECONDS, PROGRESS_FRACTION = 15.0, 0.01
-MAX_SHOWN_ATTEMPTS = 4
+MAX_SHOWN_TRIALS = 4
 SEED_STRIDE = 1_000  # so that budgets with neighbouring seeds share none
-EXPECTED_WARNINGS = ("open episodes restart", "derived for a budget of")  # of a run that is continued in turns
+EXPECTED_WARNINGS = ("open episodes restart", "derived for a budget of")  # of a run that is continued in time slices
+SCALING_EXPONENT = 0.85  # speed ~ cores ** this, until it is measured
 
 
 class BudgetState:
@@ -26,8 +35,8 @@ class BudgetState:
 
     Attributes:
         end_of_training: the rest of the budget is the verdict's.
-        lock: guards the champion and the standings.
-        progress: a few words on each running attempt, by its number.
+        lock: guards the best checkpoint and the standings.
+        progress: a few words on each running trial, by its number.
     """
 
     def __init__(self, plan: Plan, objects: UserObjects, directory: Path, ledger: Ledger, show: str) -> None:
@@ -50,7 +59,7 @@ class BudgetState:
 
     @property
     def has_fixed_steps(self) -> bool:
-        """Whether the user has given the steps of each attempt."""
+        """Whether the user has given the steps of each trial."""
         return "total_steps" in self.plan.request.stated
 
     @property
@@ -59,7 +68,7 @@ class BudgetState:
         return self.ledger.is_satisfied or self.runner.stopping.is_set()
 
     def locate(self, number: int) -> Path:
-        """Return the directory of an attempt."""
+        """Return the directory of a trial."""
         return self.directory / "attempts" / str(number)
 
     def locate_start(self, number: int) -> Path:
@@ -67,25 +76,25 @@ class BudgetState:
         return self.directory / "attempts" / f"start-of-{number}.safetensors"
 
     def derive_seed(self, number: int) -> int:
-        """Derive the seed of an attempt that is not to repeat another."""
+        """Derive the seed of a trial that is not to repeat another."""
         return self.plan.run.seed + SEED_STRIDE * number
 
     def save(self) -> None:
         """Write the ledger."""
         self.ledger.used = self.now
-        with self.lock, suppress(OSError):  # the attempts report a full disk
+        with self.lock, suppress(OSError):  # the trials report a full disk
             self.ledger.write(self.directory)
 
     def poll(self) -> None:
-        """Keep the stored time current, and show the running attempts now and then."""
+        """Keep the stored time current, and show the running trials now and then."""
         budget = self.ledger.seconds
         if self.now > self.ledger.used + max(LEDGER_SECONDS, LEDGER_FRACTION * budget):
             self.save()
         if self.now > self.next_progress and (running := sorted(self.progress.copy().items())):
             self.next_progress = self.now + max(PROGRESS_SECONDS, PROGRESS_FRACTION * budget)
-            states = "; ".join(f"attempt {number} has {text}" for number, text in running[:MAX_SHOWN_ATTEMPTS])
-            if len(running) > MAX_SHOWN_ATTEMPTS:
-                states += f"; {len(running) - MAX_SHOWN_ATTEMPTS} more are running"
+            states = "; ".join(f"trial {number} has {text}" for number, text in running[:MAX_SHOWN_TRIALS])
+            if len(running) > MAX_SHOWN_TRIALS:
+                states += f"; {len(running) - MAX_SHOWN_TRIALS} more are running"
             self.say(states)
 
     def say(self, text: str) -> None:
@@ -93,12 +102,62 @@ class BudgetState:
         with self.lock:
             self.view.say(f"{terminal.format_duration(self.now):>7}  {text}")
 
-    def _warn(self, trial: str, text: str) -> None:
+    def _warn(self, name: str, text: str) -> None:
         # Alarms are to be expected of candidates that do not suit.
         if text.startswith("warning") and not any(expected in text for expected in EXPECTED_WARNINGS):
             self.view.warn(text)
 
     def _request_checkpoints(self) -> None:
-        for attempt in self.ledger.attempts:
+        for trial in self.ledger.trials:
             with suppress(OSError):
-                checkpoint.ask(self.locate(attempt.number))
+                checkpoint.ask(self.locate(trial.number))
+
+
+def count_slots(state: BudgetState) -> int:
+    """Count the trials that can run at the same time without opening more simulators than one would."""
+    plan = state.plan
+    scarce = plan.run.waits or registry.takes_index(state.objects.env or plan.run.env)
+    if scarce or plan.run.backend == "thread" or plan.run.device != "cpu" or (plan.facts and plan.facts.conflict):
+        return 1
+    chosen = "workers" in plan.request.stated or plan.request.base is not None
+    slots = plan.machine.cores // (plan.run.worker_count if chosen else 1)
+    if plan.facts is not None and not plan.run.cluster:
+        each = estimate_mib(resolve_again(plan, cores=1).run, plan.facts)
+        slots = int(min(slots, USABLE_FRACTION * plan.machine.free_mib / each))
+    return max(1, slots)
+
+
+def count_node_cores(plan: Plan) -> int:
+    """Count the most cores of one trial in a race, which does not span the nodes of a cluster."""
+    return on_cluster.measure_capacity(plan.run.cluster, "cpu")[1] if plan.run.cluster else plan.machine.cores
+
+
+def uses_node(state: BudgetState, cores: int) -> bool:
+    """Tell whether a trial with so many cores is a whole run on one node of a cluster."""
+    plan = state.plan
+    return bool(plan.run.cluster) and (state.ledger.is_race or cores < plan.machine.cores)
+
+
+def resolve_trial(state: BudgetState, options: Json, cores: int, plan: Plan | None = None) -> Plan:
+    """Make the plan of a trial from `plan`, by default the budget's."""
+    plan = plan or state.plan
+    if uses_node(state, cores):
+        options = options | {"cluster": ""}
+    if cores < plan.machine.cores:
+        plan = replace(plan, machine=replace(plan.machine, free_mib=plan.machine.free_mib / state.ledger.slots))
+    plan = decide_precision(resolve_again(plan, options, cores), state.objects, None)
+    chosen = options.keys() - state.plan.request.stated.keys()
+    origins = plan.origins | dict.fromkeys(chosen, Origin(OptionSource.DERIVED, "for a trial of the time budget"))
+    return replace(plan, run=complete_run(replace(plan.run, time_budget=0.0)), origins=origins)
+
+
+def list_layout(run: Run) -> Json:
+    """List the options that divide a run's batch among its processes."""
+    values = list_values(run)
+    return {name: values[name] for name in values if name in LAYOUT_OPTIONS or name.startswith("split.")}
+
+
+def scale_speed(speed: float, measured_cores: int, cores: int, useful_cores: int) -> float:
+    """Estimate the steps/s on another number of cores."""
+    most = max(1, useful_cores)
+    return float(speed * (min(cores, most) / min(measured_cores, most)) ** SCALING_EXPONENT)

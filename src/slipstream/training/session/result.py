@@ -22,7 +22,7 @@ class Result:
 
     Attributes:
         directory: the run directory.
-        steps: environment steps so far, also those before a resume; of a time budget, those of all attempts.
+        steps: environment steps so far, also those before a resume; of a time budget, those of all trials.
         updates: optimizer steps so far.
         episodes: finished training episodes.
         mean_return: the mean over the last `target_window` training episodes; NaN if none has ended.

@@ -9,8 +9,10 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from slipstream.assembly.user_objects import write_user_objects
+from slipstream.config.files import save_config
 from slipstream.config.registry import shorten_name
-from slipstream.config.run import Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
 from slipstream.errors import ConfigError, quote_shell_word
 
@@ -62,3 +64,10 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
         except OSError as e:
             raise ConfigError(f"run: cannot make {path}: {e.strerror}") from None
     raise ConfigError(f"run: no free name like {base}")
+
+
+def store_inputs(directory: Path, run: Run, objects: UserObjects) -> None:
+    """Write what a run is resumed from besides its checkpoints: its options, and the user's objects."""
+    directory.mkdir(parents=True, exist_ok=True)
+    save_config(run, directory / "config.yaml")
+    write_user_objects(directory, objects, run)

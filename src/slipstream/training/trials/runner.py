@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -74,6 +75,10 @@ class TrialRunner:
         if self.signals:
             raise Interrupted.by(self.signals[0], "")
         return [outcome for future in futures for outcome in future.result()]
+
+    def call(self, work: Callable[[], None], on_poll: Callable[[], None] = lambda: None) -> None:
+        """Call one function in a thread of the runner, while this thread attends to signals; raises as `map`."""
+        self.map(operator.call, [work], on_poll)
 
     def train(self, trial: Trial, cluster: bool = False, gpus: float = 0.0) -> Result:
         """Train a trial here, or on a node of the Ray cluster with this fraction of a GPU.

@@ -6,9 +6,7 @@ import math
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from slipstream.assembly.user_objects import write_user_objects
 from slipstream.config.completion import complete_run
-from slipstream.config.files import save_config
 from slipstream.config.plan import Plan
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
@@ -17,7 +15,7 @@ from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks, StopRule
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
-from slipstream.training.session.run_directory import discard
+from slipstream.training.session.run_directory import discard, store_inputs
 
 
 @dataclass(frozen=True)
@@ -60,9 +58,7 @@ class Trial:
         if not checkpoint.list_checkpoints(self.directory):
             run = complete_run(self.run)
             discard(self.directory, made=False)  # what a kill before the first checkpoint has left
-            self.directory.mkdir(parents=True, exist_ok=True)
-            save_config(run, self.directory / "config.yaml")
-            write_user_objects(self.directory, self.objects, run)
+            store_inputs(self.directory, run, self.objects)
             return segments.start(run, replace(self.objects), self.directory, self.plan).run()
         copied = not (self.directory / "metrics.jsonl").exists()
         segments.resume(self.directory, replace(self.objects), self.changes | {"total_steps": self.run.total_steps})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -42,7 +43,7 @@ def make(
     scene, rest = scenes.load(env, kwargs, revised)
     chosen = parse_options(scene, rest, scenes.list_scenario_options(env), revised)
     if Simulation.is_taken():
-        return Elsewhere(env, seeds, kwargs, failures, seen, former_signals, outputs, all_controllers)
+        return Elsewhere(partial(make, env, seeds, kwargs, failures, seen, former_signals, outputs, all_controllers))
     simulation = Simulation(scene, chosen, outputs)
     try:
         kind: AgentKind

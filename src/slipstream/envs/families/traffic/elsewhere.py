@@ -5,21 +5,17 @@ Thread workers need this, and so does `slipstream replay`, which executes all wo
 
 from __future__ import annotations
 
-import os
-import pickle
-import subprocess
-import sys
 from collections.abc import Callable
-from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from slipstream.config.values import Json
 from slipstream.envs.families.multi_agent.rows import Agents, Episode
+from slipstream.envs.remote import Remote
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Array, Saved, Step
 
 LIVE = ("present", "waits", "ended", "totals", "ages", "seeds", "success", "figures")  # read between steps
-CLOSE_SECONDS = 2.0  # seconds for the process to complete its outputs
 FORM = (
     *LIVE, "copies", "agents", "names", "ids", "place", "parts", "network", "shape", "dtype", "head", "view",
     "encoders", "decoders", "fixed", "masked", "mask", "obs", "max_restarts", "restarts", "seen",
@@ -30,27 +26,14 @@ FORM = (
 class Elsewhere(Agents):
     """A proxy for the traffic environment in a subprocess, which ends with this object or this process."""
 
-    def __init__(self, *made_of: object) -> None:
-        """`made_of`: the arguments of `traffic.make`."""
-        self.process = subprocess.Popen(
-            [sys.executable, "-m", "slipstream.envs.families.traffic"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(p for p in sys.path if p)},
-        )
+    def __init__(self, make: Callable[[], Agents]) -> None:
+        self.remote = Remote(make)
         self.envs = [self]
-        self.ask("make", *made_of)
+        self.ask("")
 
     def ask(self, name: str, *arguments: object) -> Any:
         """Call a method in the simulation's process, and return its result or raise its exception."""
-        assert self.process.stdin is not None
-        assert self.process.stdout is not None
-        try:
-            pickle.dump((name, arguments), self.process.stdin)
-            self.process.stdin.flush()
-            result, error, state = pickle.load(self.process.stdout)
-        except (OSError, EOFError) as e:
-            raise RunFailed(f"the process that simulates has ended ({self.process.poll()})") from e
+        result, error, state = self.remote.call(partial(_answer, name, arguments))
         self.__dict__.update(state)
         if error is not None:
             raise error
@@ -94,42 +77,20 @@ class Elsewhere(Agents):
 
     def close(self) -> None:
         """End the process."""
-        for pipe in (self.process.stdin, self.process.stdout):
-            with suppress(OSError):
-                pipe.close()  # type: ignore[union-attr]
-        with suppress(subprocess.TimeoutExpired):
-            self.process.wait(CLOSE_SECONDS)
-        self.process.terminate()
-        self.process.wait()
+        self.remote.close()
 
     def __del__(self) -> None:
         """As `close`, where nobody has."""
-        if getattr(self, "process", None) is not None and self.process.poll() is None:
+        if "remote" in vars(self):
             self.close()
 
 
-def serve(make: Callable[..., Agents]) -> None:
-    """Answer the questions of standard input until it ends. SUMO's own messages go to standard error."""
-    answers, questions = os.fdopen(os.dup(1), "wb"), sys.stdin.buffer
-    os.dup2(2, 1)
-    rows: Any = None
-    while True:
-        try:
-            name, arguments = pickle.load(questions)
-        except EOFError:
-            if rows is not None:
-                rows.close()
-            return
-        result, error = None, None
-        try:
-            if name == "make":
-                rows = make(*arguments)
-            elif name == "render":
-                result = rows.simulation.render()
-            else:
-                result = getattr(rows, name)(*arguments)
-        except Exception as e:
-            error = e if isinstance(e, ConfigError | RunFailed | ValueError) else RunFailed(f"{type(e).__name__}: {e}")
-        state = {} if rows is None else {key: getattr(rows, key) for key in (FORM if name == "make" else LIVE)}
-        pickle.dump((result, error, state), answers)
-        answers.flush()
+def _answer(name: str, arguments: tuple[object, ...], rows: Any) -> tuple[object, Exception | None, Json]:
+    """Call a method in the simulation's process, which outlives its exception. Without a name, describe the batch."""
+    result, error = None, None
+    try:
+        if name:
+            result = getattr(rows.simulation if name == "render" else rows, name)(*arguments)
+    except Exception as e:
+        error = e if isinstance(e, ConfigError | RunFailed | ValueError) else RunFailed(f"{type(e).__name__}: {e}")
+    return result, error, {key: getattr(rows, key) for key in (LIVE if name else FORM)}

@@ -57,10 +57,10 @@ class Hooks(Feature):
             line += f" in the first {self.run.cloning_steps:,} steps"
         return line
 
-    def share_among_attempts(self, plan: Plan) -> Plan:
+    def share_among_trials(self, plan: Plan) -> Plan:
         return shared_clone.share_clone(plan)
 
-    def prepare_attempts(self, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> None:
+    def prepare_trials(self, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> None:
         shared_clone.provide_clone(self.run, objects, directory, should_stop)
 
     def list_services(self) -> Sequence[type]:

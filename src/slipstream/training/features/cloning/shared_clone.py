@@ -1,4 +1,4 @@
-"""The attempts of a time budget start from one clone, so they all have its algorithm and network."""
+"""The trials of a time budget start from one clone, so they all have its algorithm and network."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def share_clone(plan: Plan) -> Plan:
 
 
 def provide_clone(run: Run, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> None:
-    """Put the clone's files into `objects`: those that an earlier attempt has delivered, or new ones."""
+    """Put the clone's files into `objects`: those that an earlier trial has delivered, or new ones."""
     if all((directory / name).exists() for name in FILES):
         objects.clone = {name: (directory / name).read_bytes() for name in FILES}
         return

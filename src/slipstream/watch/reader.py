@@ -1,4 +1,7 @@
-"""`metrics.jsonl` as columns, read incrementally while a run writes it."""
+"""Reads what a run writes while it trains: `metrics.jsonl` as lines or as columns, and its JSON files.
+
+A file may be missing, and its last line may be incomplete.
+"""
 
 from __future__ import annotations
 
@@ -133,7 +136,7 @@ def parse_line(line: bytes) -> Json | None:
     return None
 
 
-def sample(path: Path) -> list[Json]:
+def sample_metrics(path: Path) -> list[Json]:
     """Read evenly spread lines of a metrics file, including the last, without reading all of a long file."""
     lines: list[Json | None] = []
     with suppress(OSError), path.open("rb") as file:
@@ -148,3 +151,18 @@ def sample(path: Path) -> list[Json]:
                 lines.append(parse_line(file.readline()))
             lines += [parse_line(line) for line in file]
     return [line for line in lines if line is not None]
+
+
+def read_json(path: Path) -> Json:
+    """A JSON object, or an empty one where there is none."""
+    with suppress(OSError, ValueError):
+        content = json.loads(path.read_text(encoding="utf-8"))
+        return content if isinstance(content, dict) else {}
+    return {}
+
+
+def read_metrics(directory: Path) -> list[Json]:
+    """Read the intact lines of a run's metrics."""
+    with suppress(OSError), (directory / "metrics.jsonl").open("rb") as file:
+        return [metrics for metrics in map(parse_line, file) if metrics is not None]
+    return []

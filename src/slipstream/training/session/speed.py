@@ -1,9 +1,8 @@
-"""Short trainings that measure a number of workers, for `--workers auto` and `slipstream tune-workers`."""
+"""Short trainings that measure speed: for `--workers auto`, `slipstream tune-workers` and the pilot run of a race."""
 
 from __future__ import annotations
 
 import dataclasses
-import json
 import tempfile
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -13,6 +12,7 @@ from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.training.session.result import Result
+from slipstream.watch.reader import read_metrics
 
 NEAR_BEST_FRACTION = 0.95  # as good as the best: of two such, the smaller is recommended
 DURATION_FACTORS = (1, 3, 9)  # of a trial that shows nothing
@@ -97,19 +97,23 @@ def read_trial(lines: list[Json], workers: int, copies: int, critical_batch: flo
     )
 
 
+def make_disposable(run: Run) -> Run:
+    """Return the options of a run that only measures its speed: it has no target, no evaluations and no outputs."""
+    watch = dataclasses.replace(run.watch, tensorboard=False, wandb="", mlflow="", video_every=0, checkpoint_every=0.0)
+    run = dataclasses.replace(run, record=False, target_return=None, watch=watch)
+    return dataclasses.replace(run, evaluate_every=0, evaluate_target=None, evaluate_patience=0, evaluate_env_kwargs={})
+
+
 def measure_trial(train: Train, run: Run, seconds: float, critical_batch: float) -> SpeedMeasurement | None:
     """Train for some seconds in a temporary directory; return None if the environment is too slow to show anything."""
-    watch = dataclasses.replace(
-        run.watch, every=min(METRICS_SECONDS, seconds / 5), tensorboard=False, wandb="", mlflow="", checkpoint_every=0.0
-    )
+    run = make_disposable(run)
+    watch = dataclasses.replace(run.watch, every=min(METRICS_SECONDS, seconds / 5))
     for factor in DURATION_FACTORS:
         limits = dataclasses.replace(run.limits, max_seconds=factor * seconds + WARM_UP)
-        options = dataclasses.replace(
-            run, target_return=None, total_steps=10**15, record=False, limits=limits, watch=watch
-        )
+        options = dataclasses.replace(run, total_steps=10**15, limits=limits, watch=watch)
         with tempfile.TemporaryDirectory(prefix="slipstream-tune-") as place:
             result = train(options, directory := Path(place) / "run")
-            lines = [json.loads(line) for line in (directory / "metrics.jsonl").read_bytes().splitlines()]
+            lines = read_metrics(directory)
         measured = read_trial(lines, run.worker_count, run.copies, critical_batch)
         if measured is not None and measured.updates_per_second:
             return dataclasses.replace(measured, parameters=result.summary["parameters"])

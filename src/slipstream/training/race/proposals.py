@@ -1,4 +1,4 @@
-"""Chooses the attempts of a heat: leaders that continue, candidates of the portfolio, and variants of both."""
+"""Chooses the trials of a bracket: leaders that continue, candidates of the portfolio, and variants of both."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
-from slipstream.training.race.ledger import Attempt
-from slipstream.training.race.standings import rank_attempts
+from slipstream.training.race.ledger import TrialRecord
+from slipstream.training.race.standings import rank_trials
 from slipstream.training.race.state import BudgetState
 
-VETERAN_FRACTION = 0.25  # of a heat's places; their head start would keep new attempts out of its later rounds
+CONTINUED_FRACTION = 0.25  # of a bracket's places; their head start would keep new trials out of its later rounds
 
 
-class Entrants:
-    """Adds attempts to the ledger."""
+class Proposer:
+    """Adds trials to the ledger."""
 
     def __init__(self, state: BudgetState, candidates: dict[str, Json]) -> None:
         self.state = state
@@ -28,13 +28,13 @@ class Entrants:
         self.skipped: set[str] = set()
         self.runs: dict[str, Run] = {}
 
-    def choose(self, places: int, estimate_steps: Callable[[Attempt], int]) -> list[Attempt]:
-        """Fill the places of a heat. `estimate_steps` says how many steps its winner would get."""
-        chosen = self._list_veterans(places)
-        fresh = (attempt for attempt in self._make_attempts() if self._gets_enough_steps(attempt, estimate_steps))
-        for attempt in islice(fresh, max(0, places - len(chosen))):
-            self.ledger.attempts.append(attempt)
-            chosen.append(attempt)
+    def choose(self, places: int, estimate_steps: Callable[[TrialRecord], int]) -> list[TrialRecord]:
+        """Fill the places of a bracket. `estimate_steps` says how many steps its winner would get."""
+        chosen = self._list_continued_trials(places)
+        fresh = (trial for trial in self._make_trials() if self._gets_enough_steps(trial, estimate_steps))
+        for trial in islice(fresh, max(0, places - len(chosen))):
+            self.ledger.trials.append(trial)
+            chosen.append(trial)
         return chosen
 
     def _resolve(self, options: Json) -> Run:
@@ -44,19 +44,19 @@ class Entrants:
             self.runs[key] = resolve_again(self.state.plan, options, cores=1).run
         return self.runs[key]
 
-    def _list_veterans(self, places: int) -> list[Attempt]:
-        unfinished = [attempt for attempt in self.ledger.attempts if not (attempt.done or attempt.parent)]
+    def _list_continued_trials(self, places: int) -> list[TrialRecord]:
+        unfinished = [trial for trial in self.ledger.trials if not (trial.done or trial.parent)]
         if self.state.has_fixed_steps:
             return unfinished
-        finalists_first = sorted(rank_attempts(unfinished), key=lambda attempt: not attempt.last)
-        return finalists_first[: max(1, int(VETERAN_FRACTION * places))]
+        last_survivors_first = sorted(rank_trials(unfinished), key=lambda trial: not trial.last)
+        return last_survivors_first[: max(1, int(CONTINUED_FRACTION * places))]
 
-    def _make_attempts(self) -> Iterator[Attempt]:
+    def _make_trials(self) -> Iterator[TrialRecord]:
         for name, options in self._list_proposals():
-            if any(attempt.name == name for attempt in self.ledger.attempts):
+            if any(trial.name == name for trial in self.ledger.trials):
                 continue
             with suppress(ConfigError):
-                yield self._make_attempt(name, options)
+                yield self._make_trial(name, options)
 
     def _list_proposals(self) -> Iterator[tuple[str, Json]]:
         """List names and options, the most promising first. The seeds go on without end."""
@@ -72,15 +72,15 @@ class Entrants:
         for parent in parents:
             yield from self._propose_wider_network(parent)
         while parents:
-            known = len(self.ledger.attempts)
+            known = len(self.ledger.trials)
             yield from map(self._propose_other_seed, parents)
-            if len(self.ledger.attempts) == known:
+            if len(self.ledger.trials) == known:
                 return
 
-    def _list_parents(self) -> list[Attempt]:
-        return rank_attempts([attempt for attempt in self.ledger.attempts if not (attempt.failure or attempt.parent)])
+    def _list_parents(self) -> list[TrialRecord]:
+        return rank_trials([trial for trial in self.ledger.trials if not (trial.failure or trial.parent)])
 
-    def _propose_wider_network(self, parent: Attempt) -> Iterator[tuple[str, Json]]:
+    def _propose_wider_network(self, parent: TrialRecord) -> Iterator[tuple[str, Json]]:
         options = _drop_run_options(parent.options)
         plan = self.state.plan
         if wider := widen_network(plan, self._resolve(options)):
@@ -95,31 +95,31 @@ class Entrants:
                 yield " and ".join(sorted((first, second))), self.candidates[first] | self.candidates[second]
                 return
 
-    def _propose_other_seed(self, parent: Attempt) -> tuple[str, Json]:
-        seed = self.state.derive_seed(len(self.ledger.attempts) + 1)
+    def _propose_other_seed(self, parent: TrialRecord) -> tuple[str, Json]:
+        seed = self.state.derive_seed(len(self.ledger.trials) + 1)
         name = parent.name.partition(", seed ")[0]
         return f"{name}, seed {seed}", _drop_run_options(parent.options) | {"seed": seed}
 
-    def _make_attempt(self, name: str, options: Json) -> Attempt:
+    def _make_trial(self, name: str, options: Json) -> TrialRecord:
         ledger = self.ledger
         plan = self.state.plan
         learner = classify_learner(self._resolve(options))
         added_seconds = max(0.0, learner.step_seconds - classify_learner(plan.run).step_seconds) / ledger.speed_cores
         speed = 1 / (1 / ledger.speed + added_seconds)
-        number = len(ledger.attempts) + 1
-        return Attempt(number, name, dict(options), ledger.speed_cores, learner=learner.name, speed=speed)
+        number = len(ledger.trials) + 1
+        return TrialRecord(number, name, dict(options), ledger.speed_cores, learner=learner.name, speed=speed)
 
-    def _gets_enough_steps(self, attempt: Attempt, estimate_steps: Callable[[Attempt], int]) -> bool:
+    def _gets_enough_steps(self, trial: TrialRecord, estimate_steps: Callable[[TrialRecord], int]) -> bool:
         plan = self.state.plan
-        learner = classify_learner(self._resolve(attempt.options))
+        learner = classify_learner(self._resolve(trial.options))
         if learner == classify_learner(plan.run):
             return True
-        steps = plan.run.total_steps if self.state.has_fixed_steps else estimate_steps(attempt)
+        steps = plan.run.total_steps if self.state.has_fixed_steps else estimate_steps(trial)
         if self.state.has_fixed_steps and learner.step_seconds:  # it is short of time, not of steps
             return True
-        if steps < learner.least_steps and attempt.name not in self.skipped:
-            self.skipped.add(attempt.name)
-            self.state.view.say(f"  {attempt.name} is skipped: {steps:,} steps are too few for it")
+        if steps < learner.least_steps and trial.name not in self.skipped:
+            self.skipped.add(trial.name)
+            self.state.view.say(f"  {trial.name} is skipped: {steps:,} steps are too few for it")
         return steps >= learner.least_steps
 
 
@@ -127,5 +127,5 @@ def _drop_run_options(options: Json) -> Json:
     return {name: value for name, value in options.items() if name not in ("total_steps", "seed")}
 
 
-def _get_candidate_name(attempt: Attempt) -> str:
-    return attempt.name.partition(", ")[0]
+def _get_candidate_name(trial: TrialRecord) -> str:
+    return trial.name.partition(", ")[0]

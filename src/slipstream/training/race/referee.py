@@ -1,4 +1,4 @@
-"""Validates the checkpoints of attempts, and keeps the best of them in the budget's directory."""
+"""Validates the checkpoints of trials, and keeps the best of them in the budget's directory."""
 
 from __future__ import annotations
 
@@ -18,96 +18,100 @@ from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.validation import Validation, ValidationSet
 from slipstream.training.race import standings
 from slipstream.training.race.delivery import deliver
-from slipstream.training.race.ledger import Attempt, Champion, Returns
+from slipstream.training.race.ledger import BestCheckpoint, Returns, TrialRecord
 from slipstream.training.race.state import BudgetState
 from slipstream.training.session.result import Result
 from slipstream.training.trials.runner import ALL_STOP
 from slipstream.watch.digits import format_figure
 
-LONGER_TRAINING = 1.25  # times the champion's, from which a challenger is preferred
+LONGER_TRAINING = 1.25  # times the best checkpoint's, from which a challenger is preferred
 MAX_INTERRUPTED_SECONDS = 4.0  # of a validation after a stop signal
 MIN_LATE_SECONDS = 1.5  # of one that the end of the budget overtakes
 
 
 class Referee:
-    """Keeps the champion.
+    """Keeps the best checkpoint.
 
     Attributes:
-        undelivered: the champion's files whose older versions another program holds open.
+        undelivered: the best checkpoint's files whose older versions another program holds open.
     """
 
     def __init__(self, state: BudgetState) -> None:
         self.state = state
         self.ledger = state.ledger
         self.undelivered: list[str] = []
-        self.provisional = 0  # the attempt whose checkpoints the directory holds before any validation
+        self.provisional = 0  # the trial whose checkpoints the directory holds before any validation
         self.has_played_rules = False
         self.has_told_of_cut = False
 
-    def deliver_unvalidated(self, attempt: Attempt) -> None:
+    def deliver_unvalidated(self, trial: TrialRecord) -> None:
         """Deliver a checkpoint at once, if there is nothing to compare it with."""
         with self.state.lock:
-            self.provisional = self.provisional or attempt.number
-            if attempt.number == self.provisional and not (self.ledger.is_race and self.ledger.best):
-                self._copy_files(attempt.number)
+            self.provisional = self.provisional or trial.number
+            if trial.number == self.provisional and not (self.ledger.is_race and self.ledger.best):
+                self._copy_files(trial.number)
 
-    def crown(self, attempt: Attempt, summary: Json, returns: Returns) -> None:
-        """Make an attempt's newest checkpoint the champion. `resume` completes a delivery that a kill interrupts."""
+    def crown(self, trial: TrialRecord, summary: Json, returns: Returns) -> None:
+        """Make a trial's newest checkpoint the best one. `resume` completes a delivery that a kill interrupts."""
         with self.state.lock:
-            self.ledger.best = attempt.number
-            self.ledger.champion = Champion(returns, attempt.core_seconds, self._sum_up(attempt, summary), False)
+            self.ledger.best = trial.number
+            self.ledger.best_checkpoint = BestCheckpoint(
+                returns, trial.core_seconds, self._sum_up(trial, summary), False
+            )
             self.state.save()
             self.complete_delivery()
 
     def complete_delivery(self) -> None:
-        """Copy the champion's attempt, which has not gone on unless a file was held open."""
+        """Copy the best checkpoint's trial, which has not gone on unless a file was held open."""
         ledger = self.ledger
-        if not ledger.best or ledger.champion.is_delivered:
+        if not ledger.best or ledger.best_checkpoint.is_delivered:
             return
         stored = json.loads((self.state.locate(ledger.best) / "summary.json").read_bytes())
-        if stored["steps"] != ledger.champion.summary.get("steps"):
-            ledger.champion.summary = self._sum_up(ledger.attempts[ledger.best - 1], stored)
+        if stored["steps"] != ledger.best_checkpoint.summary.get("steps"):
+            ledger.best_checkpoint.summary = self._sum_up(ledger.trials[ledger.best - 1], stored)
         self._copy_files(ledger.best)
-        ledger.champion.is_delivered = not self.undelivered
+        ledger.best_checkpoint.is_delivered = not self.undelivered
         self.state.save()
 
-    def validate(self, attempt: Attempt, result: Result) -> None:
-        """Score the checkpoint that a turn has ended with, and test it against the champion."""
+    def validate(self, trial: TrialRecord, result: Result) -> None:
+        """Score the checkpoint that a time slice has ended with, and test it against the best checkpoint."""
         state = self.state
         begun = state.now
         is_interrupted = state.runner.stopping.is_set()
         finished = FinishedRun(result.directory, state.objects, result.summary)
-        returns = self._play_policy(finished, str(attempt))
+        returns = self._play_policy(finished, str(trial))
         is_interrupted |= state.runner.stopping.is_set()
         with state.lock:
-            attempt.validation_seconds = state.now - begun
-            self.ledger.busy_seconds += attempt.validation_seconds
+            trial.validation_seconds = state.now - begun
+            self.ledger.busy_seconds += trial.validation_seconds
             if not is_interrupted or len(returns) >= self._get_episodes().episodes:
-                self._record_score(attempt, returns)
-            champion = self.ledger.champion
-            is_preferred = attempt.number == self.ledger.best or result.solved_at is not None
-            is_preferred |= attempt.core_seconds > LONGER_TRAINING * champion.core_seconds
+                self._record_score(trial, returns)
+            best_checkpoint = self.ledger.best_checkpoint
+            is_preferred = trial.number == self.ledger.best or result.solved_at is not None
+            is_preferred |= trial.core_seconds > LONGER_TRAINING * best_checkpoint.core_seconds
             burden = 0
             if self.ledger.best and result.solved_at is None:
                 burden = standings.compare_burdens(
-                    self._list_burdens(attempt.number), self._list_burdens(self.ledger.best)
+                    self._list_burdens(trial.number), self._list_burdens(self.ledger.best)
                 )
-            is_best = not self.ledger.best or standings.beats_champion(returns, champion.returns, is_preferred, burden)
+            is_best = not self.ledger.best or standings.beats_best_checkpoint(
+                returns, best_checkpoint.returns, is_preferred, burden
+            )
             if is_best:
-                self.crown(attempt, result.summary, returns)
-            state.say(_describe_validation(attempt, is_best))
+                self.crown(trial, result.summary, returns)
+            state.say(_describe_validation(trial, is_best))
             must_play_rules = not (self.has_played_rules or state.is_stopping)
             self.has_played_rules = True
         if must_play_rules:
             self._play_rules(finished)
 
-    def validate_champion_again(self) -> None:
-        """Play the champion on the episodes of a new heat."""
+    def validate_best_checkpoint_again(self) -> None:
+        """Play the best checkpoint on the episodes of a new bracket."""
         self.has_played_rules = False
         if self.ledger.best and not self.undelivered:
-            finished = FinishedRun(self.state.directory, self.state.objects, self.ledger.champion.summary)
-            returns = self._play_policy(finished, "the champion")
-            self.ledger.champion.returns = max(returns, self.ledger.champion.returns, key=len)
+            finished = FinishedRun(self.state.directory, self.state.objects, self.ledger.best_checkpoint.summary)
+            returns = self._play_policy(finished, "the best checkpoint")
+            self.ledger.best_checkpoint.returns = max(returns, self.ledger.best_checkpoint.returns, key=len)
 
     def _list_burdens(self, number: int) -> list[str]:
         return list_burdens(load_config(self.state.locate(number) / "config.yaml"), self.state.plan.run)
@@ -161,25 +165,25 @@ class Referee:
             self.has_told_of_cut = True
             steps = self._get_episodes().max_steps
             self.state.view.warn(
-                f"warning: validation cuts episodes after {steps:,} steps, so later rewards do not rank the attempts; "
+                f"warning: validation cuts episodes after {steps:,} steps, so later rewards do not rank the trials; "
                 "a larger time_budget plays longer ones"
             )
 
-    def _record_score(self, attempt: Attempt, returns: Returns) -> None:
+    def _record_score(self, trial: TrialRecord, returns: Returns) -> None:
         """Where the time has allowed fewer episodes, all scores are of so many from now on."""
         episodes = self._get_episodes()
-        attempt.returns = returns
+        trial.returns = returns
         if 0 < len(returns) < episodes.episodes:
             self.ledger.validation = episodes = replace(episodes, episodes=len(returns))
-        for each in self.ledger.attempts:
-            if each is attempt or len(each.returns) >= episodes.episodes:
-                standings.score_attempt(each, episodes.episodes)
-        if attempt.score is not None:
-            attempt.history.append([round(self.state.now, 1), attempt.score])
+        for each in self.ledger.trials:
+            if each is trial or len(each.returns) >= episodes.episodes:
+                standings.score_trial(each, episodes.episodes)
+        if trial.score is not None:
+            trial.history.append([round(self.state.now, 1), trial.score])
 
-    def _sum_up(self, attempt: Attempt, summary: Json) -> Json:
-        """Return the summary of an attempt's last turn with the time and the speed of all its turns."""
-        seconds = attempt.seconds or summary["seconds"]
+    def _sum_up(self, trial: TrialRecord, summary: Json) -> Json:
+        """Return the summary of a trial's last time slice with the time and the speed of all its time slices."""
+        seconds = trial.seconds or summary["seconds"]
         steps = summary["steps"] - self.state.plan.run.first_step
         whole = summary | {"seconds": seconds, "steps_per_second": steps / seconds}
         if whole.get("ended") == ALL_STOP:
@@ -198,8 +202,8 @@ class Referee:
             )
 
 
-def _describe_validation(attempt: Attempt, is_best: bool) -> str:
-    score = "no episode" if attempt.score is None else format_figure(attempt.score)
-    if attempt.failed_episodes:
-        score += f" ({attempt.failed_episodes} of {attempt.episodes} episodes failed)"
-    return f"{attempt}: {score} after {attempt.steps:,} steps{'; the champion' * is_best}"
+def _describe_validation(trial: TrialRecord, is_best: bool) -> str:
+    score = "no episode" if trial.score is None else format_figure(trial.score)
+    if trial.failed_episodes:
+        score += f" ({trial.failed_episodes} of {trial.episodes} episodes failed)"
+    return f"{trial}: {score} after {trial.steps:,} steps{'; the champion' * is_best}"
