@@ -311,13 +311,14 @@ def test_a_target_that_luck_has_met_is_not_reached(tmp_path: Path) -> None:
 
 
 @pytest.mark.trains
-@pytest.mark.parametrize(("workers", "copies"), [(1, 1), (2, 3), (2, 16)])
+@pytest.mark.parametrize(("workers", "copies"), [(1, 2), (2, 3), (2, 16)])
 def test_a_verdict_has_the_episodes_of_eval(
     workers: int, copies: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("slipstream.training.segments.allot_seconds", lambda _: 60.0)
     monkeypatch.setattr("slipstream.evaluation.fresh_episodes.MANY_EPISODES", 100)
-    run = ss.train(Target, workers=workers, copies=copies, total_steps=4_000, run=tmp_path / "run", show="none")
+    options = {"workers": workers, "copies": copies, "total_steps": 4_000, "env_kwargs": {"discrete": False}}
+    run = ss.train(Target, run=tmp_path / "run", show="none", **options)
     evaluation = ss.evaluate(run, deterministic=True)
     verdict = run.verdict
     assert (verdict.episodes, verdict.deterministic) == (100, True)

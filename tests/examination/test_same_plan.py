@@ -16,7 +16,7 @@ from slipstream.examination.step_cost import StepCost
 from slipstream.training.new_run import finalize_plan
 
 STEP_SECONDS = 40e-6
-OPTIONS = {"total_steps": 500_000, "backend": "process"}
+OPTIONS = {"total_steps": 500_000, "env_kwargs": {"discrete": False}, "backend": "process"}
 
 
 @pytest.mark.parametrize("cores", [1, 2, 4, 5, 8, 16, 32, 64])

@@ -39,6 +39,7 @@ from slipstream.tools.compare.statistics import (
     summarize_runs,
 )
 from slipstream.tools.compare.target import choose_common_target
+from slipstream.tools.report.charts import PHASES
 
 # -- the grid --------------------------------------------------------------------------------------
 
@@ -302,7 +303,7 @@ def test_lower_bounds_are_marked(
 
 
 def line(steps: int, wall: float, value: float | None, episodes: int = 100, **more: Any) -> dict[str, Any]:
-    shares = {f"{k}_share": s for k, s in zip(compare_statistics.PHASES, (0.5, 0.3, 0.05, 0.1, 0.05), strict=True)}
+    shares = {f"{k}_share": s for k, s in zip(PHASES, (0.5, 0.3, 0.05, 0.1, 0.05), strict=True)}
     return {
         "steps": steps,
         "updates": steps // 100,
@@ -342,7 +343,7 @@ def plant(
             "bytes_up": 20_000,
             "bytes_trajectories": 0,
             "gradients_dropped_stale": 2,
-            "phases": dict(zip(compare_statistics.PHASES, (6.0, 4.0, 1.0, 4.0, 1.0), strict=True)),
+            "phases": dict(zip(PHASES, (6.0, 4.0, 1.0, 4.0, 1.0), strict=True)),
             **more,
         }
         (directory / "summary.json").write_text(json.dumps(summary))

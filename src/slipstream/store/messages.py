@@ -25,24 +25,6 @@ HEAD = struct.Struct("<2q")  # of a message: its number, and bytes of the gradie
 NOTHING = np.zeros(0, np.float32)
 
 
-class WorkerEnd(Protocol):
-    """The worker's side of a transport."""
-
-    @property
-    def full(self) -> bool:
-        """Whether nothing can be sent now."""
-
-    @property
-    def in_flight(self) -> int:
-        """Messages sent that the server has not acknowledged."""
-
-    def send(self, contribution: Contribution) -> int:
-        """Hand over a gradient; returns the bytes sent for it. The caller waits while `full`."""
-
-    def wait(self) -> None:
-        """Return when the server has acknowledged something, and after a few milliseconds anyway."""
-
-
 class ServerEnd(Protocol):
     """The server's side of a transport."""
 

@@ -44,10 +44,6 @@ class Metric:
         """The intermediate value that the pruner uses, in the same direction."""
         return mean_return if self.score is None else -mean_return
 
-    def is_better(self, a: float, b: float) -> bool:
-        """Whether `a` is better than `b`."""
-        return a > b if self.score is None else a < b
-
 
 def parse_metric(text: str) -> Metric:
     """Parse the metric `return` or `wall-time-to SCORE`.
