@@ -174,6 +174,7 @@ def test_doctor_knows_every_extra() -> None:
     extras = set(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]) - {
         "dev",
         "docs",
+        "compare",  # it installs nothing
     }
     assert {c["name"].removeprefix("extra ") for c in doctor.examine() if c["name"].startswith("extra ")} == extras
 

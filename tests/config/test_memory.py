@@ -53,8 +53,14 @@ def test_a_copy_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "an environment takes 6" in str(report)
 
 
-def test_only_performance_cores_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "sysctl").write_text('#!/bin/sh\n[ "$2" = hw.perflevel0.logicalcpu ] && echo 6\n')
+@pytest.mark.parametrize(("second", "usable"), [("Efficiency", 6), ("Performance", 10)])
+def test_only_performance_cores_count(
+    second: str, usable: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    values = {"nperflevels": 2, "perflevel0.name": "Super", "perflevel0.logicalcpu": 6}
+    values |= {"perflevel1.name": second, "perflevel1.logicalcpu": 4}
+    answers = "".join(f"hw.{name}) echo {value};; " for name, value in values.items())
+    (tmp_path / "sysctl").write_text(f'#!/bin/sh\ncase "$2" in {answers}*) exit 1;; esac\n')
     (tmp_path / "sysctl").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(machine, "list_allowed_cores", lambda: set(range(10)))
@@ -63,4 +69,4 @@ def test_only_performance_cores_count(tmp_path: Path, monkeypatch: pytest.Monkey
     with monkeypatch.context() as patch:
         patch.setattr(sys, "platform", "darwin")
         cores = machine.count_usable_cores()
-    assert cores == 6
+    assert cores == usable

@@ -495,7 +495,7 @@ def test_without_ale_py_one_line_says_what_to_install(name, monkeypatch, capsys,
     (check,) = [c for c in doctor.examine() if c["name"] == "extra atari"]
     assert not check["ok"]
     assert "slipstream-rl[atari]" in check["text"]
-    assert catalogue.run_envs_command(["ale/pong"]) == 0
+    assert cli.run(["envs", "ale/pong"]) == 0
     assert "slipstream-rl[atari]" in capsys.readouterr().out
 
 

@@ -449,6 +449,20 @@ def test_a_time_budget_makes_its_trials_on_the_nodes(
     assert ss.replay(run.directory / "attempts" / "2", env=make_env, until_update=50).identical
 
 
+@pytest.mark.trains
+def test_a_time_budget_does_not_wait_for_a_busy_cluster(nodes: Any, tmp_path: Path) -> None:
+    import ray
+
+    connection.connect(nodes.address)
+    group = ray.util.placement_group([{"CPU": 1}] * int(ray.cluster_resources()["CPU"]))
+    ray.get(group.ready(), timeout=60)
+    try:
+        with pytest.raises(ss.RunFailed, match="the cluster is busy"):
+            ss.train("CartPole-v1", algo="ppo", cluster=nodes.address, time_budget=10, run=tmp_path / "r", show="none")
+    finally:
+        ray.util.remove_placement_group(group)
+
+
 def test_nothing_is_imported_that_is_not_used() -> None:
     code = "import slipstream.training.train, slipstream.cli.main, sys; print({'ray', 'flwr'} & set(sys.modules))"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "set()\n"

@@ -75,8 +75,8 @@ def test_another_kind_of_learner_stays_until_it_is_clearly_worse() -> None:
     assert [each.number for each in standings.choose_survivors(trials, 2)] == [1, 3]
 
 
-@pytest.mark.parametrize(("gain", "last survivors"), [(0.0, [1]), (5.0, [1, 2])])
-def test_a_finalist_that_is_catching_up_is_not_dropped(gain: float, last_survivors: list[int]) -> None:
+@pytest.mark.parametrize(("gain", "last_survivors"), [(0.0, [1]), (5.0, [1, 2])])
+def test_a_survivor_that_is_catching_up_is_not_dropped(gain: float, last_survivors: list[int]) -> None:
     survivors = [make_trial(1, add_luck(3.0)), make_trial(2, add_luck(0.0, 2), gain=gain)]
     assert [each.number for each in standings.choose_last_survivors(survivors, 1)] == last_survivors
 

@@ -13,6 +13,7 @@ from gymnasium import spaces
 from slipstream.assembly.features import list_features
 from slipstream.config import arguments
 from slipstream.config.contracts import Critics
+from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.files import load_config
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
@@ -29,8 +30,6 @@ from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
 from slipstream.nets.torsos.kind import list_image_torsos
 from slipstream.rollout import Environment
-
-EVALUATION_COPIES = 16
 
 if TYPE_CHECKING:
     from slipstream.envs.families.traffic.rows import AgentKind
@@ -159,16 +158,6 @@ def get_description(run: Run, objects: UserObjects) -> Description:
         return describe(objects.description)
     with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0))) as env:
         return describe(env)
-
-
-def assign_env_indices(run: Run) -> dict[str, int]:
-    """The first `env_index` of each user of environments; workers have those from 0."""
-    if run.exclusive:
-        return dict.fromkeys(("learners", "evaluation", "video", "end"), 0)
-    learners = run.worker_count * run.copies
-    evaluation = learners + run.processes.hub_kinds.count("learner")
-    video = evaluation + (min(EVALUATION_COPIES, run.evaluate_episodes) if run.evaluate_every else 0)
-    return {"learners": learners, "evaluation": evaluation, "video": video, "end": video + bool(run.watch.video_every)}
 
 
 def find_spare_index(run: Run, directory: Path) -> int:

@@ -8,6 +8,7 @@ from importlib.util import find_spec
 from re import fullmatch
 
 from slipstream.config.declarations import Condition, Declaration, Setting, list_settings, read_declarations
+from slipstream.config.env_indices import count_open_envs
 from slipstream.config.registry import find_algorithm, find_rule, find_sampler, list_built_in_names, parse_compression
 from slipstream.config.run import Run
 from slipstream.config.search_defaults import check_search
@@ -38,6 +39,11 @@ def check_run(run: Run) -> None:
     for setting in settings:
         _check_needs(setting, run)
     _check_update(run)
+    if 0 < run.max_envs < count_open_envs(run):
+        raise ConfigError(
+            f"max_envs: {run.max_envs} is fewer than the {count_open_envs(run)} environments that this run opens, "
+            f"{run.worker_count} x {run.copies} in its workers; give fewer workers or copies, or exclusive for one"
+        )
     if run.is_search:
         check_search(run, {each.name: each.value for each in settings if each.value != each.default})
     elif run.has_replay:

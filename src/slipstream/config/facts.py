@@ -111,6 +111,8 @@ class Facts:
         costly_copies: a further copy is slow to open, or takes an `env_index`, which may name one of a few resources.
         batched_step_seconds: the cost of a cheap step among many, on a machine whose plan needs it; else 0.
         action_seconds: the time in which what `init` names chooses an action.
+        copy_seconds: of opening and resetting a further copy in a process, if that is slow; else 0.
+        takes_index: the environment has a parameter `env_index`.
     """
 
     actions: str
@@ -151,6 +153,8 @@ class Facts:
     costly_copies: bool = False
     batched_step_seconds: float = 0.0
     action_seconds: float = 0.0
+    copy_seconds: float = 0.0
+    takes_index: bool = False
 
     @staticmethod
     def from_dict(values: dict[str, Any]) -> Facts:

@@ -15,10 +15,10 @@ from slipstream.config import defaults
 from slipstream.config.batch import BatchPlan
 from slipstream.config.completion import complete_run
 from slipstream.config.derivation import REFERENCE_WORKERS, count_reference_workers
+from slipstream.config.env_limits import fit_environments
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.features import list_features
 from slipstream.config.files import run_from_dict
-from slipstream.config.memory import fit_into_memory
 from slipstream.config.options import Split
 from slipstream.config.plan import OptionSource, Origin, Plan, list_values
 from slipstream.config.presets import find_derived_preset, find_preset, find_preset_for_options, has_preset
@@ -403,11 +403,11 @@ def _divide_batch(plan: Plan, division: BatchPlan) -> Plan:
     """Divide the batch among the workers that help on the machine, or on each population member's part of it."""
     cores = max(1, plan.machine.cores // max(1, plan.run.population))
     warnings: list[str] = []
-    if plan.facts is None or plan.facts.vector_size:
+    if plan.facts is not None and plan.facts.vector_size:
         run, notes = division.for_cores(cores)
     else:
         free_mib = plan.machine.free_mib / max(1, plan.run.population)
-        run, notes, warnings = fit_into_memory(division, cores, plan.facts, free_mib)
+        run, notes, warnings = fit_environments(division, cores, plan.facts, free_mib)
     plan = replace(plan, warnings=(*plan.warnings, *warnings))
     before = list_values(plan.run)
     origin = Origin(

@@ -24,7 +24,7 @@ from slipstream.config.options import Rule as Rule
 from slipstream.config.options import Split as Split
 from slipstream.config.options import Watch as Watch
 from slipstream.config.process_layout import ProcessLayout, Topology
-from slipstream.config.ranges import AT_LEAST_ONE, BELOW_ONE, FINITE, POSITIVE, Range, at_least
+from slipstream.config.ranges import AT_LEAST_ONE, BELOW_ONE, FINITE, NOT_NEGATIVE, POSITIVE, Range, at_least
 from slipstream.config.registry import find_algorithm, find_rule, get_hyperparameter_class
 from slipstream.config.user_objects import LocalValue as LocalValue
 from slipstream.config.user_objects import ModuleState as ModuleState
@@ -73,6 +73,9 @@ class Run(Compatibility):
     measure and choose."""
     copies: int = option(8, AT_LEAST_ONE, group="environment", in_policy=True)
     """Number of parallel environments in each worker."""
+    max_envs: int = option(0, NOT_NEGATIVE, group="environment", kw_only=True)
+    """The most environments that are open at the same time, in all workers, trials and evaluations together, as for a
+    simulator with few licences. 0: no limit."""
     exclusive: bool | None = option(None, group="environment", in_policy=True, kw_only=True)
     """Whether the environment can be open only once, as a robot can. Default: yes if workers and copies are given as
     1."""

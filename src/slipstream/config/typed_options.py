@@ -226,6 +226,7 @@ class TrainOptions(TypedDict, total=False):
     compress: str
     workers: int | Literal["auto"]
     copies: int
+    max_envs: int
     exclusive: bool | None
     keep_open: bool | None
     waits: bool | None

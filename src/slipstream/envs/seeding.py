@@ -1,6 +1,9 @@
-"""Sets the seeds of a batch's episodes, and tests whether a seed determines an episode."""
+"""Sets the seeds of a batch's episodes, and reads the global generators, which those seeds do not cover."""
 
 from __future__ import annotations
+
+import random
+from typing import Any
 
 import numpy as np
 
@@ -23,3 +26,9 @@ def set_episode_seeds(env: Environment, sequence: np.random.SeedSequence, alike:
         env.rng = np.random.default_rng(sequence)
         return True
     return False
+
+
+def get_global_generators() -> object:
+    """Return the states of `random` and `numpy.random`, for a comparison."""
+    state: Any = np.random.get_state(legacy=False)["state"]  # type: ignore[call-overload]  # noqa: NPY002
+    return random.getstate(), [np.asarray(value).tobytes() if np.ndim(value) else value for value in state.values()]

@@ -18,6 +18,7 @@ from slipstream.config.values import Json
 from slipstream.envs.columns import Cell
 from slipstream.envs.core.failures import EnvFailures
 from slipstream.envs.families.multi_agent.rows import Agents
+from slipstream.envs.seeding import get_global_generators
 from slipstream.errors import RunFailed, format_one_line
 from slipstream.evaluation.players import Player
 from slipstream.rollout import Array, Environment, Step
@@ -48,6 +49,7 @@ class PlayedEpisode:
         origin: the number of episodes that its environment object had played for this player, and that object's index.
         total: the return; that of all agents together, and in a game the first player's.
         seed: the argument of `reset`; None in a vectorized environment.
+        is_repeatable: by that seed alone, as far as is known: no global random generator was used meanwhile.
         error: what the environment has raised; the return is then unknown.
         start, checksum: of the first observation, and of all observations and the return.
         cut: it was truncated at the step limit.
@@ -61,6 +63,7 @@ class PlayedEpisode:
     total: float = 0.0
     length: int = 0
     seed: int | None = None
+    is_repeatable: bool = True
     error: str = ""
     start: int | None = None
     checksum: int = 0
@@ -119,6 +122,7 @@ class EpisodeLoop:
     def begin(self) -> list[PlayedEpisode]:
         """Reset the batch, and return the episodes whose reset has raised."""
         self.player.reset()
+        self._generators = get_global_generators()
         self.obs, self.mask = self.env.reset()
         self.starts = np.ones(len(self.obs), bool)
         failed = self._close_failed_episodes(())
@@ -204,10 +208,12 @@ class EpisodeLoop:
         else:
             is_over = step.terminated | step.truncated
         ended = []
+        is_repeatable = self._generators == get_global_generators()
         for copy in np.flatnonzero(is_over | (self.lengths >= self.limits)).tolist():
             if copy in self.open:
                 episode = self._close_episode(copy)
                 episode.cut = not is_over[copy]
+                episode.is_repeatable = is_repeatable
                 self._record_result(episode, copy, step)
                 ended.append(episode)
             self.totals[copy] = self.lengths[copy] = 0

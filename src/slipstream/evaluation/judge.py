@@ -156,7 +156,7 @@ def choose_policy(finished: FinishedRun, played: PlayedEpisodes, estimates: dict
     if DETERMINISTIC not in estimates:
         return CLONE
     chosen = DETERMINISTIC
-    if SAMPLED in estimates:
+    if SAMPLED in estimates and not _is_cut_short(estimates[DETERMINISTIC], estimates[SAMPLED]):
         comparison = _compare_means(estimates[DETERMINISTIC], estimates[SAMPLED], played)
         scale = max(abs(comparison.mean), abs(comparison.mean + comparison.difference))
         least_gain = MIN_SAMPLING_GAIN * scale
@@ -169,6 +169,11 @@ def choose_policy(finished: FinishedRun, played: PlayedEpisodes, estimates: dict
     if CLONE in estimates and _is_clone_better(finished, played, estimates[chosen], estimates[CLONE]):
         return CLONE
     return chosen
+
+
+def _is_cut_short(deterministic: Estimate, sampled: Estimate) -> bool:
+    """Tell whether the step limit has ended every episode of both, which then say nothing about whole ones."""
+    return all(episode.cut for side in (deterministic, sampled) for episode in side.episodes)
 
 
 def _compare_means(first: Estimate, second: Estimate, played: PlayedEpisodes) -> Comparison:
@@ -222,7 +227,7 @@ def summarize_fresh_episodes(
         first_error=own.first_error,
         successes=own.successes,
         worst_return=own.worst.total,
-        worst_seed=own.worst.seed if played.order == "seeded" else None,
+        worst_seed=own.worst.seed if played.order == "seeded" and own.worst.is_repeatable else None,
         env_kwargs={name: abbreviate_value(value) for name, value in finished.run.evaluate_env_kwargs.items()},
         training_mean=_find_distant_training_mean(finished, estimates.get(SAMPLED)),
         better_checkpoint=_find_better_checkpoint(finished, played, estimates, own),

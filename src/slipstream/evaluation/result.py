@@ -48,7 +48,7 @@ class Evaluation:
         distinct: those of them that differ from each other.
         failures: the episodes in which the environment has raised, with their interval; `first_error` says what.
         successes: the count behind `success_rate`, with its interval.
-        worst_seed: that of the episode with the `minimum`; None if the environment is vectorized or ignores seeds.
+        worst_seed: that of the episode with the `minimum`; None if that seed alone may not repeat it.
         catastrophe: the worst rare return of this evaluation or of training, for which the interval is widened.
         against_infos: for each number in `info`, its `mean` in an episode, the other side's `other_mean`, and their
             `difference` with the interval `low` to `high`.
@@ -134,7 +134,9 @@ def summarize_episodes(
         failures=estimate.failures,
         first_error=estimate.first_error,
         successes=successes,
-        worst_seed=estimate.worst.seed if len(estimate.episodes) == len(played) else None,
+        worst_seed=estimate.worst.seed
+        if len(estimate.episodes) == len(played) and estimate.worst.is_repeatable
+        else None,
         catastrophe=estimate.catastrophe,
     )
     if is_one_episode(played):

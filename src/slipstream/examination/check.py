@@ -18,9 +18,9 @@ import numpy as np
 
 from slipstream.assembly.environment import build_request, make_environment
 from slipstream.config.completion import complete_run
+from slipstream.config.env_limits import MemoryShortage
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_to_dict
-from slipstream.config.memory import MemoryShortage
 from slipstream.config.plan import OptionSource
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
@@ -40,6 +40,7 @@ RANDOM_PLAY_SECONDS = 2.0  # of the random play that the figures are of
 SEEDING_SECONDS = 0.1  # of each trajectory in the test of seeding
 MAX_SEEDING_STEPS = 2_000
 OTHER_SEEDS = 5  # that must give the same episode before the environment is said to have only one
+DIVERGED_RETURN = 1e15  # beyond any unit of cost
 SLOW_STEPS_PER_SECOND = 500  # steps/s below which the environment is the bottleneck
 CONVENTIONS = (  # warnings of Gymnasium's checker that normalization makes needless, or that this check repeats
     "recommend using a symmetric",
@@ -307,6 +308,9 @@ def _check_random_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
     ):
         text = "continuous actions have no bounds, so the policy starts with actions of size 1"
         yield Problem("warning", text, "declare the real range in the action space; SAC, TD3 and TQC need it")
+    if (largest := max(map(abs, played.returns), default=0.0)) > DIVERGED_RETURN:
+        text = f"the plant diverges under random actions, with a return of size {largest:.1e}"
+        yield Problem("warning", text, "end an episode with terminated=True and a fixed cost once its state is far off")
     if d.relabels and not relabels:
         text = "observations have goals, but there is no compute_reward, so HER cannot be used"
         yield Problem("warning", text, "add compute_reward(achieved_goal, desired_goal, info)")

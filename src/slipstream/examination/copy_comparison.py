@@ -18,7 +18,7 @@ from slipstream.envs.remote import Local, Remote
 from slipstream.errors import RunFailed, SlipstreamError, format_one_line
 from slipstream.examination.probe_actions import make_act
 from slipstream.examination.random_play import RandomPlay
-from slipstream.examination.shared_state import Repetition, SeededCopy, find_shared_state
+from slipstream.examination.shared_state import Repetition, SeededCopy, find_shared_clock, find_shared_state
 from slipstream.rollout import Environment
 from slipstream.system.resources import measure_own_mib
 
@@ -42,7 +42,7 @@ def has_process_for_each_copy(run: Run, waits: bool) -> bool:
 def needs_comparison(run: Run, objects: UserObjects, env: Environment, waits: bool) -> bool:
     """Tell whether training would open a second copy. Vectorized and built-in families keep theirs apart."""
     has_one_worker = run.workers == 1 and run.copies in (1, Run.copies) and run.population == 1
-    if run.exclusive or (has_one_worker and has_process_for_each_copy(run, waits)):
+    if run.exclusive or run.max_envs == 1 or (has_one_worker and has_process_for_each_copy(run, waits)):
         return False
     return {"envs", "rngs"} <= set(vars(env)) and not registry.find_family(objects.env or run.env).copies
 
@@ -89,17 +89,18 @@ def compare_copies(
         if isinstance(other, Local):  # the first copy has also paid for imports, and for data that copies share
             own = max(0.0, measure_own_mib() - before)
             facts = replace(facts, copy_mib=own, process_mib=max(0.0, facts.copy_mib - own))
-            if time.perf_counter() - begun > COSTLY_COPY_SECONDS:
-                facts = replace(facts, costly_copies=True)
+            if (opening := time.perf_counter() - begun) > COSTLY_COPY_SECONDS:
+                facts = replace(facts, costly_copies=True, copy_seconds=opening)
         note(untested)
-        if repetition.is_undisturbed_by(other):
-            return facts
         player = SeededCopy(env, partial(make_act, run, objects, env), seed=0)
+        if repetition.is_undisturbed_by(other):
+            return replace(facts, conflict=find_shared_clock(player, other, facts.step_seconds, played.lengths))
         seconds = max(MIN_SECONDS, TIME_FRACTION * get_time_limit(run))
         conflict = find_shared_state(
             player, other, facts.step_seconds, played.lengths, seconds, repetition.seems_unseeded
         )
         if conflict is not None:
+            conflict = conflict or find_shared_clock(player, other, facts.step_seconds, played.lengths)
             return replace(facts, conflict=conflict)
         return replace(facts, unmeasured=facts.unmeasured | {"conflict": "it ignores its seed, and time is short"})
     return untested

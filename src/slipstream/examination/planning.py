@@ -17,10 +17,10 @@ from slipstream.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.assembly.user_objects import collect_user_objects, find_unsendable, separate_large_arguments
 from slipstream.config import arguments
 from slipstream.config.devices import MIN_IMAGE_FEATURES, choose_device
+from slipstream.config.env_limits import WORKER_MIB
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import count_usable_cores, measure_free_memory
-from slipstream.config.memory import WORKER_MIB
 from slipstream.config.plan import Plan
 from slipstream.config.request import Request, read_request
 from slipstream.config.resolver import draft_run, is_derived, resolve, resolve_again

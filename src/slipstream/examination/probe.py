@@ -167,7 +167,8 @@ def time_batched_step(run: Run, objects: UserObjects, env: Environment, facts: F
 
 def add_copy_costs(run: Run, objects: UserObjects, env: Environment, facts: Facts) -> Facts:
     """Add what the first copy tells about the costs of further ones."""
-    return replace(facts, copy_mib=_sizes.get(env, 0.0), costly_copies=registry.takes_index(objects.env or run.env))
+    takes_index = registry.takes_index(objects.env or run.env)
+    return replace(facts, copy_mib=_sizes.get(env, 0.0), costly_copies=takes_index, takes_index=takes_index)
 
 
 def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
@@ -10,7 +9,7 @@ from typing import Literal, NamedTuple
 
 import numpy as np
 
-from slipstream.envs.seeding import set_episode_seeds
+from slipstream.envs.seeding import get_global_generators, set_episode_seeds
 from slipstream.rollout import Environment
 
 Order = Literal["seeded", "in order", "unseeded"]
@@ -77,8 +76,3 @@ def check_seeding(open_environment: Callable[[], Environment], record: Record, o
         for seed in range(1, other_seeds + 1):
             single = single and set_episode_seeds(env, np.random.SeedSequence(seed)) and record(env) == tests[0].first
     return Seeding(repeats, order == "in order", single, generators != get_global_generators())
-
-
-def get_global_generators() -> object:
-    """Return the states of `random` and `numpy.random`, for a comparison."""
-    return random.getstate(), repr(np.random.get_state())  # noqa: NPY002

@@ -19,8 +19,8 @@ import numpy as np
 from slipstream.envs.core.sync_vector import Kept
 from slipstream.envs.random_actions import Act
 from slipstream.envs.remote import Local, Remote
+from slipstream.envs.seeding import get_global_generators
 from slipstream.examination.recorded_steps import RecordedSteps
-from slipstream.examination.seeding import get_global_generators
 from slipstream.rollout import Environment
 
 MIN_COMPARED_STEPS, MAX_COMPARED_STEPS, COMPARISON_SECONDS = 4, 24, 0.2
@@ -30,6 +30,7 @@ DISTURBING_STEPS = 3
 MAX_TESTED_FEATURES = 32
 FALSE_ALARM_RATE = 1e-4
 SHARED = "copies share state: stepping one changes the observations of another"
+SHARED_CLOCK = "copies share state: stepping one changes the episode lengths of another"
 
 
 class SeededCopy:
@@ -125,8 +126,21 @@ def find_shared_state(
     if _changes_follow_the_coin(player, other, trials):
         return SHARED
     if _have_other_lengths(lengths_alone, player.lengths):
-        return "copies share state: stepping one changes the episode lengths of another"
+        return SHARED_CLOCK
     return ""
+
+
+def find_shared_clock(player: SeededCopy, other: Neighbour, step_seconds: float, lengths_alone: Sequence[int]) -> str:
+    """Play whole episodes in turns, if they have a fixed length and are cheap; the first steps show no shared clock."""
+    if len(set(lengths_alone)) != 1 or 2 * lengths_alone[0] * step_seconds > COMPARISON_SECONDS:
+        return ""
+    player.restart()
+    for _ in range(CONFIRMATIONS * (lengths_alone[0] + 1)):
+        other.call(SeededCopy.step)
+        player.step()
+        if player.lengths[:1] == [lengths_alone[0]]:
+            return ""
+    return SHARED_CLOCK if _have_other_lengths(lengths_alone, player.lengths) else ""
 
 
 def _record_trajectory(player: SeededCopy, other: Neighbour | None, steps: int) -> bytes:

@@ -13,10 +13,11 @@ from typing import Any
 import numpy as np
 
 from slipstream.assembly import store_contents
-from slipstream.assembly.environment import assign_env_indices, find_spare_index
+from slipstream.assembly.environment import find_spare_index
 from slipstream.assembly.policy_contents import restore_run
 from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
 from slipstream.config.arguments import External
+from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json

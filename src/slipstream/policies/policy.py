@@ -136,9 +136,9 @@ class Policy:
         return self._resized.admit_environment(env).description
 
     def count_simulators(self, objects: UserObjects | None = None) -> int:
-        """Count the environments of training if they are scarce, as they wait or take an `env_index`; else return 0."""
+        """Count training's environments if they wait, take an `env_index` or have a limit; else return 0."""
         indexed = registry.takes_index((objects or self.objects).env or self.run.env)
-        return self.usage.environments if self.usage.waits or indexed else 0
+        return self.usage.environments if self.usage.waits or indexed or self.run.max_envs else 0
 
     def snapshot(self) -> checkpoint.SavedPolicy:
         """Copy the weights and statistics, from which another process can build the same policy."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import select
+import shutil
 import sys
 import time
 from collections.abc import Callable
@@ -83,3 +84,22 @@ def wait_for_pipe(fd: int, seconds: float) -> bool:
             time.sleep(0.005)
         return readable
     return bool(select.select([fd], [], [], seconds)[0])
+
+
+def copy_tree(
+    source: Path,
+    target: Path,
+    copy_file: Callable[[Path, Path], object] = shutil.copyfile,
+    ignored: tuple[str, ...] = (),
+) -> None:
+    """Copy a file or a directory without modes and times, which a network share may refuse to set.
+
+    `ignored` are patterns of names.
+    """
+    if not source.is_dir():
+        copy_file(source, target)
+        return
+    target.mkdir(parents=True, exist_ok=True)
+    for path in source.iterdir():
+        if not any(map(path.match, ignored)):
+            copy_tree(path, target / path.name, copy_file, ignored)

@@ -34,12 +34,18 @@ def list_allowed_cores() -> set[int]:
 
 @functools.cache
 def count_performance_cores() -> int | None:
-    """Count the performance cores of Apple silicon; None on any other machine."""
+    """Count the cores of Apple silicon that are not efficiency cores; None on any other machine."""
     if sys.platform == "darwin":
         with suppress(OSError, ValueError, subprocess.SubprocessError):
-            command = [shutil.which("sysctl") or "/usr/sbin/sysctl", "-n", "hw.perflevel0.logicalcpu"]
-            return int(subprocess.run(command, capture_output=True, check=True, timeout=5).stdout)
+            levels = [f"hw.perflevel{level}" for level in range(int(_read_sysctl("hw.nperflevels")))]
+            fast = [level for level in levels if _read_sysctl(f"{level}.name") != "Efficiency"]
+            return sum(int(_read_sysctl(f"{level}.logicalcpu")) for level in fast) or None
     return None
+
+
+def _read_sysctl(name: str) -> str:
+    command = [shutil.which("sysctl") or "/usr/sbin/sysctl", "-n", name]
+    return subprocess.run(command, capture_output=True, check=True, timeout=5, text=True).stdout.strip()
 
 
 def measure_own_mib() -> float:

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from slipstream.assembly.environment import assign_env_indices
 from slipstream.config.checks import check_resumed
 from slipstream.config.completion import complete_run
+from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.files import run_from_dict
 from slipstream.config.values import Json, nest_options
 from slipstream.errors import ConfigError, abbreviate_value, nearest

@@ -21,8 +21,8 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.assembly.environment import assign_env_indices
 from slipstream.assembly.user_objects import write_user_objects
+from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.files import run_from_dict, run_to_dict, save_config
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
@@ -32,7 +32,7 @@ from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_w
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
-from slipstream.system.files import replace_path
+from slipstream.system.files import copy_tree, replace_path
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.session.conclusion import add_verdict, allot_seconds
 from slipstream.training.session.result import Result, from_summary
@@ -224,9 +224,9 @@ class Population:
             place, newest = self.get_directory(life), checkpoint.load_newest(self.get_directory(strong)).path
             shutil.rmtree(place, ignore_errors=True)  # of a population that was killed at this point
             (place / "checkpoints").mkdir(parents=True)
-            shutil.copytree(newest, place / "checkpoints" / newest.name)
+            copy_tree(newest, place / "checkpoints" / newest.name)
             for name in ("summary.json", SLICE):  # all there is of it, should it have gone beyond the next comparison
-                shutil.copy(self.get_directory(strong) / name, place / name)
+                shutil.copyfile(self.get_directory(strong) / name, place / name)
             save_config(self.options(life), place / "config.yaml")
             write_user_objects(place, self.objects, self.base)
             self.lives.append(life)
@@ -248,7 +248,7 @@ class Population:
         steps = max([best["steps"], *(steps for steps, _ in there)])  # so that it is the newest
         again = [n for at, n in there if at == steps]
         temporary = room / ".best.tmp"
-        shutil.copytree(newest, temporary)
+        copy_tree(newest, temporary)
         replace_path(temporary, room / (f"{steps:012d}.{max(again) + 1}" if again else f"{steps:012d}"))
         for old in checkpoint.list_checkpoints(self.directory)[: -max(1, self.base.watch.keep_checkpoints)]:
             shutil.rmtree(old, ignore_errors=True)

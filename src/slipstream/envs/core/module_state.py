@@ -14,6 +14,7 @@ import sys
 import sysconfig
 from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 from types import ModuleType
 from typing import Any
 
@@ -48,7 +49,25 @@ def capture(env: object) -> ModuleState:
 def _is_users(module: ModuleType) -> bool:
     file = vars(module).get("__file__") or ""
     installed = "-packages" in file or file.startswith(STANDARD) or module.__name__.partition(".")[0] == "slipstream"
-    return file.endswith(".py") and not installed
+    return file.endswith(".py") and not installed and not _is_distributed(module.__name__, Path(file))
+
+
+def _is_distributed(name: str, file: Path) -> bool:
+    """Tell whether pip has installed a module, into any folder: a distribution there lists its file."""
+    depth = name.count(".") + (file.name == "__init__.py")
+    if depth >= len(file.parents):
+        return False
+    folder = file.parents[depth]
+    return file.relative_to(folder).as_posix() in _list_distributed_files(folder)
+
+
+@functools.cache
+def _list_distributed_files(folder: Path) -> frozenset[str]:
+    files: set[str] = set()
+    for record in folder.glob("*.dist-info/RECORD"):
+        with suppress(OSError):
+            files.update(line.partition(",")[0] for line in record.read_text("utf-8", "replace").splitlines())
+    return frozenset(files)
 
 
 def _is_setting(value: object) -> bool:

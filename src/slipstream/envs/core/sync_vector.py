@@ -18,7 +18,7 @@ from slipstream.envs.core import infos, instances, open_envs, snapshot
 from slipstream.envs.core.failures import HEARTBEAT, EnvFailures
 from slipstream.envs.core.kept_env import KEPT
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
-from slipstream.errors import ConfigError, RunFailed
+from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.nets.kernels.library import get_library
 from slipstream.rollout import Array, Saved, Step
 
@@ -76,9 +76,14 @@ def build_all(build: Callable[[], Any], copies: int) -> list[Any]:
     made: list[Any] = []
     try:
         made.extend(open_envs.make_for_row(build, row) for row in range(copies))
-    except BaseException:
+    except BaseException as error:
         for env in made:
             close(env)
+        if made and isinstance(error, Exception) and not isinstance(error, SlipstreamError):
+            raise RunFailed(
+                f"a further copy cannot be opened beside the {len(made)} of this process ({type(error).__name__}: "
+                f"{error}). If only so many can exist, as with licences, max_envs limits the copies of all processes"
+            ) from error
         raise
     return made
 

@@ -12,7 +12,7 @@ from slipstream.config.files import load_config
 from slipstream.config.plan import Plan
 from slipstream.config.portfolio import classify_learner, list_candidates
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
+from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE, estimate_speed
 from slipstream.config.values import Json
 from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
@@ -25,7 +25,7 @@ from slipstream.training.callbacks import Callbacks
 from slipstream.training.race import race, refinement, schedule
 from slipstream.training.race.delivery import LOGS, format_command
 from slipstream.training.race.ledger import Ledger, TrialRecord
-from slipstream.training.race.pilot import Pilot, fly_pilot, measure_episode_steps
+from slipstream.training.race.pilot import Pilot, fly_pilot, measure_episode_steps, round_steps
 from slipstream.training.race.referee import Referee
 from slipstream.training.race.state import BudgetState, count_node_cores, count_slots, resolve_trial, uses_node
 from slipstream.training.race.trainer import Trainer
@@ -73,6 +73,8 @@ class TimeBudget:
         state.view.say(
             f"run {self.directory}: {self.ledger.seconds - self.ledger.used:,.0f} s of the time budget are left"
         )
+        if line := describe_reach(self.plan, state.end_of_training - state.now):
+            state.view.say(line)
         with hold_directory(self.directory):
             try:
                 with state.runner:
@@ -163,7 +165,8 @@ class TimeBudget:
         run = replace(resolve_trial(state, {"total_steps": steps}, cores).run, total_steps=Run.total_steps)
         shortest = MIN_CLUSTER_PILOT_SECONDS if self.plan.run.cluster else MIN_PILOT_SECONDS
         duration = max(shortest, min(MAX_PILOT_SECONDS, PILOT_FRACTION * seconds))
-        deadline = state.begun + state.now + seconds / 8 + duration
+        opening = (1 + run.copies) * self.plan.facts.copy_seconds if self.plan.facts else 0.0
+        deadline = state.begun + state.now + seconds / 8 + duration + opening
         on_node = uses_node(state, cores)
         train = partial(state.runner.train, cluster=on_node)
         return fly_pilot(train, run, self.objects, duration, deadline, step_seconds)
@@ -279,6 +282,18 @@ class TimeBudget:
         tolerance = max(MIN_TOLERANCE_SECONDS, TIME_TOLERANCE * budget) - VERDICT_START_SECONDS
         reserved = min(budget - self.state.end_of_training, left + tolerance)
         return min(TIME_FRACTION * budget, max(max(0.0, left) + MIN_VERDICT_SECONDS, reserved))
+
+
+def describe_reach(plan: Plan, seconds: float) -> str:
+    """Say how many steps and episodes the cost of random play allows at most; empty if they are plenty."""
+    facts = plan.facts
+    if facts is None or not facts.step_seconds:
+        return ""
+    steps = round_steps(max(1.0, seconds * estimate_speed(plan.run, facts.step_seconds, plan.machine.cores)))
+    if steps > MAX_SLOW_STEPS:
+        return ""
+    text = f"a step takes {1e3 * facts.step_seconds:.3g} ms, so this budget allows at most about {steps:,} steps"
+    return f"{text}, or {steps / facts.length:,.0f} episodes as long as those of random play" if facts.length else text
 
 
 def _summarize_trial(trial: TrialRecord) -> Json:

@@ -20,7 +20,7 @@ from slipstream.config.values import Json, nest_options
 from slipstream.envs.controllers import name_controller
 from slipstream.errors import ConfigError
 from slipstream.system.desktop import join_command
-from slipstream.system.files import replace_path
+from slipstream.system.files import copy_tree, replace_path
 
 # TensorBoard shows the trials themselves.
 NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json", "sources.json")
@@ -35,8 +35,7 @@ def deliver(trial: Path, directory: Path) -> list[str]:
     """
     staging = directory / ".delivery"
     shutil.rmtree(staging, ignore_errors=True)
-    ignored = shutil.ignore_patterns(".*", *NOT_COPIED)
-    shutil.copytree(trial, staging, ignore=ignored, copy_function=_copy_file, dirs_exist_ok=True)
+    copy_tree(trial, staging, _copy_file, (".*", *NOT_COPIED))
     undelivered = []
     for path in sorted(staging.iterdir(), key=lambda path: (path.name != "checkpoints", path.name)):
         try:
@@ -65,10 +64,10 @@ def _replace_entry(new: Path, old: Path) -> None:
         raise
 
 
-def _copy_file(source: str, target: str) -> None:
+def _copy_file(source: Path, target: Path) -> None:
     """Link the files of checkpoints, which are large and never change."""
     with suppress(OSError):
-        if Path(source).parents[1].name == "checkpoints":
+        if source.parents[1].name == "checkpoints":
             os.link(source, target)
             return
     shutil.copyfile(source, target)

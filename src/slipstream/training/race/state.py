@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from slipstream.config.completion import complete_run
-from slipstream.config.memory import USABLE_FRACTION, estimate_mib
+from slipstream.config.env_limits import USABLE_FRACTION, estimate_mib
 from slipstream.config.plan import OptionSource, Origin, Plan, list_values
 from slipstream.config.resolver import LAYOUT_OPTIONS, resolve_again
 from slipstream.config.run import Run, UserObjects
@@ -116,7 +116,7 @@ class BudgetState:
 def count_slots(state: BudgetState) -> int:
     """Count the trials that can run at the same time without opening more simulators than one would."""
     plan = state.plan
-    scarce = plan.run.waits or registry.takes_index(state.objects.env or plan.run.env)
+    scarce = plan.run.waits or plan.run.max_envs or registry.takes_index(state.objects.env or plan.run.env)
     if scarce or plan.run.backend == "thread" or plan.run.device != "cpu" or (plan.facts and plan.facts.conflict):
         return 1
     chosen = "workers" in plan.request.stated or plan.request.base is not None

@@ -8,7 +8,8 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from slipstream.assembly.environment import assign_env_indices, seed_worker
+from slipstream.assembly.environment import seed_worker
+from slipstream.config.env_indices import assign_env_indices, count_evaluation_copies
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
@@ -35,7 +36,8 @@ def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
     objects = replace(objects, first_index=objects.first_index + assign_env_indices(run)["evaluation"])
     options = replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
     seed_worker(run, objects, derive_seeds(run, Role.EVALUATION, 1))
-    evaluation = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, run.evaluate_episodes)
+    copies = count_evaluation_copies(run) if run.max_envs else None
+    evaluation = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, run.evaluate_episodes, copies)
     checkpoint.write_file(into, json.dumps(evaluation.to_dict()).encode())
 
 

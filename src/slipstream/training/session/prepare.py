@@ -6,8 +6,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from slipstream.assembly.features import list_features
+from slipstream.config.env_limits import WORKER_MIB
 from slipstream.config.machine import measure_free_memory
-from slipstream.config.memory import WORKER_MIB
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError

@@ -18,6 +18,7 @@ from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard
 from slipstream.training.trials.trial import Trial
 
+START_SECONDS = 3.0  # after its deadline, for which a trial may still wait for its process on a free node
 REPORT_SECONDS = 0.5  # seconds between a trial's progress reports
 
 
@@ -25,8 +26,20 @@ class TrialMailbox:
     """The mailbox through which a trial reports progress and receives a stop request."""
 
     def __init__(self) -> None:
+        self.created = time.monotonic()
         self.said: tuple[int, float] | None = None
         self.why = ""
+        self.has_begun = self.is_withdrawn = False
+
+    def begin(self) -> float | None:
+        """Return the seconds for which the trial has waited for a node; None if it is no longer wanted."""
+        self.has_begun = not self.is_withdrawn
+        return time.monotonic() - self.created if self.has_begun else None
+
+    def withdraw(self) -> bool:
+        """Withdraw a trial unless it has begun, and tell whether it was."""
+        self.is_withdrawn = not self.has_begun
+        return self.is_withdrawn
 
     def say(self, steps: int, mean_return: float) -> str:
         """Report the trial's progress."""
@@ -54,8 +67,11 @@ def _train_for_desk(
         last = time.monotonic()
         return str(ray.get(desk.say.remote(steps, mean_return)))
 
+    waited = ray.get(desk.begin.remote())
+    if waited is None:
+        raise RunFailed("it was withdrawn while it waited for a node")
     with tempfile.TemporaryDirectory() as place:
-        deadline = time.monotonic() + seconds
+        deadline = time.monotonic() + seconds - max(0.0, waited - START_SECONDS)
         _write_files(Path(place), files)
         result = replace(trial, directory=Path(place), should_stop=should_stop, deadline=deadline).train_here()
         files = _read_files(Path(place))
@@ -109,6 +125,9 @@ def train_on_node(trial: Trial, gpus: float = 0.0) -> Result:
     why = ""
     try:
         while not ray.wait([work], timeout=REPORT_SECONDS)[0]:
+            if (why or time.monotonic() > trial.deadline + START_SECONDS) and ray.get(desk.withdraw.remote()):
+                ray.cancel(work)
+                raise RunFailed(f"no node had {resources['num_cpus']} free CPUs in time; the cluster is busy")
             said = ray.get(desk.poll.remote(why))
             why = why or (should_stop(*said) if said is not None else should_stop(0, float("nan")))
         result: Result

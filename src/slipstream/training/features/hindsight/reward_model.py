@@ -8,8 +8,9 @@ from typing import Any, cast
 
 import numpy as np
 
-from slipstream.assembly.environment import assign_env_indices, make_environment
+from slipstream.assembly.environment import make_environment
 from slipstream.assembly.worker_context import WorkerContext
+from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.core import instances
