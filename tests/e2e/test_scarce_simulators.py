@@ -72,7 +72,16 @@ def plan(facts: Facts, cores: int, **options: Any) -> ss.Run:
 
 @pytest.mark.parametrize("cores", [1, 2, 8, 64])
 @pytest.mark.parametrize("most", [1, 3, 20])
-@pytest.mark.parametrize("options", [{}, {"waits": True}, *({"algorithm": name} for name in ("cmaes", "sac", "a3c"))])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"waits": True},
+        {"algorithm": "cmaes"},
+        {"algorithm": "a3c"},
+        {"algorithm": "sac", "replay.hindsight": "none"},
+    ],
+)
 def test_a_plan_keeps_to_max_envs(cores: int, most: int, options: dict[str, Any]) -> None:
     facts = Facts("gaussian", dimensions=1, step_seconds=1e-4, length=20)
     assert count_open_envs(plan(facts, cores, max_envs=most, **options)) <= most

@@ -206,4 +206,4 @@ def _describe_validation(trial: TrialRecord, is_best: bool) -> str:
     score = "no episode" if trial.score is None else format_figure(trial.score)
     if trial.failed_episodes:
         score += f" ({trial.failed_episodes} of {trial.episodes} episodes failed)"
-    return f"{trial}: {score} after {trial.steps:,} steps{'; the champion' * is_best}"
+    return f"{trial}: {score} after {trial.steps:,} steps{'; the best so far' * is_best}"
