@@ -6,7 +6,7 @@ TORCH ?=
 export PYTHONDONTWRITEBYTECODE :=
 VENV := .venv
 BIN := $(VENV)/bin
-TEST_EXTRAS := pettingzoo
+TEST_EXTRAS := pettingzoo minigrid
 EXTRAS := export box2d atari mujoco openspiel pettingzoo minari minigrid federated sumo robotics mlflow wandb
 ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' TORCH='$(TORCH)' sh .ci/environment.sh
 

@@ -223,6 +223,7 @@ def test_the_learning_rate_is_a_function_of_global_steps(name):
     assert rates[1] == module.learning_rate(hyper, 500, HORIZON)
 
 
+@pytest.mark.heavy
 def test_the_supervising_process_reads_hyperparameters_without_torch(name):
     code = f"import sys, slipstream.algos.{name}; print('torch' in sys.modules)"
     out = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True)

@@ -81,6 +81,7 @@ def batch(version: int = 0) -> Batch:
         (tqc, {"quantiles": 3, "dropped": 0, "critics": 3}),
     ],
 )
+@pytest.mark.heavy
 def test_without_autograd_the_gradient_is_the_same(
     algorithm: Any, options: dict[str, Any], activation: str, layers: Any
 ) -> None:
@@ -140,6 +141,7 @@ def settled(algorithm: Any, hidden: tuple[int, ...], off: float, on: float) -> t
 @pytest.mark.parametrize("algorithm", [sac, td3, tqc])
 @pytest.mark.parametrize("hidden", [(128, 160), (16, 200, 224), (70,)])
 @pytest.mark.parametrize(("off", "on"), SETTLED)
+@pytest.mark.heavy
 def test_sparse_layers_have_the_gradient_of_autograd(
     algorithm: Any, hidden: tuple[int, ...], off: float, on: float
 ) -> None:

@@ -82,6 +82,7 @@ def test_each_agent_learns_its_own_task(algorithm: str, policies: str, tmp_path:
     assert ss.evaluate(run, episodes=20, env=Aims).mean > -8
 
 
+@pytest.mark.heavy
 def test_actions_without_bounds_are_rejected(tmp_path: Path) -> None:
     class Free(Aims):
         def action_space(self, agent: str) -> spaces.Space[Any]:

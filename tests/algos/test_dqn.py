@@ -105,6 +105,7 @@ def test_dueling_values() -> None:
     assert best_action(params, torch.tensor([[True, True, False]])).tolist() == [1]
 
 
+@pytest.mark.heavy
 def test_quantiles_have_the_value_as_their_mean() -> None:
     torch.manual_seed(0)
     q, spread = torch.randn(4, 3), torch.randn(4, 3 * 5)

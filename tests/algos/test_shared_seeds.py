@@ -78,6 +78,7 @@ def test_episodes_of_different_lengths_are_resumed_and_replayed(tmp_path: Path) 
 
 @pytest.mark.parametrize("steps", [50_000, 3_000_000])
 @pytest.mark.parametrize("size", [2, 3, 4, 8])
+@pytest.mark.heavy
 def test_every_machine_gets_whole_groups(steps: int, size: int) -> None:
     plan = plan_for("Plant", {"total_steps": steps, "algo": {"group_size": size}}, Facts("categorical"))
     for cores in (1, 2, 3, 6, 16, 64):

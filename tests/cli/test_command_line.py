@@ -149,6 +149,7 @@ def test_json_of_the_lists(capsys: pytest.CaptureFixture[str]) -> None:
         (None, False, "does not report"),
     ],
 )
+@pytest.mark.heavy
 def test_doctor_says_whether_bfloat16_pays(
     text: str | None, ok: bool, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -46,6 +46,7 @@ class Table(gym.Wrapper):
         self.table = np.ones(64 * 2**20, np.uint8)
 
 
+@pytest.mark.heavy
 def test_a_copy_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SLURM_MEM_PER_NODE", "400")
     report = ss.check_env(Table)

@@ -82,6 +82,7 @@ def plan(facts: Facts, cores: int, **options: Any) -> ss.Run:
         {"algorithm": "sac", "replay.hindsight": "none"},
     ],
 )
+@pytest.mark.heavy
 def test_a_plan_keeps_to_max_envs(cores: int, most: int, options: dict[str, Any]) -> None:
     facts = Facts("gaussian", dimensions=1, step_seconds=1e-4, length=20)
     assert count_open_envs(plan(facts, cores, max_envs=most, **options)) <= most
@@ -159,6 +160,7 @@ class Clocked(Tank):
 
 
 @pytest.mark.parametrize("is_shared", [False, True])
+@pytest.mark.heavy
 def test_copies_that_share_only_their_clock(is_shared: bool) -> None:
     found = ss.check_env(Clocked, env_kwargs={"is_shared": is_shared}, waits=False, step_cost="cheap")
     assert ("changes the episode lengths" in str(found)) == is_shared
@@ -171,6 +173,7 @@ class Unstable(Tank):
 
 
 @pytest.mark.parametrize(("env", "diverges"), [(Tank, False), (Unstable, True)])
+@pytest.mark.heavy
 def test_check_names_a_plant_that_diverges(env: Any, diverges: bool) -> None:
     assert ("the plant diverges" in str(ss.check_env(env))) == diverges
 

@@ -126,6 +126,7 @@ def test_a_stored_run_of_the_kernels_replays(name: str, tmp_path: Path) -> None:
     assert ss.replay(copied(RELEASED["08393bc"] / name, tmp_path)).identical
 
 
+@pytest.mark.heavy
 def test_a_stored_policy_for_tables_keeps_its_network(tmp_path: Path) -> None:
     run = RELEASED["031af882"] / "tables" / "deliveries-table"
     then = json.loads(run.with_suffix(".eval.json").read_text())

@@ -251,6 +251,7 @@ def test_exception_is_named(fault: str, words: list[str], tmp_path: Path) -> Non
         assert word in str(run.error)
 
 
+@pytest.mark.heavy
 def test_exception_reaches_the_terminal(tmp_path: Path) -> None:
     done = command(
         "train",

@@ -52,6 +52,7 @@ SAVED = {
 
 @pytest.mark.parametrize("make_env", SAVED.values(), ids=SAVED)
 @pytest.mark.parametrize("after", [0, 1, 37])
+@pytest.mark.heavy
 def test_a_restored_environment_continues_bit_for_bit(tmp_path, make_env, after):
     env, rng = make_env(), np.random.default_rng(0)
     obs, mask = env.reset()

@@ -177,6 +177,7 @@ def test_the_state_at_the_start_of_a_rollout_is_the_one_acted_with(kind):
 
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.heavy
 def test_learning_replays_what_acting_saw_over_1000_steps(kind):
     """Same weights, LSTM, random ends, rollouts in mid-episode: the same outputs to 1e-5."""
     import torch

@@ -370,6 +370,7 @@ def test_the_package_is_stepped_where_it_does_something_else(monkeypatch):
     assert [len(env.envs) for env in made] == [2, 2]
 
 
+@pytest.mark.heavy
 def test_threads_may_make_and_close_environments_at_the_same_time():
     """Closing one of mpe2's ends pygame for all; in a process of its own, which would crash."""
     pytest.importorskip("mpe2")

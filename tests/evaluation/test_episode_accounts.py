@@ -126,6 +126,7 @@ CONTROLLERS = {
 
 
 @pytest.mark.parametrize("kind", CONTROLLERS)
+@pytest.mark.heavy
 def test_each_episode_has_its_own_controller(kind: str) -> None:
     comparison = ss.evaluate(PI, 24, env=Room, copies=8, against=CONTROLLERS[kind]()).against
     assert (comparison.paired, comparison.low, comparison.high) == (True, 0, 0)
@@ -144,6 +145,7 @@ def test_copies_of_a_controller_do_not_repeat_its_random_numbers() -> None:
     assert len({info["power"] for info in evaluation.infos}) == 5
 
 
+@pytest.mark.heavy
 def test_the_numbers_of_info_have_paired_intervals(capsys: pytest.CaptureFixture[str]) -> None:
     evaluation = ss.evaluate(PI, 50, env=Room, against=lambda obs: np.minimum(10, 4 + 0 * obs))
     power = evaluation.against_infos["power"]
@@ -154,6 +156,7 @@ def test_the_numbers_of_info_have_paired_intervals(capsys: pytest.CaptureFixture
 
 
 @pytest.mark.parametrize(("days", "copies", "counted"), [(365, 16, 4), (365, None, 64), (5, None, 5), (1, 16, 1)])
+@pytest.mark.heavy
 def test_only_distinct_episodes_count(days: int, copies: int | None, counted: int) -> None:
     evaluation = ss.evaluate(name_sign, 64, env=partial(Calendar, days), copies=copies, against=lambda obs: 0)
     assert (evaluation.episodes, evaluation.counted) == (64, counted)
@@ -163,6 +166,7 @@ def test_only_distinct_episodes_count(days: int, copies: int | None, counted: in
     assert (evaluation.low is None) == (evaluation.against.outcome != "better") == (days == 1)
 
 
+@pytest.mark.heavy
 def test_episodes_that_are_equal_by_chance_all_count() -> None:
     evaluation = ss.evaluate(lambda obs: 1, 300, env="FrozenLake-v1")
     assert evaluation.distinct < evaluation.counted == 300

@@ -171,7 +171,6 @@ def test_onnx_acts_alike(trained: Path) -> None:
 
 
 @pytest.mark.trains
-@pytest.mark.smoke
 def test_a_server_acts_alike(trained: Path) -> None:
     policy = ss.load(trained)
     env = Oven()

@@ -138,6 +138,7 @@ def table():
 
 @given(seed=st.integers(0, 2**31), kind=st.sampled_from(list(KINDS)), stack=st.sampled_from([1, 4]))
 @settings(max_examples=5)
+@pytest.mark.heavy
 def test_only_complete_transitions_are_sampled(table, seed, kind, stack):
     """The sampler knows exactly the transitions that stay whole for two rollouts more; batches are the worlds'."""
     t = table(rows=41, actors=2, seed=seed, kind=kind, stack=stack)

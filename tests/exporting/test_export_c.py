@@ -71,6 +71,7 @@ def test_a_name_stays_inside_the_comment(tmp_path: Path) -> None:
     assert "#error" not in Path(ss.export(run, "c", out=tmp_path / "7 größen.h", env=Arm).file).read_text()
 
 
+@pytest.mark.heavy
 def test_what_cannot_be_written_or_verified_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ss.ConfigError, match="not Convolutions"):
         ss.export(run_of(tmp_path / "cnn", "slipstream/Catch-v0", net={"torso": "a3c"}), "c")

@@ -154,6 +154,7 @@ def test_few_expensive_discrete_steps_get_dqn() -> None:
 
 
 @pytest.mark.parametrize(("dimensions", "deviation"), [(1, 1.0), (2, 0.71), (4, 0.5), (9, 0.5)])
+@pytest.mark.heavy
 def test_the_initial_noise_has_a_norm_of_1_where_actions_are_few(dimensions: int, deviation: float) -> None:
     def make() -> gym.Env:
         return gym.wrappers.TransformAction(Valve(), lambda a: np.int16(a[:1]), gym.spaces.Box(-8, 8, (dimensions,)))
@@ -228,6 +229,7 @@ def test_a_grid_of_booleans_is_an_image_everywhere() -> None:
 @pytest.mark.parametrize(
     ("values", "torso"), [((0, 10), "codes"), ((0, 255), "codes"), (range(99), "auto"), ((0,), "auto")]
 )
+@pytest.mark.heavy
 def test_a_grid_of_few_distinct_bytes_holds_categories(values: Any, torso: str) -> None:
     grid = gym.spaces.Box(0, 255, (7, 7, 3), np.uint8)
 
@@ -333,6 +335,7 @@ class Parity(gym.Env):
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.heavy
 def test_a_reward_that_an_earlier_step_determines_is_told_from_a_random_one(seed: int) -> None:
     assert "reward" in facts(Parity, seed=seed).hidden
     assert not facts(lambda: Parity(lottery=True), seed=seed).hidden
@@ -384,6 +387,7 @@ def test_a_rare_success_of_random_play_leaves_the_reward_sparse(period: int, spa
 
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("repeats", [1, 6], ids=["binned", "hashed"])
+@pytest.mark.heavy
 def test_counts_tell_states_apart_whatever_their_units_and_bounds(repeats: int) -> None:
     states = np.random.default_rng(0).uniform([-1.2, -0.07], [0.6, 0.07], (500, 2))
 

@@ -116,6 +116,7 @@ def test_options_in_raw_units_turn_reward_normalization_off() -> None:
     assert not derived(Facts("gaussian"), reward_scale=0.01).normalize_rewards
 
 
+@pytest.mark.heavy
 def test_presets_can_be_ignored_and_are_for_ids_only() -> None:
     assert train_options(["CartPole-v1"])[0].algorithm == "a3c"
     run = train_options(["CartPole-v1", "--no-preset", "--seed", "3"])[0]

@@ -90,6 +90,7 @@ def learn(policy: Policy, obs: Tensor, starts: Tensor | None = None) -> tuple[Te
         (True, torch.float32, True),
     ],
 )
+@pytest.mark.heavy
 def test_layers_equal_plain_ones(name: str, size: tuple[int, ...], last: bool, kind: torch.dtype, centre: bool) -> None:
     """Outputs and every gradient, whatever the order of the images' axes.
 

@@ -41,6 +41,7 @@ def pole(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.heavy
 def test_a_file_acts_as_its_run_does(kind: str, tmp_path: Path) -> None:
     name, maker, settings = KINDS[kind]
     original = ss.load(run_of(tmp_path / "run", name, maker, **settings), env=maker)
@@ -66,6 +67,7 @@ def test_policies_of_several_networks_evaluate_as_their_run_does(kind: str, tmp_
     assert ss.evaluate(file, 3, env=env).returns == ss.evaluate(run, 3).returns
 
 
+@pytest.mark.heavy
 def test_commands_take_a_file(pole: Path, tmp_path: Path) -> None:
     ours, theirs = (json.loads(command("eval", p, "--episodes", 3, "--json").out) for p in (pole, pole.parent / "run"))
     assert ours["returns"] == theirs["returns"]

@@ -89,6 +89,7 @@ def test_the_core_names_no_optional_feature(feature: str) -> None:
             assert not re.findall("|".join(names), (PACKAGE / name).read_text(), re.I), name
 
 
+@pytest.mark.heavy
 def test_features_are_reached_through_their_hooks() -> None:
     importing = {name for name, tree in trees() if any("training.features" in module for module in imports(tree))}
     assert {name for name in importing if not name.startswith("training/features/")} == {"training/external/agent.py"}
@@ -207,6 +208,7 @@ def fields_of(cls: type) -> Iterator[tuple[str, str]]:
 
 
 @pytest.mark.parametrize("cls", OPTIONS, ids=lambda c: c.__name__)
+@pytest.mark.heavy
 def test_every_option_has_help_and_is_read(cls: type) -> None:
     """None is parsed, checked and then ignored."""
     fields = dict(fields_of(cls))
@@ -235,6 +237,7 @@ def reads(tree: ast.AST) -> Iterator[tuple[str, str]]:
         yield from reads(node)
 
 
+@pytest.mark.heavy
 def test_options_reach_the_command_line() -> None:
     """Each field of a run is an option with its help."""
     done = subprocess.run(

@@ -90,6 +90,7 @@ def test_what_is_sent_fits_and_the_input_stays(spec, n):
 @pytest.mark.exhaustive(keep=7)
 @pytest.mark.parametrize("spec", ALL)
 @given(g=FINITE)
+@pytest.mark.heavy
 def test_any_finite_gradient_arrives_finite_and_zeros_stay_zeros(spec, g):
     c = made(spec, len(g))
     for _ in range(3):
@@ -209,6 +210,7 @@ def buckets(g, bucket):
 
 @pytest.mark.parametrize("spec", ["int8", *(f"qsgd:{b}" for b in range(2, 9))])
 @given(g=ORDINARY)
+@pytest.mark.heavy
 def test_an_element_moves_by_less_than_a_step(spec, g):
     out = there(made(spec, len(g)), g)
     bits = 8 if spec == "int8" else int(spec[-1])

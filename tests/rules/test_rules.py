@@ -260,6 +260,7 @@ def test_moments_are_merged(name, table):
 
 @pytest.mark.parametrize("name", RULES)
 @pytest.mark.parametrize("kind", ["adam", "rmsprop", "sgd"])
+@pytest.mark.heavy
 def test_one_worker_equals_the_bare_optimizer(name, kind, table):
     """Also FAULTS 8: with one worker all rules give bit-identical weights, for they all equal this."""
     (seat,) = table(name, size=1000, kind=kind, rate=3e-3)

@@ -36,6 +36,7 @@ def make_run(options: dict[str, Any]) -> ss.Run:
 
 
 @pytest.mark.parametrize("algorithm", list_built_in_names("algorithm"))
+@pytest.mark.heavy
 def test_the_run_accepts_what_no_progress_advises(algorithm: str) -> None:
     env = partial(Plant, TABLE, CHOICE if find_algorithm(algorithm).by_value else ROW_VALVES)
     facts = Facts("categorical" if find_algorithm(algorithm).by_value else "gaussian", features=11)
@@ -62,6 +63,7 @@ def test_no_progress_names_the_choices_that_may_cause_it(options: dict[str, Any]
     assert all(f"(try {each}" in causes for each in advice), causes
 
 
+@pytest.mark.heavy
 def test_without_a_core_no_candidate_has_a_memory() -> None:
     def list_memories(**options: Any) -> list[str]:
         request = make_request(partial(Plant, VECTOR, VALVES), None, options)
@@ -106,6 +108,7 @@ def test_a_burden_needs_a_significant_gain_whichever_policy_comes_first(gain: fl
 @pytest.mark.parametrize(
     "options", [{"torso": OwnTorso}, {"net.torso": "policy_kinds.OwnTorso"}, {"net.relative_goals": True}]
 )
+@pytest.mark.heavy
 def test_a_search_refuses_a_network_that_it_would_ignore(options: dict[str, Any], tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=f"^{next(iter(options))}: "):
         ss.train("Pendulum-v1", algorithm="cmaes", backend="thread", run=tmp_path, **options)

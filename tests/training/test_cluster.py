@@ -463,6 +463,7 @@ def test_a_time_budget_does_not_wait_for_a_busy_cluster(nodes: Any, tmp_path: Pa
         ray.util.remove_placement_group(group)
 
 
+@pytest.mark.heavy
 def test_nothing_is_imported_that_is_not_used() -> None:
     code = "import slipstream.training.train, slipstream.cli.main, sys; print({'ray', 'flwr'} & set(sys.modules))"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "set()\n"

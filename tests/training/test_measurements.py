@@ -151,6 +151,7 @@ class Tiles(Corridor):
 
 
 @pytest.mark.parametrize(("values", "mixed", "torso"), [(5, False, "codes"), (5, True, "codes"), (200, False, "auto")])
+@pytest.mark.heavy
 def test_categories_are_recognized_by_their_number(values: int, mixed: bool, torso: str) -> None:
     checked = ss.check_env(lambda: Tiles(values, mixed), total_steps=4_000)
     assert (checked.ok, checked.config["net"]["torso"]) == (True, torso)

@@ -149,6 +149,7 @@ def test_mlflow_takes_any_metric_name_and_knows_how_the_run_ended(
 
 
 @given(st.text(), st.integers(0, 300))
+@pytest.mark.heavy
 def test_mlflow_accepts_every_name(text: str, padding: int) -> None:
     validation = pytest.importorskip("mlflow.utils.validation", reason="needs the extra mlflow")
     validation._validate_metric(to_mlflow_name(f"environment/{text}{'é' * padding}"), 1.0, 0, 0)
@@ -166,6 +167,7 @@ BROKEN = {
 
 
 @pytest.mark.parametrize("how", BROKEN)
+@pytest.mark.heavy
 def test_a_tracker_that_is_broken_is_one_warning(how: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     code, expected = BROKEN[how]
     (tmp_path / "library").mkdir()

@@ -111,6 +111,7 @@ def test_the_cores_go_where_the_time_does() -> None:
     assert plan_on(64, 20e-6, workers=3).split.shards == 1
 
 
+@pytest.mark.heavy
 def test_a_large_machine_measures_the_cost_of_a_step(monkeypatch: pytest.MonkeyPatch) -> None:
     request, objects = make_request(Valve, None, {"backend": "thread"})
     for cores in (2, 16):
