@@ -16,7 +16,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.errors import ConfigError, Interrupted
 from slipstream.tools.tune import tuning
-from slipstream.training.session import speed as worker_trials
+from slipstream.training.session import speed
 from slipstream.training.session.speed import (
     SpeedMeasurement,
     choose_workers,
@@ -55,7 +55,7 @@ def line(wall: float, steps: int, updates: int, rates: list[float], **more: Any)
 
 
 def test_quick_form_takes_fewer_workers_where_they_are_as_fast(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(worker_trials, "count_usable_cores", lambda: 8)
+    monkeypatch.setattr(speed, "count_usable_cores", lambda: 8)
     asked: list[tuple[int, float]] = []
 
     def measure(train: None, run: Any, seconds: float, critical_batch: float) -> SpeedMeasurement:
@@ -63,7 +63,7 @@ def test_quick_form_takes_fewer_workers_where_they_are_as_fast(monkeypatch: pyte
         speed = {1: 10, 2: 20, 4: 39, 7: 40, 8: 40}[run.workers]
         return a_trial(run.workers, steps=speed, updates=speed)
 
-    monkeypatch.setattr(worker_trials, "measure_trial", measure)
+    monkeypatch.setattr(speed, "measure_trial", measure)
     assert choose_workers(None, lambda workers: replace(RUN, workers=workers)) == 4
     assert [n for n, _ in asked] == [1, 2, 4, 7, 8]
     assert {s for _, s in asked} == {6.0 / 5}
@@ -219,7 +219,7 @@ def test_a_trial_without_an_update_is_an_error_after_longer_ones() -> None:
     train = Fake(lambda run: 0.0)
     with pytest.raises(ConfigError, match="too short"):
         tuning.tune(train, RUN, workers=[1], copies=[1], seconds=1.0)
-    asked = [r.limits.max_seconds - worker_trials.WARM_UP for r in train.runs]
+    asked = [r.limits.max_seconds - speed.WARM_UP for r in train.runs]
     assert asked == pytest.approx([1, 3, 9])
 
 

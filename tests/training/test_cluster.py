@@ -229,21 +229,25 @@ def nodes() -> Iterator[Any]:
 @pytest.mark.slow
 def test_trials_of_a_search_on_the_nodes(nodes: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("optuna")
+    from slipstream.cli.train_options import train_options
     from slipstream.tools.search.search import SearchOptions, search
+
+    def resolve(arguments: list[str]) -> ss.Run:
+        return train_options(arguments)[0]
 
     monkeypatch.chdir(tmp_path)
     asked = SearchOptions(
         "CartPole-v1", "a3c", trials=2, total_steps=2000, check=0, ranges={"gamma": [0.9, 0.99]}, out="s"
     )
     said: list[str] = []
-    found = search(asked, ["--cluster", nodes.address], said.append)
+    found = search(asked, ["--cluster", nodes.address], said.append, resolve)
     assert found["trials"] == 2, said
     assert "2 trials at a time" in said[0]
     assert [ss.load(trial).steps >= 2000 for trial in (tmp_path / "s" / "trials").iterdir()] == [True, True]
     assert found["candidates"][0]["value"] > 9
     wrong = ["--cluster", nodes.address, "--env-kwargs", "{nonsense: 1}"]
     with pytest.raises(ss.ConfigError, match=r"all of the first \d trials failed.*nonsense"):
-        search(replace(asked, trials=9, out="t"), wrong, said.append)
+        search(replace(asked, trials=9, out="t"), wrong, said.append, resolve)
 
 
 @pytest.mark.slow

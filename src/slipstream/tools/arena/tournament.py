@@ -155,7 +155,7 @@ def arena(
     """Play a round-robin tournament.
 
     Args:
-        specs: two players or more, see `slipstream.arena.players.player`.
+        specs: two players or more, see `players.make_player`.
         games: between each two, an even number.
         env: the game; default: that of the first run among the players.
         seed: the random seed.

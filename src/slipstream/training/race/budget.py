@@ -150,7 +150,7 @@ class TimeBudget:
         ledger.busy_seconds += cores * pilot.seconds
         if self.judged and pilot.env is not None and not (pilot.env.two_players or pilot.env.turns):
             self.actions = pilot.env.head.kind
-            if not ledger.episode_steps and (ledger.is_race or self._is_worth_a_race(schedule.USUAL_SURVIVORS)):
+            if not ledger.episode_steps and (ledger.is_race or self._is_worth_a_race(schedule.USUAL_TRIALS)):
                 ledger.episode_steps = measure_episode_steps(self.state, pilot)
         else:
             self.actions = ""
@@ -195,7 +195,7 @@ class TimeBudget:
         if not state.has_fixed_steps:
             seconds = schedule.choose_bracket_seconds(left, race.estimate_slice_seconds(state), 0.0)
             if seconds < left or self.plan.machine.cores > schedule.MAX_USEFUL_CORES:
-                candidates = schedule.USUAL_SURVIVORS
+                candidates = schedule.USUAL_TRIALS
         return candidates > 1 and race.count_places(state, seconds, candidates)[0] > 1
 
     def _train_single_trial(self) -> None:

@@ -135,7 +135,7 @@ class Ledger:
         max_steps: unused; a ledger of version 0.5 has it.
         is_race: else one trial has all the time.
         is_satisfied: a target is reached, or a callback has asked to stop.
-        last_heat_seconds, futile_heats: of the last finished bracket; and how many in a row have improved nothing.
+        last_bracket_seconds, futile_brackets: of the last finished one; and how many in a row have improved nothing.
         rules: the scores of the user's rules by their names.
         busy_seconds: the core-seconds of all training and validation.
     """

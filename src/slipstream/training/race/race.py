@@ -100,7 +100,7 @@ class Race:
         if not state.has_fixed_steps:
             seconds = schedule.choose_bracket_seconds(left, estimate_slice_seconds(state), ledger.last_bracket_seconds)
             if ledger.trials or candidates == 1:  # there are always variants
-                candidates = schedule.USUAL_SURVIVORS
+                candidates = schedule.USUAL_TRIALS
         sizes = count_places(state, seconds, candidates)
         if len(sizes) > 1 and refinement.is_worth_a_round(state, self.proposer.candidates, seconds):
             sizes.append(max(sizes[-1], min(2, ledger.slots)))  # a small search gains little from a second core

@@ -15,7 +15,7 @@ FINAL_ROUND, REFINEMENT_ROUND = 3, 4  # by their indices; the schedules of a tri
 BRACKET_GROWTH = 4
 MIN_BRACKET_SECONDS = 90.0  # of the first of several
 MIN_SLICE_SECONDS, MIN_SLICE_STEPS = 5.0, 50_000  # less does not rank the candidates
-USUAL_SURVIVORS = 8  # unless more can run at the same time
+USUAL_TRIALS = 8  # unless more can run at the same time
 MAX_USEFUL_CORES = 4  # of one trial; further cores gain more in further trials
 
 
@@ -39,7 +39,7 @@ def choose_bracket_seconds(left: float, slice_seconds: float, last_bracket_secon
 
 def count_places(seconds: float, slice_seconds: float, candidates: int, slots: int, cores: int) -> list[int]:
     """Count the trials of each round of a bracket. A bracket that is too short for two has one round with one."""
-    wanted_waves = math.ceil(min(candidates, USUAL_SURVIVORS) / slots)
+    wanted_waves = math.ceil(min(candidates, USUAL_TRIALS) / slots)
     waves = min(int(ROUND_FRACTIONS[0] * seconds / slice_seconds), wanted_waves)
     if waves * slots < 2:
         return [1]

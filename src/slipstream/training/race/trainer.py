@@ -43,7 +43,7 @@ class Trainer:
     def train(
         self, trial: TrialRecord, cores: int, end: float, slices: Sequence[TimeSlice], show: str = "none"
     ) -> Result:
-        """Train until `end` at the latest. `time slices` are all that the trial would still get, this one included.
+        """Train until `end` at the latest. `slices` are all that the trial would still get, this one included.
 
         Raises:
             SlipstreamError: as `train`.
