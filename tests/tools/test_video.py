@@ -401,7 +401,7 @@ def test_missing_extra(
 def test_missing_pygame_names_the_extra(cartpole: Path, tmp_path: Path) -> None:
     code = (
         "import sys; sys.modules['pygame'] = None\n"
-        "from slipstream.cli import cli\n"
+        "from slipstream.cli import main as cli\n"
         "sys.exit(cli.run(['watch', sys.argv[1], '--out', 'a.gif']))"
     )
     done = subprocess.run(

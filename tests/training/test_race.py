@@ -32,8 +32,8 @@ from slipstream.training.race.pilot import SLOWNESS, START_SECONDS
 
 TWO = {"default": {}, "other": {"algo.gamma": 0.9}}
 RACES_ON_ANY_CPU = (
-    "import sys; from slipstream.cli import cli; from slipstream.training.race import schedule; "
-    "schedule.MIN_TURN_STEPS = 500; sys.exit(cli.run(sys.argv[1:]))"
+    "import sys; from slipstream.cli import main as cli; from slipstream.training.race import schedule; "
+    "schedule.MIN_SLICE_STEPS = 500; sys.exit(cli.run(sys.argv[1:]))"
 )
 QUICK = {"time_budget": 600, "total_steps": 600, "algorithm": "ppo", "show": "none"}
 
@@ -351,7 +351,7 @@ def test_a_refinement_is_resumed_elsewhere_and_delivered_as_an_ordinary_run(
     monkeypatch.setattr(refinement, "MIN_EPISODES", 1)
     monkeypatch.setattr("slipstream.training.race.proposals.Proposer._gets_enough_steps", lambda *_: True)
     monkeypatch.setattr(
-        standings, "choose_finalists", lambda survivors, _: [each for each in survivors if each.number == 1]
+        standings, "choose_last_survivors", lambda survivors, _: [each for each in survivors if each.number == 1]
     )
     monkeypatch.setattr(standings, "beats_best_checkpoint", lambda *_: True)
     monkeypatch.setattr(budget.Trainer, "train", interrupt_refinement)
