@@ -20,6 +20,10 @@ from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.request import read_request
 from slipstream.config.resolver import resolve
 from slipstream.envs.core import module_state
+from slipstream.evaluation.episodes import PlayedEpisode
+from slipstream.evaluation.estimate import estimate_player
+from slipstream.evaluation.judge import choose_policy
+from slipstream.evaluation.rounds import PlayedEpisodes
 from slipstream.system.locks import lock_file
 from slipstream.training.race.budget import describe_reach
 
@@ -221,3 +225,18 @@ def test_a_package_in_any_folder_is_not_the_users(
     finally:
         del sys.modules["vendor_plant"]
     assert {name for _, _, name in captured.values} == ({"GAIN"} if is_installed else {"GAIN", "cache"})
+
+
+def test_an_agent_refuses_max_envs(tmp_path: Path) -> None:
+    with pytest.raises(ss.ConfigError, match=r"max_envs.*the program decides"):
+        ss.Agent(Tank.observation_space, Tank.action_space, max_envs=2, run=tmp_path / "run")
+
+
+@pytest.mark.parametrize(("is_cut", "chosen"), [(False, "sampled"), (True, "deterministic")])
+def test_only_whole_episodes_decide_that_a_policy_samples(is_cut: bool, chosen: str) -> None:
+    def play(mean: float) -> list[PlayedEpisode]:
+        return [PlayedEpisode((k, 0), (k, 0), mean + k % 3, start=k, checksum=k, cut=is_cut) for k in range(20)]
+
+    played = PlayedEpisodes({"deterministic": play(0.0), "sampled": play(10.0)})
+    estimates = {name: estimate_player(episodes) for name, episodes in played.episodes.items()}
+    assert choose_policy(None, played, estimates) == chosen

@@ -124,4 +124,4 @@ def test_a_boolean_mask_allows_and_a_mask_that_forces_is_named(dtype: type, acti
     with closing(env):
         played = probe.play(run, objects, env)
         assert env.envs[0].unwrapped.actions == actions
-    assert ("left no choice" in played.forced) == (len(actions) == 1)
+    assert ("left no choice" in played.describe_forced_actions()) == (len(actions) == 1)

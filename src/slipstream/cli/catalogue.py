@@ -32,7 +32,7 @@ def run_envs_command(arguments: list[str]) -> int:
         put({"environments": matches})
         return 0
     for e in matches:
-        marks = ", ".join(w for w in ("preset" if e["preset"] else "", "vector form" if e["vector"] else "") if w)
+        marks = ", ".join(mark for key, mark in (("preset", "preset"), ("vector", "vectorized")) if e[key])
         note = e["needs"] or marks
         print(f"{e['id']:<36} {note}".rstrip())
     if not matches:

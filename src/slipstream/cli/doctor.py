@@ -26,6 +26,7 @@ def run_command(arguments: list[str]) -> int:
         put({"ok": all(c["ok"] for c in checks if c["needed"]), "checks": checks})
     else:
         for c in checks:
-            mark = "ok  " if c["ok"] else "FAIL" if c["needed"] else "-   "
+            failed = "FAIL" if c["needed"] else "-   "
+            mark = "ok  " if c["ok"] else failed
             print(f"{mark} {c['name']:<22} {c['text']}")
     return 0 if all(c["ok"] for c in checks if c["needed"]) else 1

@@ -182,7 +182,7 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         played.raised,
         played.not_finite,
         played.blind,
-        played.forced,
+        played.describe_forced_actions(),
         played.unfinished,
         explain_unsaved_statistics(played),
         *(f.describe_out_of_bounds() for f in played.features),

@@ -100,9 +100,8 @@ class RandomPlay:
         terminal, others = np.take(self.rewards, self.terminal_steps), np.delete(self.rewards, self.terminal_steps)
         return bool(len(terminal) and len(others) and np.median(terminal) < min(0, 1.5 * np.quantile(others, 0.01)))
 
-    @property
-    def forced(self) -> str:
-        """Says that the action mask never left a choice; else empty."""
+    def describe_forced_actions(self) -> str:
+        """Say that the action mask never left a choice; else empty."""
         head = self.description.head
         masks = self.samples.masks
         if len(masks) < MIN_TIMED_STEPS or any(mask is None or mask.sum() > len(head.sizes) for mask in masks):

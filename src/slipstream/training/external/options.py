@@ -18,7 +18,14 @@ from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.examination.planning import Examine, make_plan
 
 OF_THE_PROGRAM = {
-    "the program decides how many episodes are open": ("workers", "copies", "exclusive", "keep_open", "waits"),
+    "the program decides how many episodes are open": (
+        "workers",
+        "copies",
+        "max_envs",
+        "exclusive",
+        "keep_open",
+        "waits",
+    ),
     "the program makes and ends its episodes": ("env_kwargs", "time_limit", "stagger", "autoreset"),
     "it needs an environment that Slipstream can step": (
         "evaluate_every",
