@@ -45,6 +45,10 @@ class RunFailed(SlipstreamError):
     """A run that had started had to end. What was trained is in its last checkpoint."""
 
 
+class TooManyCopies(RunFailed):
+    """A further copy of the environment cannot be opened beside those that are."""
+
+
 class Interrupted(SlipstreamError):
     """The user stopped the run (Ctrl-C or SIGTERM); it was checkpointed first."""
 

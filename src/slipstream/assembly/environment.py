@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -26,7 +28,9 @@ from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
 from slipstream.envs.families.multi_agent.policy_mapping import join_action_spaces
 from slipstream.envs.families.multi_agent.rows import Agents, InputOptions
+from slipstream.envs.wrappers.divergence import DivergenceLimit
 from slipstream.errors import ConfigError
+from slipstream.experience.logs.step_log import StepLog
 from slipstream.nets.distributions import Head
 from slipstream.nets.torsos.kind import list_image_torsos
 from slipstream.rollout import Environment
@@ -111,6 +115,8 @@ def make_environment(
         same_step=training and run.autoreset == "same_step",
         single=run.is_search or (training and run.group_size > 1),
     )
+    if objects.stand_in is None:
+        asked = replace(asked, wrappers=_list_wrappers(run, objects, training))
     if training and objects.stand_in is not None:
         asked = replace(asked, env=objects.stand_in, kwargs={})
     family = registry.find_family(asked.env)
@@ -137,6 +143,15 @@ def make_environment(
     if training and isinstance(made, Copies) and objects.description is not None and objects.description.info:
         made.kept_info = KeptInfo(objects.description.info, copies)
     return made
+
+
+def _list_wrappers(run: Run, objects: UserObjects, training: bool) -> dict[str, Callable[[Any], Any]]:
+    wrappers: dict[str, Callable[[Any], Any]] = {}
+    if training and run.divergence_limit:
+        wrappers["divergence_limit"] = partial(DivergenceLimit, limit=run.divergence_limit)
+    if objects.step_log:
+        wrappers["time_budget"] = partial(StepLog, folder=Path(objects.step_log), source=objects.step_source)
+    return wrappers
 
 
 def list_single_environments(env: Environment) -> list[object]:

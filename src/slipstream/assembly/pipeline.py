@@ -24,6 +24,7 @@ from slipstream.experience.replay_buffer import demonstrations
 from slipstream.experience.replay_buffer.batches import Inserter, ReplayBatches
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer, describe_row
 from slipstream.experience.replay_buffer.demonstrations import Demonstrations
+from slipstream.experience.replay_buffer.shared_steps import find_shared_steps
 from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing
 from slipstream.experience.schedules import SCHEDULES
@@ -83,22 +84,27 @@ def make_source(
         planar = isinstance(policy, Compiled) or run.device != "cpu"
         memory = ReplayBuffer(store, *describe_buffer_row(run, env, policy), planar=planar)
         sampler = find_sampler(run.replay.kind).Sampler(memory.cells, run.replay)
-        transforms = tuple(_make_batch_transforms(context, env, memory))
+        transforms = tuple(_make_batch_transforms(context, env, memory, store.current.steps))
         return ReplayBatches(run, store, memory, sampler, rng, sizes=sizes, index=index, transforms=transforms)
     arrays, stack = get_ring_shapes(run, env, policy)
     return SCHEDULES[run.split.schedule](run, store, arrays, stack, env.shape, sizes=sizes, rng=rng)
 
 
-def _make_batch_transforms(context: WorkerContext, env: Described, buffer: ReplayBuffer) -> Iterator[Transform]:
-    """Make the transforms of batches from the replay buffer, in their order."""
+def _make_batch_transforms(
+    context: WorkerContext, env: Described, buffer: ReplayBuffer, step: int
+) -> Iterator[Transform]:
+    """Make the transforms of batches from the replay buffer at this step of the run, in their order."""
     run, described = context.run, describe(env)
     for feature in list_features(run):
         yield from feature.make_batch_transforms(env, buffer)
+    sources = [find_shared_steps(context.home, step)]
     if run.replay.demonstrations:
+        sources.append((context.home / demonstrations.FILE, run.replay.demonstrated))
+    for file, fraction in filter(None, sources):
         yield Demonstrations(
-            context.home / demonstrations.FILE,
+            file,
             described.decoder,
-            run.replay.demonstrated,
+            fraction,
             steps=run.n_step,
             gamma=run.algo.gamma,
             scale=run.reward_scale,

@@ -92,6 +92,9 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
     if not asked.get("hierarchy.every"):  # its subgoals are in raw units, and a trained low level must fit
         rules = _apply_rules(algorithm, facts, asked, own_torso)
     rules["assumed" if "step_seconds" in facts.unmeasured else "timed in random play"] = _classify_cost(facts, asked)
+    rules["the environment is slow to open"] = _derive_reuse(facts, asked)
+    if not asked.get("hierarchy.every"):
+        rules["measured on the plant"] = _derive_plant_scales(algorithm, facts, asked, rules)
     options = {name: value for part, _ in rules.values() for name, value in part.items()}
     reasons = {name: reason for reason, (part, _) in rules.items() for name in part}
     if facts.most_copies is not None and options.get("copies", Run.copies) > facts.most_copies:
@@ -156,6 +159,30 @@ def _classify_cost(facts: Facts, asked: Options) -> Derived:
     if why := facts.unmeasured.get("step_seconds"):
         note = f"the cost of a step was not measured, as {why}; it is taken to be {cost} (step_cost)"
     return {"step_cost": cost, "waits": facts.waits}, [] if asked.get("step_cost") else [note]
+
+
+def _derive_reuse(facts: Facts, asked: Options) -> Derived:
+    has_local_processes = asked.get("backend", Run.backend) == "process" and not asked.get("cluster")
+    if not (facts.is_reusable and has_local_processes) or asked.get("keep_open") is not None:
+        return {}, []
+    return {"keep_open": True}, [f"environments stay open, as the first takes {facts.open_seconds:.1f} s (keep_open)"]
+
+
+def _derive_plant_scales(algorithm: str, facts: Facts, asked: Options, rules: dict[str, Derived]) -> Derived:
+    """Cut the episodes of a plant that diverges, and give unbounded actions the noise that it responds to."""
+    options: Options = {}
+    lines = []
+    if facts.divergence_limit and "divergence_limit" not in asked and find_algorithm(algorithm).Search is None:
+        options["divergence_limit"] = facts.divergence_limit
+        lines.append(
+            f"the plant diverges under random actions, so training cuts an episode once an observation exceeds "
+            f"{facts.divergence_limit:g} (divergence_limit)"
+        )
+    noises = [part["net.log_std"] for part, _ in rules.values() if "net.log_std" in part]
+    if facts.action_scale != 1 and noises and "net.log_std" not in asked:
+        options["net.log_std"] = round(noises[-1] + math.log(facts.action_scale), 2)
+        lines.append(f"actions have no bounds, and begin with a size of about {facts.action_scale:g} (net.log_std)")
+    return options, lines
 
 
 def _list_open_questions(facts: Facts, asked: Options, derived: Options) -> list[str]:

@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from slipstream.config.run import Run
-
-if TYPE_CHECKING:
-    pass
 
 EVALUATION_COPIES = 16
 

@@ -10,6 +10,8 @@ from typing import Any
 from slipstream.config.run import Run
 
 EXPENSIVE_SECONDS = 5e-3  # of an average step
+DEAR_SECONDS = 1.5e-4  # from which a step costs several times what a policy gradient spends on it
+SLOW_OPENING_SECONDS = 0.25  # of a process's first environment, with its imports and its first step
 
 
 @dataclass(frozen=True)
@@ -113,6 +115,12 @@ class Facts:
         action_seconds: the time in which what `init` names chooses an action.
         copy_seconds: of opening and resetting a further copy in a process, if that is slow; else 0.
         takes_index: the environment has a parameter `env_index`.
+        open_seconds: of a process's first environment, with its imports, its first reset and its first step.
+        is_reusable: it is slow to open, and a used copy does what a new one would.
+        masks: its actions are masked.
+        has_plain_actions: its action space is a Discrete or a Box, and no Dict or Tuple of them.
+        divergence_limit: `Run.divergence_limit`.
+        action_scale: the size of unbounded actions that the plant responds to.
     """
 
     actions: str
@@ -155,6 +163,12 @@ class Facts:
     action_seconds: float = 0.0
     copy_seconds: float = 0.0
     takes_index: bool = False
+    open_seconds: float = 0.0
+    is_reusable: bool = False
+    masks: bool = False
+    has_plain_actions: bool = False
+    divergence_limit: float = 0.0
+    action_scale: float = 1.0
 
     @staticmethod
     def from_dict(values: dict[str, Any]) -> Facts:
@@ -167,6 +181,16 @@ class Facts:
     def game(self) -> bool:
         """Whether it is a game in turns, on either path."""
         return self.two_players or self.turns
+
+    @property
+    def has_dear_steps(self) -> bool:
+        """Whether the steps, rather than learning, limit the speed of a policy gradient."""
+        return self.step_seconds >= DEAR_SECONDS
+
+    @property
+    def episode_seconds(self) -> float:
+        """The time of an episode of random play; if none has ended, that of its longest part."""
+        return max(self.length, self.lockstep) * self.step_seconds
 
     @property
     def discrete(self) -> bool:

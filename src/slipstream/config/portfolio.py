@@ -66,9 +66,13 @@ def list_burdens(run: Run, default: Run) -> list[str]:
     return [name for name, applies in burdens.items() if applies]
 
 
-def load_portfolio() -> Json:
-    """Load the sections of options of each candidate."""
-    return dict(read_yaml(Path(__file__).with_suffix(".yaml")))
+def load_portfolio(has_dear_steps: bool = False) -> Json:
+    """Load the sections of options of each candidate, in their order."""
+    usual = dict(read_yaml(Path(__file__).with_suffix(".yaml")))
+    if not has_dear_steps:
+        return usual
+    frugal = {"default": usual["default"]} | dict(read_yaml(Path(__file__).with_name("portfolio_dear.yaml")))
+    return frugal | {name: sections for name, sections in usual.items() if name not in frugal}
 
 
 def list_candidates(
@@ -83,7 +87,8 @@ def list_candidates(
     """
     candidates: dict[str, Json] = {}
     runs: list[Run] = []
-    for name, sections in _add_other_network(load_portfolio(), plan).items():
+    portfolio = load_portfolio(plan.facts is not None and plan.facts.has_dear_steps)
+    for name, sections in _add_other_network(portfolio, plan).items():
         intent = sections.get("any", {}) | sections.get(SECTIONS.get(actions, "continuous"), {})
         if not intent and "any" not in sections:
             on_skip(name, "it is for other actions")

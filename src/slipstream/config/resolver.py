@@ -268,10 +268,8 @@ def _find_forced_options(request: Request, access: Access, stated: Json) -> tupl
     has_local_processes = (options | forced).get("backend", Run.backend) == "process" and not options.get("cluster")
     if has_local_processes and request.arguments.get("exclusive") and options.get("keep_open") is None:
         forced["keep_open"] = True
-    elif request.arguments.get("keep_open") and not (
-        forced.get("exclusive") and (has_local_processes or access.borrowed)
-    ):
-        raise ConfigError("keep_open: true needs exclusive: true and backend: process, without a cluster")
+    elif request.arguments.get("keep_open") and not (has_local_processes or access.borrowed):
+        raise ConfigError("keep_open: true needs backend: process, without a cluster")
     return forced, reason
 
 
@@ -359,7 +357,7 @@ def _derive_for_algorithm(plan: Plan, facts: Facts, options: Json, algorithm: st
     if defaults.find_defaults_rule(algorithm) is None:  # the general rules know less than the algorithm's own preset
         below, above = above, below
         below_origins, above_origins = above_origins, below_origins
-    unset = {name for name in ("waits", "step_cost") if options.get(name) is None}
+    unset = {name for name in ("waits", "step_cost", "keep_open") if options.get(name) is None}
     values = below | above | {name: value for name, value in options.items() if name not in unset}
     run = run_from_dict(nest_options(values | {"env": plan.request.env, "algorithm": algorithm}))
     plan = _set_run(plan, run, below_origins | above_origins | {"algorithm": Origin(OptionSource.DERIVED, reason)})

@@ -80,8 +80,8 @@ class Run(Compatibility):
     """Whether the environment can be open only once, as a robot can. Default: yes if workers and copies are given as
     1."""
     keep_open: bool | None = option(None, group="environment", kw_only=True)
-    """Construct an exclusive environment once, for both random play and training. Default: yes if `exclusive` is
-    given as an argument."""
+    """Construct each environment once, for the examination, all trials, their validation and the verdict. Default: yes
+    if `exclusive` is given as an argument, or if the environment is slow to open and a seed repeats its episodes."""
     waits: bool | None = option(None, kw_only=True)
     """Whether the environment's steps wait off the CPU, as for a simulator in another program; each environment then
     gets a worker of its own. Default: measured, for an environment without a preset."""
@@ -137,6 +137,9 @@ class Run(Compatibility):
         0, Range(0, math.inf, "is negative; 0 leaves episodes as they are"), group="environment", kw_only=True
     )
     """Truncate training episodes after this many steps; evaluation episodes stay whole. 0: no limit."""
+    divergence_limit: float = option(0.0, NOT_NEGATIVE, group="environment", kw_only=True)
+    """Truncate a training episode once a component of its Box observation exceeds this size. Default: measured, for a
+    plant that diverges under random actions. 0: no limit."""
     max_rows: int = option(
         0,
         Range(0, 100_000, "is not between 0 and 100,000"),
@@ -549,9 +552,11 @@ class Run(Compatibility):
         return ""
 
     @property
-    def has_keeper(self) -> bool:
-        """Whether one process keeps the environment open for all jobs up to training."""
-        return bool(self.keep_open and self.exclusive) and self.backend == "process" and not self.cluster
+    def uses_pool(self) -> bool:
+        """Whether processes keep the environments open for all jobs of a call."""
+        return bool(self.keep_open) and self.backend == "process" and not self.cluster and self.population == 1
+
+    has_keeper = uses_pool  # its released name
 
     @property
     def recorded(self) -> bool:

@@ -43,7 +43,9 @@ class UserObjects:
         module_state: the settings in the modules of the environment, as the calling process has them.
         controller: the function, class or object that `init` was given.
         clone: the files of a clone that was made before the run, by their paths in its directory.
-        keeper: the process that holds an environment with `keep_open`, from random play until training.
+        pool: the `SimulatorPool` of the call, whose processes hold environments with `keep_open`.
+        step_log: the folder in which all steps are logged for the off-policy trials of a time budget.
+        step_source: the number of the trial that trains with these steps; 0 for those of a validation.
         against: the controller or the policy that `against` was given.
     """
 
@@ -59,6 +61,8 @@ class UserObjects:
     module_state: ModuleState | None = None
     controller: Any = None
     clone: dict[str, bytes] = field(default_factory=dict)
-    keeper: Any = None
+    pool: Any = None
     spare_index: int = 0
     against: LocalValue = field(default_factory=LocalValue)
+    step_log: str = ""
+    step_source: int = 0

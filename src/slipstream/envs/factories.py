@@ -16,7 +16,7 @@ import gymnasium as gym
 
 from slipstream.config.registry import import_file
 from slipstream.envs.core import instances
-from slipstream.envs.core.kept_env import KEPT
+from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.old_gym import convert_old_gym
 from slipstream.envs.core.open_envs import OPEN, ROW
 from slipstream.errors import ConfigError, nearest
@@ -41,6 +41,8 @@ class Distinct:
         self.factory, self.first_index, self.exclusive = factory, first_index, exclusive
         self.indexed = takes_index(factory)
         self.__name__: str = getattr(factory, "__name__", None) or str(factory)
+        # Our own factories are made again for each job, from a name.
+        self.identity = str(factory) if type(factory).__module__.startswith("slipstream.envs.") else factory
 
     def __call__(self, **kwargs: object) -> Any:
         """Make one environment.
@@ -49,7 +51,7 @@ class Distinct:
             ConfigError: the factory returns no single environment, or one that is in use and cannot be copied.
         """
         index = {INDEX: self.first_index + ROW.get()} if self.indexed else {}
-        made = KEPT.acquire(lambda: convert_old_gym(self.factory(**index | kwargs)))
+        made = KEPT.acquire(self.identity, index | kwargs, lambda: convert_old_gym(self.factory(**index | kwargs)))
         instances.refuse_vectorized(made)
         if not instances.is_instance(made):
             raise ConfigError(f"env: {self} returned {type(made).__name__}, not an environment with reset and step")

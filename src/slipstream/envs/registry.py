@@ -61,6 +61,7 @@ class BatchRequest:
         time_limit: steps after which episodes are truncated; 0: none but its own.
         max_rows: see `Run`.
         wrapping: makes the batch from single environments, in the place of their family.
+        wrappers: are put around each single-agent environment, by the options that ask for them.
         discrete: the algorithm needs discrete actions, which traffic can offer.
         former_signals: see `traffic.make`.
         revised_adapters: see `Run`.
@@ -82,6 +83,7 @@ class BatchRequest:
     max_rows: int = field(default=0, kw_only=True)
     single: bool = field(default=False, kw_only=True)
     wrapping: Wrapping | None = None
+    wrappers: dict[str, Callable[[Any], Any]] = field(default_factory=dict, kw_only=True)
     discrete: bool = False
     former_signals: Callable[..., Any] | None = None
     outputs: Path | None = None
@@ -155,7 +157,9 @@ def make(request: BatchRequest) -> Environment:
     family = find_family(request.env)
     if request.time_limit and not family.wraps:
         raise _make_time_limit_error(request)
-    made = make_single(request) if request.wrapping else family.make(request)
+    if request.wrappers and not family.wraps:
+        raise _make_wrapper_error(request)
+    made = make_single(request) if request.wrapping or request.wrappers else family.make(request)
     if isinstance(made, agents.Agents):
         made.counts_late = request.revised_adapters and not request.wrapping
     if isinstance(made, Copies):
@@ -176,6 +180,11 @@ def _make_time_limit_error(r: BatchRequest) -> ConfigError:
         f"time_limit: {r.time_limit} is for Gymnasium environments of one agent, other than Atari's; for {r.name} set "
         "it to 0, and give its own limit in env_kwargs"
     )
+
+
+def _make_wrapper_error(r: BatchRequest) -> ConfigError:
+    option = next(iter(r.wrappers))
+    return ConfigError(f"{option}: is for single Gymnasium environments of one agent, other than Atari's; not {r.name}")
 
 
 # -- Gymnasium ids, and classes and functions --------------------------------------------------------
@@ -234,6 +243,9 @@ def _adapt_tuple_agents(r: BatchRequest, made: Any, factory: Factory) -> Environ
 def make_single(r: BatchRequest) -> Environment:
     """Environments that are made one by one; the first one tells whether they are multi-agent."""
     one, first = agents.peek_first_environment(Distinct(find_factory(r.env), r.first_index, r.exclusive), r.kwargs)
+    if r.wrappers and (isinstance(first, gymnasium.vector.VectorEnv) or is_pettingzoo_env(first)):
+        close(first)
+        raise _make_wrapper_error(r)
     if isinstance(first, gymnasium.vector.VectorEnv):
         if r.time_limit or r.max_rows or r.wrapping:
             close(first)
@@ -250,6 +262,8 @@ def make_single(r: BatchRequest) -> Environment:
         one = Shortened(one, r.time_limit)
     if r.max_rows and not several:
         one = partial(_make_padded, one, r.max_rows)
+    for wrap in r.wrappers.values():
+        one = partial(_make_wrapped, one, wrap)
     if r.wrapping:
         return r.wrapping.make(one, r.copies, r.seeds, r.kwargs, r.failures)
     if aec.find_aec_env(first) is not None:
@@ -260,6 +274,10 @@ def make_single(r: BatchRequest) -> Environment:
     if several:
         return agents.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.seen)
     return _adapt_tuple_agents(r, gym.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart), one)
+
+
+def _make_wrapped(factory: Factory, wrap: Callable[[Any], Any], /, **kwargs: object) -> Any:
+    return wrap(factory(**kwargs))
 
 
 def _make_padded(factory: Factory, rows: int, /, **kwargs: object) -> PaddedEnv:

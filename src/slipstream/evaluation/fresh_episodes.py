@@ -6,6 +6,7 @@ worth their time.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -16,6 +17,7 @@ import numpy as np
 from slipstream.assembly.architecture import is_value_based
 from slipstream.assembly.environment import find_spare_index
 from slipstream.assembly.user_objects import find_unsendable
+from slipstream.config.facts import DEAR_SECONDS
 from slipstream.config.machine import count_usable_cores
 from slipstream.envs import registry
 from slipstream.envs.controllers import is_copyable
@@ -32,6 +34,7 @@ PEAK = "peak"
 POLICY_EPISODES = 100
 BASELINE_EPISODES = 32  # random play and constant actions are far from a useful policy
 MANY_EPISODES = 1_000  # these show a catastrophe that happens once in 300 with a probability of 96 %
+MIN_SAMPLED_EPISODES, MIN_BASELINE_EPISODES = 8, 24  # of a process, below which those players are left out
 MAX_COPIES = 16  # a larger round would lose more to the deadline than batching gains
 MAX_PROCESSES = 64
 MAX_EPISODE_STEPS = 100_000
@@ -83,12 +86,24 @@ def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota
     makers |= own
     makers |= {name: _make_player(finished, saved) for name, saved in finished.kept_policies.items()}
     quotas = {name: Quota(make, POLICY_EPISODES, traced=True) for name, make in makers.items()}
-    if limits.has_own_start or not run.init:  # random actions may harm what is being fine-tuned
+    episodes = _count_affordable_episodes(finished, limits)
+    if episodes < MIN_SAMPLED_EPISODES:
+        quotas.pop(SAMPLED, None)
+    # Random actions may harm what is being fine-tuned, and dear episodes say more of the policy and of the rules.
+    if (limits.has_own_start or not run.init) and episodes >= MIN_BASELINE_EPISODES:
         assert finished.env is not None
         quotas[players.RANDOM_PLAY] = Quota(players.Player, BASELINE_EPISODES)
         for name, action in players.list_constant_actions(finished.env).items():
             quotas[name] = Quota(partial(players.ConstantPlayer, action), BASELINE_EPISODES)
     return quotas
+
+
+def _count_affordable_episodes(finished: FinishedRun, limits: VerdictLimits) -> float:
+    """Count the episodes of all players that one process can play, if steps are dear; else there is no limit."""
+    step_seconds = finished.summary.get("step_seconds", 0.0)
+    if step_seconds < DEAR_SECONDS or not finished.state["lengths"]:
+        return math.inf
+    return float(limits.seconds / step_seconds / np.mean(finished.state["lengths"]))
 
 
 def plan_rounds(finished: FinishedRun, limits: VerdictLimits, quotas: dict[str, Quota]) -> EpisodeWorkers | None:

@@ -7,13 +7,16 @@ import tempfile
 import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
 from slipstream.config.files import write_file
+from slipstream.config.run import Run, UserObjects
 from slipstream.envs.core.failures import HEARTBEAT, Stopped
 from slipstream.processes.job_errors import read_job_error
 from slipstream.processes.process_pool import ProcessPool, ThreadPool
+from slipstream.processes.simulator_pool import PooledJobs, find_open_pool
 from slipstream.system.files import remove_file
 
 Item = TypeVar("Item")
@@ -25,6 +28,7 @@ def run_jobs(
     jobs: Sequence[Callable[[], Generator[Item, None, None]]],
     threads: bool = False,
     should_stop: Callable[[], bool] = lambda: False,
+    make_pool: Callable[[Path], ProcessPool] | None = None,
 ) -> Generator[Item, None, None]:
     """Yield the items of all jobs as they arrive, until the jobs have ended or `should_stop`.
 
@@ -33,7 +37,7 @@ def run_jobs(
     """
     with tempfile.TemporaryDirectory(prefix="slipstream-", ignore_cleanup_errors=True) as place:
         room, running = Path(place), len(jobs)
-        pool = ThreadPool(room) if threads else ProcessPool(room, None)
+        pool = ThreadPool(room) if threads else make_pool(room) if make_pool else ProcessPool(room, None)
         try:
             for index, job in enumerate(jobs):
                 pool.start(index, _write_items, job, room, index)
@@ -52,6 +56,12 @@ def run_jobs(
             while (running := running - len(pool.poll_ended())) and time.monotonic() < deadline:
                 time.sleep(POLL_SECONDS)
             pool.close(keep=True)
+
+
+def borrow_simulators(run: Run, objects: UserObjects, jobs: int, copies: int) -> Callable[[Path], ProcessPool] | None:
+    """Return the `make_pool` of jobs that are to use the open environments of the call, if it has any."""
+    pool = find_open_pool(run, objects)
+    return pool and partial(PooledJobs, pool=pool, run=run, objects=objects, workers=jobs, copies=copies)
 
 
 def _write_items(job: Callable[[], Generator[object, None, None]], room: Path, index: int) -> None:

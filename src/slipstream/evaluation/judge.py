@@ -114,6 +114,8 @@ def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdi
         estimates = estimate_players(finished, played)
     verdict = summarize_fresh_episodes(finished, played, estimates, delivered)
     others = [name for name in quotas if name not in (DETERMINISTIC, SAMPLED, CLONE, PEAK, *finished.kept_policies)]
+    if players.RANDOM_PLAY not in others and finished.random_returns:
+        others.append(players.RANDOM_PLAY)
     verdict = _add_comparisons(verdict, finished, played, estimates, estimates[delivered], others)
     reported = [delivered, *(other.name for other in verdict.comparisons)]
     if any(episode.cut for name in reported for episode in played.episodes.get(name, ())):

@@ -22,11 +22,12 @@ import numpy as np
 from slipstream.assembly.environment import make_environment, seed_worker
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
+from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.description import describe
 from slipstream.envs.seeding import has_own_generators, set_episode_seeds
 from slipstream.errors import ConfigError
 from slipstream.evaluation.episodes import PlayedEpisode, play_episodes, stop_at
-from slipstream.evaluation.jobs import run_jobs
+from slipstream.evaluation.jobs import borrow_simulators, run_jobs
 from slipstream.evaluation.observers import Details
 from slipstream.evaluation.players import MakePlayer, Player
 from slipstream.evaluation.repeats import record_checksums
@@ -145,7 +146,8 @@ class EpisodeWorkers:
             deadline = max(deadlines) if len(deadlines) == len(jobs) else self._get_latest_deadline()
             return self.should_stop() or time.monotonic() > deadline or played.order == "in order"
 
-        for report in run_jobs(jobs, self.run.backend == "thread", should_stop):
+        make_pool = borrow_simulators(self.run, self.objects, len(jobs), self.copies)
+        for report in run_jobs(jobs, self.run.backend == "thread", should_stop, make_pool):
             if isinstance(report, Round):
                 parts.setdefault((report.number, report.player), []).append(report.episodes)
             elif isinstance(report, PlayerError):
@@ -216,6 +218,7 @@ class EpisodeWorkers:
 
     def _play_alone(self, name: str, quota: Quota, index: int, deadline: float) -> Iterator[Round]:
         seeds = self._derive_seeds(WORKER_SEEDS)
+        KEPT.close()
         with self._open_environment(1, seeds, index) as env:
             player = quota.make(env, np.random.default_rng(seeds))
             for number in range(quota.episodes):

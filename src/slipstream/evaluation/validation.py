@@ -20,6 +20,7 @@ from slipstream.evaluation.players import MakePlayer
 from slipstream.evaluation.rounds import VALIDATION_SEEDS, EpisodeWorkers, PlayedEpisodes, Quota
 
 CHOICE_FRACTION = 0.25  # of the episodes, which decide among a run's own players
+MIN_CHOICE_EPISODES = 5
 
 
 @dataclass(frozen=True)
@@ -72,7 +73,8 @@ class Validation:
     def play_policy(self, finished: FinishedRun) -> list[PlayedEpisode]:
         """Play the policy that a verdict would deliver, and note that choice in the run; raises as `play`."""
         players = list_own_players(finished)
-        if finished.run.is_search:  # it has no noise
+        # A search has no noise, and a single episode would not show that noise helps.
+        if finished.run.is_search or self.episodes.episodes < MIN_CHOICE_EPISODES:
             players.pop(SAMPLED, None)
         episodes = self.play(players[DETERMINISTIC])
         if not episodes:

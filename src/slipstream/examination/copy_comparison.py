@@ -22,7 +22,7 @@ from slipstream.examination.shared_state import Repetition, SeededCopy, find_sha
 from slipstream.rollout import Environment
 from slipstream.system.resources import measure_own_mib
 
-COSTLY_COPY_SECONDS = 0.2  # to open and reset one
+NOTABLE_COPY_SECONDS, COSTLY_COPY_SECONDS = 0.02, 0.2  # to open and reset one
 MIN_SECONDS, TIME_FRACTION = 3.0, 0.2  # of a limit of time, for the test of an unseeded environment
 UNOPENED = "a second environment cannot be opened beside the first"
 HANGS = f"{UNOPENED} (it hangs or crashes)"
@@ -89,8 +89,9 @@ def compare_copies(
         if isinstance(other, Local):  # the first copy has also paid for imports, and for data that copies share
             own = max(0.0, measure_own_mib() - before)
             facts = replace(facts, copy_mib=own, process_mib=max(0.0, facts.copy_mib - own))
-            if (opening := time.perf_counter() - begun) > COSTLY_COPY_SECONDS:
-                facts = replace(facts, costly_copies=True, copy_seconds=opening)
+            if (opening := time.perf_counter() - begun) > NOTABLE_COPY_SECONDS:
+                is_costly = facts.costly_copies or opening > COSTLY_COPY_SECONDS
+                facts = replace(facts, costly_copies=is_costly, copy_seconds=opening)
         note(untested)
         player = SeededCopy(env, partial(make_act, run, objects, env), seed=0)
         if repetition.is_undisturbed_by(other):

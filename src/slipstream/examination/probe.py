@@ -6,6 +6,7 @@ import dataclasses
 import json
 import tempfile
 import threading
+import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -30,6 +31,7 @@ from slipstream.config.time_limits import get_time_limit
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.envs.core.goals import find_outermost_method
+from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.description import describe
 from slipstream.envs.families.turn_based.game import MAX_MOVES
@@ -38,14 +40,17 @@ from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed
 from slipstream.examination import copy_comparison, history, random_play
 from slipstream.examination.action_order import is_action_ordered
 from slipstream.examination.concurrent_copy import ConcurrentCopy
+from slipstream.examination.divergence import add_plant_scales
 from slipstream.examination.probe_actions import make_act
 from slipstream.examination.random_play import RandomPlay
+from slipstream.examination.reuse import add_reuse
 from slipstream.examination.shared_state import SeededCopy
 from slipstream.examination.step_cost import MIN_TIMED_STEPS
 from slipstream.examination.tables.evidence import AMPLE_STEPS, find_tables, needs_evidence
-from slipstream.processes.keeper import KeeperPool
+from slipstream.processes.jobs import get_loading_seconds
 from slipstream.processes.launcher import Launcher, announce_torch
 from slipstream.processes.process_pool import ProcessPool, ThreadPool
+from slipstream.processes.simulator_pool import PooledJobs
 from slipstream.processes.waiting import wait_for
 from slipstream.rollout import Environment
 from slipstream.store.checkpoint import write_file
@@ -61,11 +66,12 @@ MAX_DISTINCT_COSTS = 3  # the most distinct rewards that count as fixed costs
 MAX_CATEGORIES = 32  # distinct bytes in a small grid up to which they are not brightness
 MAX_EXPENSIVE_STEPS, MAX_EXPENSIVE_SECONDS = 200, 2.5  # of random play
 TIME_FRACTION, MIN_HURRIED_STEPS = 0.05, 3  # of a limit of time, for random play; and its steps in any case
+ENDED_TIME_FRACTION = 0.005  # the same once an episode has ended
 MIN_HISTORY_STEPS = 100  # from which finding no use for the history is evidence
 MAX_MEAN_TO_RANGE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 RETIMED_STEPS, MAX_RETIMED_SECONDS = 200, 5e-4
 BATCH_CALL_SECONDS = 15e-6  # of a step that many environments would share
-_sizes = WeakKeyDictionary[Environment, float]()  # MiB by which making it has grown the process
+_costs = WeakKeyDictionary[Environment, tuple[float, float]]()  # the MiB and the seconds that making it has taken
 
 
 def open_environment(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
@@ -81,8 +87,9 @@ def open_environment(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
 
 def _make_one_copy(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
     before = measure_own_mib()
+    begun = time.perf_counter()
     env = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 3), training=True)
-    _sizes[env] = max(0.0, measure_own_mib() - before)
+    _costs[env] = max(0.0, measure_own_mib() - before), time.perf_counter() - begun + get_loading_seconds()
     return run, env
 
 
@@ -144,6 +151,9 @@ def _costs_too_much(run: Run, played: RandomPlay) -> bool:
     if steps >= MIN_HURRIED_STEPS and played.seconds > max(1.0, TIME_FRACTION * get_time_limit(run)):
         played.cost.min_steps = MIN_HURRIED_STEPS
         return True
+    has_enough = played.returns and steps >= MAX_EXPENSIVE_STEPS
+    if has_enough and played.seconds > max(1.0, ENDED_TIME_FRACTION * get_time_limit(run)):
+        return True
     if steps < MIN_TIMED_STEPS or (steps % MAX_EXPENSIVE_STEPS and played.seconds < MAX_EXPENSIVE_SECONDS):
         return False
     enough = steps >= MAX_EXPENSIVE_STEPS or steps * (played.cost.seconds or 0) >= MAX_EXPENSIVE_SECONDS
@@ -165,10 +175,13 @@ def time_batched_step(run: Run, objects: UserObjects, env: Environment, facts: F
     return max(seconds - BATCH_CALL_SECONDS, seconds / 4)
 
 
-def add_copy_costs(run: Run, objects: UserObjects, env: Environment, facts: Facts) -> Facts:
+def add_copy_costs(run: Run, objects: UserObjects, env: Environment, played: RandomPlay, facts: Facts) -> Facts:
     """Add what the first copy tells about the costs of further ones."""
     takes_index = registry.takes_index(objects.env or run.env)
-    return replace(facts, copy_mib=_sizes.get(env, 0.0), costly_copies=takes_index, takes_index=takes_index)
+    mib, seconds = _costs.get(env, (0.0, 0.0))
+    first_step = sum(played.cost.samples[0]) if played.cost.samples else 0.0
+    seconds += played.reset_seconds + max(0.0, first_step - facts.step_seconds)
+    return replace(facts, copy_mib=mib, open_seconds=seconds, costly_copies=takes_index, takes_index=takes_index)
 
 
 def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
@@ -217,6 +230,8 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         unmeasured=_list_unmeasured(run, played, bool(hidden)),
         lockstep=0 if _is_expensive(run, played) and not played.lengths else played.lockstep,
         vector_size=played.vector_size,
+        masks=played.masks,
+        has_plain_actions=isinstance(d.action_space, spaces.Discrete | spaces.Box),
         returns=tuple(r for r in played.returns if np.isfinite(r)),
         warnings=tuple(filter(None, problems))[:3],
         ordered=not run.init and is_action_ordered(d.head, played.samples),
@@ -351,6 +366,15 @@ class Examination:
             self.keep(replace(facts, conflict=copy_comparison.HANGS) if self.is_opening else facts)
 
     def find_facts(self) -> Facts:
+        """Make all tests."""
+        facts = self._play_and_compare()
+        self.note(facts)
+        facts = add_reuse(self.run, self.objects, self.env, self.played, facts)
+        if self.run.init or self.run.exclusive:  # no action is tried beyond those of random play
+            return facts
+        return add_plant_scales(self.env, self.played, facts)
+
+    def _play_and_compare(self) -> Facts:
         """Play at random, and compare two copies. Waiting simulators do both at the same time."""
         run = self.run
         may_wait = run.waits is not False and run.backend == "process" and not run.init
@@ -388,7 +412,7 @@ class Examination:
     def _play(self, follow: Callable[[RandomPlay], None] = lambda _: None) -> tuple[RandomPlay, Facts]:
         run = self.run
         played = self.played = play(run, self.objects, self.env, follow)
-        facts = add_copy_costs(run, self.objects, self.env, collect_facts(run, played, self.goals))
+        facts = add_copy_costs(run, self.objects, self.env, played, collect_facts(run, played, self.goals))
         self.note(facts)
         asked = {"algorithm": self.algorithm, "total_steps": run.total_steps}
         if facts.waits and not has_kernels(find_algorithm(rank_algorithms(facts, asked)[0][0])):
@@ -413,6 +437,17 @@ def examine(run: Run, objects: UserObjects, file: Path, algorithm: str | None = 
     with closing(env):
         examination = Examination(run, objects, env, algorithm, write_facts)
         examination.note(examination.find_facts())
+        if run.max_envs or examination.facts.takes_index or examination.facts.conflict:
+            KEPT.close()  # the second copy
+
+
+def _make_pool(room: Path, run: Run, objects: UserObjects, launcher: Launcher | None) -> ProcessPool | ThreadPool:
+    """Use the call's pool for as long as the plan may still keep the environment open."""
+    if run.backend == "thread":
+        return ThreadPool(room)
+    if objects.pool is None or not objects.pool.is_open:
+        return ProcessPool(room, launcher)
+    return PooledJobs(room, objects.pool, replace(run, workers=1, copies=1, max_envs=0, waits=True), objects, 1, 1)
 
 
 def run_in_worker(
@@ -422,10 +457,7 @@ def run_in_worker(
     with tempfile.TemporaryDirectory(prefix="slipstream-", ignore_cleanup_errors=True) as place:
         room = Path(place)
         file, failed = room / "facts.json", []
-        if run.has_keeper and objects.keeper is not None:
-            pool: ProcessPool | ThreadPool = KeeperPool(room, launcher, objects, owns_keeper=False)
-        else:
-            pool = ThreadPool(room) if run.backend == "thread" else ProcessPool(room, launcher)
+        pool = _make_pool(room, run, objects, launcher)
         try:
             pool.start(0, job, run, objects, file)
             wait_for(pool, run.limits.hang_seconds, lambda: None)

@@ -49,6 +49,7 @@ class RandomPlay:
         first_steps: recorded for the test of shared state.
         samples: for the tests of tables.
         action_seconds: the median time of choosing an action, where that is not done at random.
+        reset_seconds, first_size: the time of the first reset, and the largest absolute value in its observation.
     """
 
     description: Description
@@ -74,6 +75,8 @@ class RandomPlay:
     first_steps: RecordedSteps | None = None
     samples: Samples = field(default_factory=Samples)
     action_seconds: float = 0.0
+    reset_seconds: float = 0.0
+    first_size: float = 0.0
 
     @staticmethod
     def from_environment(env: Environment) -> RandomPlay:
@@ -165,7 +168,10 @@ def play(
     small, grid = is_small(d), _locate_grid(d)
     played.features = list_observed_ranges(played.description)
     played.first_steps = first_steps = RecordedSteps(env)
+    begun = time.perf_counter()
     obs, mask = env.reset()
+    played.reset_seconds = time.perf_counter() - begun
+    played.first_size = float(np.abs(obs).max(initial=0))
     origin = np.zeros(env.encoder.floats if played.features else 0)
     if played.features:  # from now on differences from the first observation, which float32 does not round away
         for feature in played.features:
@@ -240,13 +246,18 @@ def _encode_actions(head: distributions.Head, actions: Array) -> Array:
 
 def measure_step_cost(env: Environment, act: Callable[[Array, Array | None], Array], steps: int) -> RandomPlay:
     """Measure the cost of some steps, whose raw actions `act(obs, mask)` chooses."""
-    played, (obs, mask) = RandomPlay.from_environment(env), env.reset()
+    played = RandomPlay.from_environment(env)
+    played.first_steps = RecordedSteps(env)
+    begun = time.perf_counter()
+    obs, mask = env.reset()
+    played.reset_seconds = time.perf_counter() - begun
     seconds = []
     for _ in range(steps):
         begun = time.perf_counter()
         action = act(obs, mask)
         seconds.append(time.perf_counter() - begun)
         step = played.cost.time_step(env, action)
+        played.first_steps.add_step(mask, action, step)
         obs, mask, played.steps = step.obs, step.mask, played.steps + env.agents
     played.action_seconds = float(np.median(seconds))
     return played

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from copy import copy, deepcopy
 from dataclasses import replace
 from zlib import crc32
+
+import numpy as np
 
 from slipstream.rollout import Array, Environment, Step
 
@@ -22,6 +25,7 @@ class RecordedSteps:
 
     def __init__(self, env: Environment) -> None:
         self.rngs = deepcopy(getattr(env, "rngs", []))
+        self.global_states = random.getstate(), np.random.get_state()  # noqa: NPY002
         self.steps: list[tuple[int, Array, int]] = []  # an action between the hashes of its mask and its outcome
         self.offset: tuple[float, ...] = ()
         self.mask: Array | None = None
@@ -42,6 +46,11 @@ class RecordedSteps:
         copied = copy(self)
         copied.steps = list(self.steps)
         return copied
+
+    def restore_global_generators(self) -> None:
+        """Set `random` and `numpy.random` to their states before the first step."""
+        random.setstate(self.global_states[0])
+        np.random.set_state(self.global_states[1])  # noqa: NPY002
 
     def repeat_steps(self, env: Environment) -> Iterator[Step]:
         """Make the recorded steps again, in any copy, and yield them for as long as their outcomes are the same."""

@@ -16,7 +16,7 @@ def read_job_error(pool: ProcessPool | ThreadPool, ended: Ended, problem: str) -
         error = json.loads(pool.get_error_path(ended.index).read_text(encoding="utf-8"))
         if error["kind"] == "config":
             return ConfigError(error["message"])
-        if error["kind"] == "failed":
+        if error["kind"] in ("failed", "copies"):
             return RunFailed(error["message"])
         return RunFailed(f"{problem}: {error['message']}\n{error['traceback']}")
     with suppress(OSError):  # it could not even write its error

@@ -7,6 +7,7 @@ import io
 import json
 import os
 import sys
+import time
 import traceback
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +16,13 @@ from typing import Any
 from slipstream.system import orphans, signals
 from slipstream.system.allocator import keep_freed_memory
 from slipstream.system.files import open_descriptor
+
+_loading_seconds: list[float] = []
+
+
+def get_loading_seconds() -> float:
+    """Return the time that this process has taken to unpickle its job, which imports the user's modules."""
+    return sum(_loading_seconds)
 
 
 def execute_job(job: dict[str, Any]) -> None:
@@ -32,7 +40,9 @@ def execute_job(job: dict[str, Any]) -> None:
         keep_freed_memory()
         import cloudpickle
 
+        begun = time.perf_counter()
         function, args = cloudpickle.loads(job["call"])
+        _loading_seconds[:] = [time.perf_counter() - begun]
         function(*args)
         code = 0
     except BaseException as e:
@@ -54,9 +64,10 @@ def redirect_output(file: str) -> None:
 
 def leave_error(file: str, e: BaseException) -> None:
     """Write an exception where `supervise` finds it."""
-    from slipstream.errors import ConfigError, RunFailed, limit_of
+    from slipstream.errors import ConfigError, RunFailed, TooManyCopies, limit_of
 
-    kind = "config" if isinstance(e, ConfigError) else "failed" if isinstance(e, RunFailed) else "raised"
+    kinds = {"config": ConfigError, "copies": TooManyCopies, "failed": RunFailed}
+    kind = next((name for name, of_kind in kinds.items() if isinstance(e, of_kind)), "raised")
     text, message = "".join(traceback.format_exception(e)), str(e)
     modules = [frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(e.__traceback__)]
     if modules[-1:] in (["bdb"], ["pdb"]):  # it quits by BdbQuit, and from Python 3.14 by SystemExit

@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from slipstream.config.options import Limits
-from slipstream.errors import ConfigError, RunFailed
+from slipstream.errors import ConfigError, RunFailed, TooManyCopies
 from slipstream.processes.process_pool import Ended, ProcessPool, ThreadPool
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
@@ -33,6 +33,7 @@ class WorkerRecord:
     incarnation: int = 0
     restarts: int = 0
     running: bool = False
+    has_started: bool = False  # an incarnation that has ended had opened its environments
     beat: float = -1.0
     tick: int = 0
     changed: float = field(default_factory=time.monotonic)
@@ -112,6 +113,7 @@ class Supervisor:
             seat, row = self.seats[ended.index], self.store.rows[ended.index]
             seat.running = False
             row[Counter.ACTIVE] = 0  # no round waits for it any more
+            seat.has_started |= bool(row[Counter.PHASE] != Phase.STARTING)
             if ended.code != 0 or row[Counter.PHASE] != Phase.LEFT:  # a library may call exit(0)
                 if row[Counter.PHASE] == Phase.STARTING and row[Counter.ROLLOUTS]:  # its simulator may be restarting
                     seat.not_before = time.monotonic() + BACKOFF_SECONDS * 2 ** min(seat.recent, 6)
@@ -139,11 +141,14 @@ class Supervisor:
             raise ConfigError(message)
         if kind == "failed":
             raise RunFailed(f"{who}: {message}")
+        if kind == "copies":
+            raise TooManyCopies(f"{who}: {message}")
         seat.restarts += 1
         worked = 0.0 if seat.died is None else seat.progressed - seat.died
         seat.recent = max(0, seat.recent - int(max(0.0, worked) / SECONDS_PER_RESTART)) + 1
         if seat.recent > self.limits.max_restarts:
-            raise RunFailed(
+            is_refused = kind == "raised" and self._has_never_started(index)
+            raise (TooManyCopies if is_refused else RunFailed)(
                 f"{who} ended {seat.restarts} times (limits.max_restarts {self.limits.max_restarts}); "
                 f"last: {message}\n{trace}"
             )
@@ -156,6 +161,11 @@ class Supervisor:
             subject=index,
         )
         self._start(index)
+
+    def _has_never_started(self, index: int) -> bool:
+        """Tell whether a worker has always failed to open its environments, while another has opened its own."""
+        has_opened = any(self.store.rows[other, Counter.PHASE] != Phase.STARTING for other in self.running)
+        return index not in self.hubs and has_opened and not self.seats[index].has_started
 
     def get_process_name(self, index: int) -> str:
         """Return the name of a process for messages."""

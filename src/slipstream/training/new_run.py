@@ -4,28 +4,33 @@ from __future__ import annotations
 
 import os
 import time
+import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
 from slipstream.assembly.features import list_features
 from slipstream.config.completion import complete_run
+from slipstream.config.env_indices import count_open_envs
+from slipstream.config.facts import Facts
 from slipstream.config.plan import OptionSource, Origin, Plan, list_values
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.time_limits import parse_duration
 from slipstream.config.values import KWARGS
+from slipstream.errors import ConfigError, TooManyCopies
+from slipstream.examination import probe
 from slipstream.examination.planning import make_plan, make_request
 from slipstream.examination.precision import decide_precision
-from slipstream.processes.keeper import Keeper
 from slipstream.processes.launcher import Launcher, reclaim
+from slipstream.processes.simulator_pool import SimulatorPool, close_pool, find_open_pool
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.pending import Pending
 from slipstream.training.population import Population
 from slipstream.training.race.budget import TimeBudget
 from slipstream.training.race.ledger import Ledger
 from slipstream.training.segments import Segments, choose_fastest_workers, join_cluster
-from slipstream.training.session.run_directory import make_directory, store_inputs
+from slipstream.training.session.run_directory import discard, make_directory, store_inputs
 
 
 def begin(
@@ -43,13 +48,49 @@ def begin(
     """Set up the session of a new run from the arguments of `train`, without training yet."""
     segments = Segments(show, launcher, callbacks)  # a limit of time counts from here
     request, objects = make_request(env, torso, settings, options, preset)
-    objects.keeper = Keeper()
+
+    def examine(probe_run: Run, objects: UserObjects) -> Facts:
+        """The examined environment is the first of the pool, if the plan keeps it."""
+        if replace(probe_run, keep_open=probe_run.keep_open is not False).uses_pool:
+            objects.pool = SimulatorPool(objects, launcher)
+        return probe.measure_facts(probe_run, objects, launcher, request.stated.get("algorithm"))
+
     try:
-        plan = make_plan(request, objects, launcher)
-        return open_run(finalize_plan(plan, objects, launcher), objects, run, segments)
+        plan = make_plan(request, objects, launcher, examine)
+        if not plan.run.uses_pool:
+            close_pool(objects)
+        elif objects.pool is None:
+            objects.pool = SimulatorPool(objects, launcher)
+        return _open_with_fallback(finalize_plan(plan, objects, launcher), objects, run, segments)
     except BaseException:
-        objects.keeper.close()
+        close_pool(objects)
         raise
+
+
+def _open_with_fallback(
+    plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | None, segments: Segments
+) -> Pending:
+    """Open the run, with a way to open it again with half of its environments if they cannot all exist."""
+    pending = open_run(plan, objects, run, segments)
+    count = count_open_envs(plan.run)
+    if count == 1 or plan.run.cluster or {"workers", "copies"} <= plan.request.stated.keys():
+        return pending
+
+    def open_smaller(error: TooManyCopies) -> Pending:
+        try:
+            smaller = finalize_plan(resolve_again(plan, {"max_envs": count // 2}), objects, None)
+        except ConfigError:  # the user's own options need more
+            raise error from None
+        discard(pending.work.directory, made=False)
+        if objects.pool is not None:
+            objects.pool.close_idle_hosts()
+        cause = str(error).splitlines()[0].partition(". If only")[0]
+        note = f"the run goes on with at most {count // 2} environments (max_envs), as {cause}"
+        warnings.warn(note, stacklevel=2)
+        again = _open_with_fallback(smaller, objects, pending.work.directory, segments)
+        return again._replace(made_directory=pending.made_directory)
+
+    return pending._replace(open_smaller=open_smaller)
 
 
 def finalize_plan(plan: Plan, objects: UserObjects, launcher: Launcher | None) -> Plan:
@@ -89,7 +130,7 @@ def open_run(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | Non
         return Pending(_open_budget(plan, objects, directory, segments), is_new)
     if options.population > 1:
         return Pending(Population(options, objects, directory, segments.show, segments.callbacks))
-    segments.launcher = reclaim(segments.launcher)
+    segments.launcher = None if find_open_pool(options, objects) else reclaim(segments.launcher)
     return Pending(segments.start(options, objects, directory, plan), is_new)
 
 
@@ -100,4 +141,5 @@ def _open_budget(plan: Plan, objects: UserObjects, directory: Path, segments: Se
     for feature in list_features(plan.run):
         common = feature.share_among_trials(common)
     ledger = replace(Ledger.for_plan(common, seconds), used=time.monotonic() - segments.begun)
+    ledger.add_work("examination", ledger.used)
     return TimeBudget(common, objects, directory, ledger, segments.show, segments.callbacks)

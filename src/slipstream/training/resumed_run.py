@@ -24,6 +24,7 @@ from slipstream.envs import registry
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, explain_read_errors, quote_shell_word
 from slipstream.examination.planning import describe_machine, find_access, name_opponent
+from slipstream.processes.simulator_pool import SimulatorPool
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.training import requeue
@@ -88,7 +89,15 @@ def reopen_run(
     _merge_unstored_arguments(old, settings)
     if old.population > 1:
         return Pending(_reopen_population(directory, old, objects, settings, segments))
-    return Pending(segments.resume(directory, objects, settings))
+    segments.resume(directory, objects, settings)
+    _open_pool(segments.session.context.run, objects, segments)
+    return Pending(segments)
+
+
+def _open_pool(run: Run, objects: UserObjects, segments: Segments) -> None:
+    if run.uses_pool:
+        objects.pool = SimulatorPool(objects, segments.launcher)
+        segments.launcher = None
 
 
 def _can_go_on(directory: Path, ledger: Ledger) -> bool:
@@ -191,6 +200,7 @@ def _reopen_budget(
     if plan.run.cluster:
         plan = resolve_again(plan, cores=join_cluster(plan.run))
     override_env_kwargs(plan.run, objects, directory)
+    _open_pool(plan.run, objects, segments)
     return TimeBudget(plan, objects, directory, ledger, segments.show, segments.callbacks)
 
 

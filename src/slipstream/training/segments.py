@@ -6,6 +6,7 @@ import dataclasses
 import math
 import time
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 from slipstream.assembly import compute_path
@@ -25,6 +26,7 @@ from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.processes.launcher import Launcher
+from slipstream.processes.simulator_pool import SimulatorPool, find_open_pool
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.connection import connect, count_required_gpus
@@ -92,7 +94,15 @@ class Segments:
         return self
 
     def run(self) -> Result:
-        """Run the open segment and all that follow it."""
+        """Run the open segment and all that follow it. They get a pool of their own if the call has none."""
+        context = self.session.context
+        if not context.run.uses_pool or find_open_pool(context.run, context.objects):
+            return self._run_segments()
+        context.objects.pool = SimulatorPool(context.objects, self.launcher)
+        with closing(context.objects.pool):
+            return self._run_segments()
+
+    def _run_segments(self) -> Result:
         while True:
             session, self.launcher = self.session, None
             session.context.local_actor = self.local_actor

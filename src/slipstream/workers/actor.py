@@ -185,7 +185,9 @@ def report_episodes(rollout: Rollout, store: Store, worker: int, before: int) ->
 def make_actor(context: WorkerContext, store: Store) -> Actor:
     """Make an actor, and lower its CPU priority below the learner's."""
     # not a thread that the learner shares the interpreter with, nor an actor whose simulator waits for its actions
-    if current_thread() is main_thread() and not context.run.waits and context.run.replay.throttle:
+    # A process cannot raise its priority again for its next job.
+    run = context.run
+    if current_thread() is main_thread() and not (run.waits or run.uses_pool) and run.replay.throttle:
         lower_priority(ACTOR_NICENESS)  # before the environment starts threads of its own, which take it over
     return Actor(context)
 

@@ -13,6 +13,7 @@ from typing import Generic, Protocol, TypeVar
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.values import Json
 from slipstream.envs.core.failures import HEARTBEAT, Stopped
+from slipstream.envs.core.kept_envs import KEPT
 from slipstream.rollout import Array, Saved
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
@@ -112,6 +113,7 @@ def _watch_environments(store: Store) -> None:
             and HEARTBEAT.get() is send_heartbeat
             and row[Counter.PHASE] in (Phase.STARTING, Phase.COLLECT)
         ):
+            KEPT.forget_those_in_use()  # one that is left in the middle of a step must not serve the next job
             raise Stopped
 
     HEARTBEAT.set(send_heartbeat)

@@ -12,7 +12,7 @@ from gymnasium.vector import AutoresetMode
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, snapshot
 from slipstream.envs.core.failures import EnvFailures
-from slipstream.envs.core.kept_env import KEPT
+from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.spaces import Actions, Observations, make_action_decoder, make_observation_encoder
 from slipstream.envs.core.sync_vector import close
 from slipstream.envs.core.tensors import TensorBridge

@@ -9,7 +9,7 @@ from typing import Any
 
 from slipstream.envs.core import instances
 from slipstream.envs.core.failures import HEARTBEAT
-from slipstream.envs.core.kept_env import KEPT
+from slipstream.envs.core.kept_envs import KEPT
 
 ROW: ContextVar[int] = ContextVar("row", default=0)  # passes through the wrappers between a batch and its factory
 OPEN: weakref.WeakValueDictionary[int, object] = weakref.WeakValueDictionary()  # by id

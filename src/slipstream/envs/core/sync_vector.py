@@ -16,9 +16,9 @@ import numpy as np
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, instances, open_envs, snapshot
 from slipstream.envs.core.failures import HEARTBEAT, EnvFailures
-from slipstream.envs.core.kept_env import KEPT
+from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
-from slipstream.errors import ConfigError, RunFailed, SlipstreamError
+from slipstream.errors import ConfigError, RunFailed, SlipstreamError, TooManyCopies
 from slipstream.nets.kernels.library import get_library
 from slipstream.rollout import Array, Saved, Step
 
@@ -80,7 +80,7 @@ def build_all(build: Callable[[], Any], copies: int) -> list[Any]:
         for env in made:
             close(env)
         if made and isinstance(error, Exception) and not isinstance(error, SlipstreamError):
-            raise RunFailed(
+            raise TooManyCopies(
                 f"a further copy cannot be opened beside the {len(made)} of this process ({type(error).__name__}: "
                 f"{error}). If only so many can exist, as with licences, max_envs limits the copies of all processes"
             ) from error

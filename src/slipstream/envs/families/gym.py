@@ -19,7 +19,7 @@ import slipstream.envs.builtin.deep_sea
 import slipstream.envs.builtin.hidden_cartpole
 import slipstream.envs.builtin.varied_cartpole  # noqa: F401  (registers our environments)
 from slipstream.envs.core import registrations
-from slipstream.envs.core.kept_env import KEPT
+from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies, explain_old_api
 from slipstream.envs.families import packages as families
@@ -98,8 +98,7 @@ class EnvFactory:
 
     def __call__(self, **kwargs: Any) -> gym.Env[Any, Any]:
         """Make one environment."""
-        env: gym.Env[Any, Any] = KEPT.acquire(lambda: self._construct(kwargs))
-        return env
+        return KEPT.acquire(self.env_id, kwargs, lambda: self._construct(kwargs))
 
     def _construct(self, kwargs: dict[str, Any]) -> gym.Env[Any, Any]:
         if str(self.spec.entry_point).startswith("panda_gym"):

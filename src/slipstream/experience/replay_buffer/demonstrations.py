@@ -255,7 +255,8 @@ class Demonstrations(Transform):
         """Mix demonstrations into a batch, and return their indices."""
         rows = np.flatnonzero(rng.random(len(batch.obs)) < self.share)
         drawn = rng.integers(len(self.at), size=len(rows))
-        batch.obs[rows], batch.next_obs[rows] = self.obs[self.at[drawn]], self.obs[self.next_obs[drawn]]
+        obs = self.obs.reshape(len(self.obs), *batch.obs.shape[1:])
+        batch.obs[rows], batch.next_obs[rows] = obs[self.at[drawn]], obs[self.next_obs[drawn]]
         batch.action[rows], batch.reward[rows] = self.action[drawn], self.reward[drawn]
         batch.discount[rows], batch.mask[rows], batch.weight[rows] = self.discount[drawn], True, 1
         return rows

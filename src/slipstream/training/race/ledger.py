@@ -128,7 +128,7 @@ class Ledger:
         seconds, used: the budget of wall time, and the part that is spent.
         best: the number of the best checkpoint's trial; 0 before there is one.
         slots: the trials that can run at the same time.
-        speed: steps/s of the default configuration on `speed_cores`; 0 if no pilot run has measured it.
+        speed: steps/s of the default configuration on `speed_cores`; 0 if it is not known.
         overhead: the seconds that a run needs to start and to stop.
         step_seconds: of choosing an action and making a step among many environments.
         episode_steps: the usual length of a whole episode; 0 if none has ended.
@@ -138,6 +138,8 @@ class Ledger:
         last_bracket_seconds, futile_brackets: of the last finished one; and how many in a row have improved nothing.
         rules: the scores of the user's rules by their names.
         busy_seconds: the core-seconds of all training and validation.
+        work_seconds: the core-seconds of each kind of work.
+        is_piloting: the first trial is still to measure the speed, by which `is_race` is decided.
     """
 
     request: Json
@@ -163,6 +165,8 @@ class Ledger:
     futile_brackets: int = 0
     rules: dict[str, float] = field(default_factory=dict)
     busy_seconds: float = 0.0
+    work_seconds: dict[str, float] = field(default_factory=dict)
+    is_piloting: bool = False
 
     @classmethod
     def for_plan(cls, plan: Plan, seconds: float) -> Ledger:
@@ -177,6 +181,10 @@ class Ledger:
         if not facts:
             return restored, None
         return restored, Facts.from_dict(facts)
+
+    def add_work(self, kind: str, core_seconds: float) -> None:
+        """Account for the time of some work."""
+        self.work_seconds[kind] = self.work_seconds.get(kind, 0.0) + core_seconds
 
     def get_trials(self, numbers: list[int]) -> list[TrialRecord]:
         """Return trials by their numbers."""

@@ -1,162 +1,86 @@
-"""Measures the speed of a configuration by a short run that is thrown away, and sizes the validation by it."""
+"""The costs by which a race is planned: estimated from random play, or measured in the first trial's first seconds."""
 
 from __future__ import annotations
 
-import json
-import math
-import statistics
-import tempfile
-import time
-from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
-from pathlib import Path
 
-import numpy as np
-
-from slipstream.config.run import Run, UserObjects
-from slipstream.envs import description
+from slipstream.config.portfolio import classify_learner
+from slipstream.config.time_limits import estimate_speed
 from slipstream.errors import SlipstreamError
 from slipstream.evaluation.finished_run import FinishedRun
-from slipstream.evaluation.fresh_episodes import MAX_COPIES, MAX_EPISODE_STEPS, MAX_PROCESSES
+from slipstream.evaluation.fresh_episodes import MAX_EPISODE_STEPS
 from slipstream.evaluation.players import StoredPolicy
-from slipstream.evaluation.validation import CHOICE_FRACTION, Validation, ValidationSet
-from slipstream.store.checkpoint import SavedPolicy, list_checkpoints
-from slipstream.store.counters import Counter
-from slipstream.training.callbacks import Callbacks, Progress
-from slipstream.training.race.state import BudgetState
+from slipstream.evaluation.validation import Validation, ValidationSet
+from slipstream.training.race.ledger import TrialRecord
+from slipstream.training.race.schedule import TimeSlice
+from slipstream.training.race.state import BudgetState, count_node_cores
+from slipstream.training.race.trainer import Trainer
+from slipstream.training.race.validation_set import CALL_SECONDS, START_SECONDS
 from slipstream.training.session.result import Result
-from slipstream.training.session.speed import make_disposable
-from slipstream.training.trials.trial import Trial
+from slipstream.training.trials import on_cluster
 
-ASSUMED_LEARNING_SECONDS = 1e-3  # for each environment step of an on-policy algorithm
-MIN_STEP_SECONDS = 1e-6
-BRACKET_FRACTION, MIN_SECONDS, MAX_SECONDS = 0.008, 0.4, 30.0  # of one validation
-ENOUGH_EPISODES, MAX_EPISODES = 48, 512  # for the former a validation may take twice its time
-CALL_SECONDS = 1e-4  # of a step of all copies, beyond their own cost
-SLOWNESS = 3  # times the planned time, which a slower network or longer episodes may take
-START_SECONDS = 2.0  # of the workers, which may import torch
+PILOT_FRACTION, MIN_PILOT_SECONDS, MAX_PILOT_SECONDS = 0.005, 0.7, 10.0
+MIN_CLUSTER_PILOT_SECONDS = 4 * on_cluster.REPORT_SECONDS
+MAX_PILOT_FRACTION = 0.125  # of the budget, for a start that is slow
 MEASURING_FRACTION = 0.05  # of the budget, for finding the end of an episode
-ENDLESS_EPISODES = 4
+LEARNING_SECONDS = 1.5e-5  # for each step of a policy gradient with a small MLP
+PROBE_SECONDS = 1.5e-5  # of a step of random play, which many environments would share
+MIN_STEP_SECONDS = 1e-6
 
 
-@dataclass(frozen=True)
-class Pilot:
-    """The measurements of a pilot run.
+def count_pilot_cores(state: BudgetState) -> int:
+    """Count the cores of the first time slice. Whole runs are compared on equal cores, and nodes one by one."""
+    plan = state.plan
+    if plan.run.cluster or state.has_fixed_steps:
+        return max(1, min(plan.machine.cores // state.ledger.slots, count_node_cores(plan)))
+    return plan.machine.cores
 
-    Attributes:
-        speed: steps/s once it was learning.
-        overhead: the seconds of its start and its end.
-        seconds: of its training.
-        step_seconds: of choosing an action and making a step.
-        episode_steps: the mean length of its episodes; 0 if none has ended.
-        policy: its last one.
+
+def estimate_costs(state: BudgetState) -> None:
+    """Give the ledger the costs of random play, if there was any."""
+    plan = state.plan
+    ledger = state.ledger
+    facts = plan.facts
+    if facts is None or not facts.step_seconds:
+        return
+    ledger.step_seconds = max(facts.step_seconds - PROBE_SECONDS, facts.step_seconds / 4)
+    ledger.episode_steps = int(facts.length)
+    ledger.speed_cores = min(count_pilot_cores(state), plan.run.worker_count + len(plan.run.processes.hubs))
+    learning = 0.0 if plan.run.has_slow_steps else LEARNING_SECONDS + classify_learner(plan.run).step_seconds
+    ledger.speed = estimate_speed(plan.run, ledger.step_seconds + learning, ledger.speed_cores)
+
+
+def fly_pilot(state: BudgetState, trainer: Trainer, trial: TrialRecord, slices: list[TimeSlice]) -> Result:
+    """Train the first trial until its speed is known, and correct the ledger. `slices` are those of a winner.
+
+    Raises:
+        SlipstreamError: as `train`.
     """
-
-    speed: float
-    overhead: float
-    env: description.Description | None
-    run: Run
-    seconds: float
-    step_seconds: float
-    episode_steps: float
-    policy: SavedPolicy | None
-
-
-def fly_pilot(
-    train: Callable[[Trial], Result],
-    run: Run,
-    objects: UserObjects,
-    seconds: float,
-    deadline: float,
-    step_seconds: float,
-) -> Pilot:
-    """Train for `seconds` after the first batch, and at most until the `deadline`.
-
-    If the workers start so slowly that no two batches are timed, the cost of an environment step, `step_seconds`,
-    bounds the speed from below. A step budget that is too large only ends at its deadline; a tiny one wastes the time.
-    """
-    run = make_disposable(run)
-    warm_up = run.first_step + run.replay.start * run.has_replay  # these steps come without updates, and so much faster
-    marks = [(time.monotonic(), 0)]  # the times at which the count of steps has changed
-
-    def should_stop(steps: int, mean_return: float) -> str:
-        if len(marks) > 2 and marks[-1][0] - marks[1][0] >= seconds:
-            return "the speed is measured"
-        if steps > max(warm_up, marks[-1][1]):
-            marks.append((time.monotonic(), steps))
-        return ""
-
-    def skip_start(progress: Progress) -> None:
-        if not progress.context.store.rows[: run.worker_count, Counter.ROLLOUTS].all():
-            del marks[1:]
-
-    callbacks = (Callbacks(on_update=skip_start),) if run.cluster else ()  # other nodes join seconds later
-    with tempfile.TemporaryDirectory(prefix="slipstream-") as place:
-        result = train(Trial("pilot", run, Path(place), objects, should_stop, callbacks, deadline))
-        env = description.read_description(json.loads((result.directory / "parts.json").read_bytes())[0]["parts"])
-        finished = (
-            FinishedRun(result.directory, objects, result.summary) if list_checkpoints(result.directory) else None
-        )
-    wall = time.monotonic() - marks[0][0]
-    steps = max(1, result.steps - run.first_step)
-    speed = steps / result.seconds
-    if len(marks) > 2:
-        speed = (marks[-1][1] - marks[1][1]) / (marks[-1][0] - marks[1][0])
-    elif not run.has_replay and (step_seconds or not result.steps):
-        speed = max(speed, 1 / (2 * step_seconds + ASSUMED_LEARNING_SECONDS))
-    agents = env.agents if env else 1
-    return Pilot(
-        speed,
-        max(wall - result.seconds, wall - steps / speed),
-        env,
-        run,
-        result.seconds,
-        max(MIN_STEP_SECONDS, result.summary["step_seconds"] * agents),
-        statistics.fmean(finished.state["lengths"] or [0]) if finished else 0.0,
-        finished.final_policy if finished else None,
-    )
+    ledger = state.ledger
+    cores = count_pilot_cores(state)
+    shortest = MIN_CLUSTER_PILOT_SECONDS if state.plan.run.cluster else MIN_PILOT_SECONDS
+    seconds = max(shortest, min(MAX_PILOT_SECONDS, PILOT_FRACTION * ledger.seconds))
+    end = min(state.end_of_training, state.now + MAX_PILOT_FRACTION * ledger.seconds + seconds)
+    result = trainer.train(trial, cores, end, slices, measured_seconds=seconds)
+    finished = FinishedRun(result.directory, state.objects, result.summary)
+    ledger.speed_cores = min(cores, finished.run.worker_count + len(finished.run.processes.hubs))
+    ledger.speed = trial.speed or ledger.speed
+    if result.steps > finished.run.first_step:
+        agents = finished.env.agents if finished.env else 1
+        ledger.step_seconds = max(MIN_STEP_SECONDS, result.summary["step_seconds"] * agents)
+    return result
 
 
-def round_steps(steps: float) -> int:
-    """Round down to three significant digits."""
-    unit = 10 ** max(0, int(math.log10(max(1, steps))) - 2)
-    return max(1, int(steps // unit * unit))
-
-
-def measure_episode_steps(state: BudgetState, pilot: Pilot) -> int:
+def measure_episode_steps(state: BudgetState, finished: FinishedRun) -> int:
     """Return the length of a whole episode, by playing one if none has ended yet; 0 if that does not end either."""
-    facts = state.plan.facts
-    known = max(pilot.episode_steps, facts.length if facts else 0)
-    if pilot.policy is None or (known and not state.plan.run.time_limit):
-        return int(known)
-    seconds = MEASURING_FRACTION * state.ledger.seconds
-    steps = min(MAX_EPISODE_STEPS, int(seconds / (pilot.step_seconds + CALL_SECONDS)))
-    one = ValidationSet(pilot.run.seed, 1, 1, 1, max(1, steps), seconds + START_SECONDS)
-    player = StoredPolicy(pilot.run, state.objects, pilot.policy, deterministic=False)
+    ledger = state.ledger
+    if ledger.episode_steps and not state.plan.run.time_limit:
+        return ledger.episode_steps
+    seconds = MEASURING_FRACTION * ledger.seconds
+    steps = min(MAX_EPISODE_STEPS, int(seconds / (ledger.step_seconds + CALL_SECONDS)))
+    one = ValidationSet(finished.run.seed, 1, 1, 1, max(1, steps), seconds + START_SECONDS)
+    player = StoredPolicy(finished.run, state.objects, finished.final_policy, deterministic=False)
     with suppress(SlipstreamError):  # the trials report it
-        episodes = Validation(pilot.run, state.objects, one, state.runner.stopping.is_set).play(player)
+        episodes = Validation(finished.run, state.objects, one, state.runner.stopping.is_set).play(player)
         return max((episode.length for episode in episodes if not episode.cut), default=0)
     return 0
-
-
-def size_validation_set(state: BudgetState, bracket_seconds: float) -> ValidationSet:
-    """Choose as many whole episodes as a small part of a bracket allows. A later bracket adds to those of the last."""
-    run = state.plan.run
-    ledger = state.ledger
-    seconds = float(np.clip(BRACKET_FRACTION * bracket_seconds, MIN_SECONDS, MAX_SECONDS))
-    processes = min(run.worker_count, MAX_PROCESSES) if run.waits else 1
-    length = ledger.episode_steps
-    for_enough = (1 + CHOICE_FRACTION) * ENOUGH_EPISODES * length * ledger.step_seconds / processes
-    seconds = float(np.clip(for_enough, seconds, 2 * seconds))
-    wanted_copies = seconds / ledger.step_seconds / length / 2 if length else ENDLESS_EPISODES / processes
-    copies = int(np.clip(wanted_copies, 1, min(run.copies, MAX_COPIES)))
-    if ledger.validation is not None:  # the layout decides the seeds
-        processes = ledger.validation.processes
-        copies = ledger.validation.copies
-    step_seconds = (1 + CHOICE_FRACTION) * (copies * ledger.step_seconds + CALL_SECONDS)
-    steps = int(seconds / step_seconds)
-    rounds = int(np.clip(steps / length, 1, MAX_EPISODES / copies / processes)) if length else 1
-    max_steps = max(1, min(MAX_EPISODE_STEPS, max(2 * length, 2 * steps) if length else steps))
-    limit = SLOWNESS * max(seconds, 2 * length * step_seconds) + START_SECONDS
-    return ValidationSet(run.seed, max(1, rounds) * copies * processes, processes, copies, max_steps, limit)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from itertools import combinations, islice
 
-from slipstream.config.portfolio import classify_learner, widen_network
+from slipstream.config.portfolio import OFF_POLICY, classify_learner, widen_network
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run
 from slipstream.config.values import Json
@@ -63,7 +63,7 @@ class Proposer:
         if self.state.has_fixed_steps:
             yield from self.candidates.items()
             return
-        for leader in self._list_parents()[:1]:
+        for leader in [trial for trial in self._list_parents() if trial.history][:1]:
             yield from self._propose_wider_network(leader)
             yield self._propose_other_seed(leader)
         yield from self._propose_combination()
@@ -116,6 +116,8 @@ class Proposer:
             return True
         steps = plan.run.total_steps if self.state.has_fixed_steps else estimate_steps(trial)
         if self.state.has_fixed_steps and learner.step_seconds:  # it is short of time, not of steps
+            return True
+        if self.state.has_dear_steps and learner == OFF_POLICY:  # no other kind needs fewer
             return True
         if steps < learner.least_steps and trial.name not in self.skipped:
             self.skipped.add(trial.name)

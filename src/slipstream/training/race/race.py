@@ -7,20 +7,22 @@ from functools import partial
 
 from slipstream.config.portfolio import OFF_POLICY
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError, RunFailed, SlipstreamError
+from slipstream.errors import ConfigError, RunFailed, SlipstreamError, TooManyCopies
 from slipstream.training.callbacks import ChangeRefused
 from slipstream.training.race import refinement, schedule, standings
 from slipstream.training.race.ledger import Bracket, TrialRecord
-from slipstream.training.race.pilot import SLOWNESS, START_SECONDS, size_validation_set
 from slipstream.training.race.proposals import Proposer
 from slipstream.training.race.referee import Referee
+from slipstream.training.race.reserve import reserve_verdict_seconds
 from slipstream.training.race.schedule import TimeSlice
 from slipstream.training.race.standings import format_standings
 from slipstream.training.race.state import BudgetState, count_node_cores, scale_speed
 from slipstream.training.race.trainer import Trainer
+from slipstream.training.race.validation_set import SLOWNESS, START_SECONDS, size_validation_set
 from slipstream.watch.terminal import format_duration
 
 MAX_FUTILE_BRACKETS = 2
+ROUNDING_ROOM = 0.3  # of a wave, as the time that is left shrinks between two estimates
 VALIDATION_INTERVAL_SECONDS, VALIDATION_INTERVAL_FRACTION = 30.0, 0.08  # of a bracket, if that is longer
 MIN_TRAINING_SECONDS = 2.0  # for which it pays to continue a trial
 
@@ -28,7 +30,8 @@ MIN_TRAINING_SECONDS = 2.0  # for which it pays to continue a trial
 def estimate_slice_seconds(state: BudgetState) -> float:
     """Estimate the shortest time slice that ranks the default configuration; with fixed steps, its whole run.
 
-    Half of the usual steps must do where the first round would otherwise have room for only one wave of trials.
+    Half of the usual steps must do where the first round would otherwise have room for only one wave of trials. Where
+    steps are dear, it may be as short as the first candidates need.
     """
     ledger = state.ledger
     cores = max(1, state.plan.machine.cores // ledger.slots)
@@ -39,7 +42,12 @@ def estimate_slice_seconds(state: BudgetState) -> float:
     least = schedule.MIN_SLICE_STEPS / 2 / speed + ledger.overhead
     left = state.end_of_training - state.now
     first_round = schedule.ROUND_FRACTIONS[0] * left
-    if 2 * least <= first_round < 2 * usual:
+    if state.has_dear_steps:
+        steps = max(schedule.MIN_FRUGAL_STEPS, schedule.MIN_FRUGAL_EPISODES * ledger.episode_steps)
+        frugal = (steps + ledger.episode_steps) / speed + steps * OFF_POLICY.step_seconds + ledger.overhead
+        waves = math.ceil(schedule.DEAR_TRIALS / ledger.slots) + ROUNDING_ROOM
+        usual = max(frugal, min(usual, first_round / waves))
+    elif 2 * least <= first_round < 2 * usual:
         usual = first_round / 2.5
     return max(schedule.MIN_SLICE_SECONDS, usual)
 
@@ -51,6 +59,21 @@ def count_places(state: BudgetState, seconds: float, candidates: int) -> list[in
     if state.has_fixed_steps:
         return [max(1, min(candidates, int(seconds / slice_seconds) * slots))]
     return schedule.count_places(seconds, slice_seconds, candidates, slots, state.plan.machine.cores)
+
+
+def _count_all_places(state: BudgetState, seconds: float, count: int, candidates: dict[str, Json]) -> list[int]:
+    sizes = count_places(state, seconds, count)
+    if len(sizes) > 1 and refinement.is_worth_a_round(state, candidates, seconds):
+        sizes.append(max(sizes[-1], min(2, state.ledger.slots)))  # a small search gains little from a second core
+    return sizes
+
+
+def list_slices_of_winner(state: BudgetState, candidates: dict[str, Json]) -> list[TimeSlice]:
+    """List the time slices of a trial that wins the first bracket."""
+    left = state.end_of_training - state.now
+    seconds = schedule.choose_bracket_seconds(left, estimate_slice_seconds(state), 0.0)
+    sizes = _count_all_places(state, seconds, max(len(candidates), 2), candidates)
+    return schedule.list_later_slices(seconds, sizes, -1, state.ledger.slots, state.plan.machine.cores)
 
 
 class Race:
@@ -99,11 +122,9 @@ class Race:
         candidates = len(self.proposer.candidates)
         if not state.has_fixed_steps:
             seconds = schedule.choose_bracket_seconds(left, estimate_slice_seconds(state), ledger.last_bracket_seconds)
-            if ledger.trials or candidates == 1:  # there are always variants
+            if ledger.last_bracket_seconds or candidates == 1:  # there are always variants
                 candidates = schedule.USUAL_TRIALS
-        sizes = count_places(state, seconds, candidates)
-        if len(sizes) > 1 and refinement.is_worth_a_round(state, self.proposer.candidates, seconds):
-            sizes.append(max(sizes[-1], min(2, ledger.slots)))  # a small search gains little from a second core
+        sizes = _count_all_places(state, seconds, candidates, self.proposer.candidates)
         slices = schedule.list_later_slices(seconds, sizes, -1, ledger.slots, self.cores)
         trials = [
             each.number for each in self.proposer.choose(sizes[0], partial(self.trainer.estimate_steps, slices=slices))
@@ -237,9 +258,13 @@ class Race:
             except ChangeRefused:
                 raise
             except (ConfigError, RunFailed) as error:
+                if isinstance(error, TooManyCopies) and not self.ledger.best:  # the call goes on with fewer
+                    raise
                 self._note_failure(trial, error)
                 return
             self.referee.validate(trial, result)
+            state.end_of_training = min(state.end_of_training, self.ledger.seconds - reserve_verdict_seconds(state))
+            end = min(end, state.end_of_training)
 
     def _estimate_validation_seconds(self) -> float:
         assert self.ledger.validation is not None

@@ -15,11 +15,14 @@ from slipstream.config.values import Json
 from slipstream.errors import SlipstreamError, format_one_line
 from slipstream.evaluation.episodes import PlayedEpisode, list_returns
 from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.repeats import is_one_episode
 from slipstream.evaluation.validation import Validation, ValidationSet
 from slipstream.training.race import standings
 from slipstream.training.race.delivery import deliver
 from slipstream.training.race.ledger import BestCheckpoint, Returns, TrialRecord
+from slipstream.training.race.sharing import add_step_log
 from slipstream.training.race.state import BudgetState
+from slipstream.training.race.trainer import SPEED_IS_KNOWN
 from slipstream.training.session.result import Result
 from slipstream.training.trials.runner import ALL_STOP
 from slipstream.watch.digits import format_figure
@@ -43,6 +46,7 @@ class Referee:
         self.provisional = 0  # the trial whose checkpoints the directory holds before any validation
         self.has_played_rules = False
         self.has_told_of_cut = False
+        self.is_one_episode = False  # whatever its seed
 
     def deliver_unvalidated(self, trial: TrialRecord) -> None:
         """Deliver a checkpoint at once, if there is nothing to compare it with."""
@@ -84,6 +88,7 @@ class Referee:
         with state.lock:
             trial.validation_seconds = state.now - begun
             self.ledger.busy_seconds += trial.validation_seconds
+            self.ledger.add_work("validation", trial.validation_seconds)
             if not is_interrupted or len(returns) >= self._get_episodes().episodes:
                 self._record_score(trial, returns)
             best_checkpoint = self.ledger.best_checkpoint
@@ -97,6 +102,8 @@ class Referee:
             is_best = not self.ledger.best or standings.beats_best_checkpoint(
                 returns, best_checkpoint.returns, is_preferred, burden
             )
+            if not is_best and is_preferred and burden <= 0 and not self.is_one_episode:
+                is_best = standings.is_undecided(returns, best_checkpoint.returns)
             if is_best:
                 self.crown(trial, result.summary, returns)
             state.say(_describe_validation(trial, is_best))
@@ -122,7 +129,7 @@ class Referee:
 
     def _open_validation(self, finished: FinishedRun) -> Validation:
         state = self.state
-        objects = replace(state.objects, spare_index=find_spare_index(finished.run, finished.directory))
+        objects = replace(add_step_log(state), spare_index=find_spare_index(finished.run, finished.directory))
         return Validation(finished.run, objects, self._get_episodes(), self._make_stop_rule())
 
     def _make_stop_rule(self) -> Callable[[], bool]:
@@ -146,6 +153,9 @@ class Referee:
             self.state.say(f"the validation of {name} has failed: {format_one_line(error)}")
             return []
         self._tell_of_cut(episodes)
+        if len(episodes) > 1 and is_one_episode(episodes) and self.state.has_dear_steps:
+            self.is_one_episode = True
+            self.ledger.validation = replace(self._get_episodes(), episodes=1)
         return [None if episode.error else episode.total for episode in episodes]
 
     def _play_rules(self, finished: FinishedRun) -> None:
@@ -158,7 +168,9 @@ class Referee:
                     with self.state.lock:
                         self.ledger.rules[name] = fmean(returns)
                     self.state.say(f"{name}: {format_figure(fmean(returns))} in {len(returns)} of the same episodes")
-            self.ledger.busy_seconds += self.state.now - begun
+            with self.state.lock:
+                self.ledger.busy_seconds += self.state.now - begun
+                self.ledger.add_work("validation", self.state.now - begun)
 
     def _tell_of_cut(self, episodes: list[PlayedEpisode]) -> None:
         if not self.has_told_of_cut and any(episode.cut for episode in episodes):
@@ -186,7 +198,7 @@ class Referee:
         seconds = trial.seconds or summary["seconds"]
         steps = summary["steps"] - self.state.plan.run.first_step
         whole = summary | {"seconds": seconds, "steps_per_second": steps / seconds}
-        if whole.get("ended") == ALL_STOP:
+        if whole.get("ended") in (ALL_STOP, SPEED_IS_KNOWN):
             del whole["ended"]
         return whole
 

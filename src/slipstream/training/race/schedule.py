@@ -15,6 +15,8 @@ FINAL_ROUND, REFINEMENT_ROUND = 3, 4  # by their indices; the schedules of a tri
 BRACKET_GROWTH = 4
 MIN_BRACKET_SECONDS = 90.0  # of the first of several
 MIN_SLICE_SECONDS, MIN_SLICE_STEPS = 5.0, 50_000  # less does not rank the candidates
+MIN_FRUGAL_STEPS, MIN_FRUGAL_EPISODES = 4_000, 3  # the same for off-policy learners and short horizons
+DEAR_TRIALS = 6  # for which a slice is shortened where steps are dear
 USUAL_TRIALS = 8  # unless more can run at the same time
 MAX_USEFUL_CORES = 4  # of one trial; further cores gain more in further trials
 
@@ -24,6 +26,12 @@ class TimeSlice(NamedTuple):
 
     cores: int
     seconds: float
+
+
+def round_steps(steps: float) -> int:
+    """Round down to three significant digits."""
+    unit = 10 ** max(0, int(math.log10(max(1, steps))) - 2)
+    return max(1, int(steps // unit * unit))
 
 
 def choose_bracket_seconds(left: float, slice_seconds: float, last_bracket_seconds: float) -> float:

@@ -14,6 +14,7 @@ from slipstream.watch.terminal import format_duration
 
 ASSUMED_MARGIN = 0.25  # of a score from too few episodes for an interval
 BEST_CHECKPOINT_MARGIN = 0.25  # of the 95 % margin, so about half a standard error
+MAX_UNDECIDED_EPISODES = 4
 MAX_ROWS = 12
 
 
@@ -74,6 +75,16 @@ def beats_best_checkpoint(challenger: Returns, best_checkpoint: Returns, is_pref
     if is_preferred:
         return difference.mean >= -BEST_CHECKPOINT_MARGIN * difference.margin
     return difference.mean > BEST_CHECKPOINT_MARGIN * difference.margin
+
+
+def is_undecided(challenger: Returns, best_checkpoint: Returns) -> bool:
+    """Tell whether so few episodes have been played that a small loss of the challenger is no evidence."""
+    difference = subtract_returns(challenger, best_checkpoint)
+    if difference is None or len(challenger) > MAX_UNDECIDED_EPISODES or None in challenger:
+        return False
+    usual = abs(fmean(value for value in best_checkpoint if value is not None))
+    margin = difference.margin / 2 if len(challenger) > 1 else math.inf
+    return -difference.mean <= min(margin, ASSUMED_MARGIN * usual)
 
 
 def rank_trials(trials: list[TrialRecord]) -> list[TrialRecord]:

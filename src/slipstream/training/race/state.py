@@ -16,6 +16,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.examination.precision import decide_precision
+from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.training.race.ledger import Ledger
 from slipstream.training.trials import on_cluster
@@ -34,6 +35,7 @@ class BudgetState:
     """All times are seconds of the budget.
 
     Attributes:
+        used_before: the time that was spent when this call began to race.
         end_of_training: the rest of the budget is the verdict's.
         lock: guards the best checkpoint and the standings.
         progress: a few words on each running trial, by its number.
@@ -46,6 +48,7 @@ class BudgetState:
         self.ledger = ledger
         self.view = terminal.make_view("plain" if show == "auto" else show, "", 0)
         self.begun = time.monotonic() - ledger.used
+        self.used_before = ledger.used
         self.end_of_training = ledger.seconds
         self.runner = TrialRunner(max(ledger.slots, plan.machine.cores), self._warn, self._request_checkpoints)
         self.lock = threading.RLock()
@@ -61,6 +64,16 @@ class BudgetState:
     def has_fixed_steps(self) -> bool:
         """Whether the user has given the steps of each trial."""
         return "total_steps" in self.plan.request.stated
+
+    @property
+    def has_dear_steps(self) -> bool:
+        """See `Facts.has_dear_steps`."""
+        return self.plan.facts is not None and self.plan.facts.has_dear_steps
+
+    @property
+    def is_judged(self) -> bool:
+        """Whether fresh episodes may be played."""
+        return bool(self.plan.run.verdict) and not exists_once(self.plan.run, self.objects)
 
     @property
     def is_stopping(self) -> bool:

@@ -9,13 +9,15 @@ from dataclasses import replace
 from slipstream.config import long_runs
 from slipstream.config.files import load_config
 from slipstream.config.portfolio import POLICY_GRADIENT, SEARCH
+from slipstream.config.run import Run
 from slipstream.config.time_limits import estimate_speed
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.race import refinement
-from slipstream.training.race.ledger import TrialRecord
-from slipstream.training.race.pilot import round_steps
-from slipstream.training.race.schedule import TimeSlice
+from slipstream.training.race.ledger import Ledger, TrialRecord
+from slipstream.training.race.schedule import TimeSlice, round_steps
+from slipstream.training.race.sharing import add_step_log, share_steps
+from slipstream.training.race.speed_meter import SpeedMeter
 from slipstream.training.race.state import BudgetState, list_layout, resolve_trial, scale_speed, uses_node
 from slipstream.training.session.result import Result
 from slipstream.training.trials.runner import ALL_STOP
@@ -26,6 +28,10 @@ LONG_RUN_SPEED_UP = 2  # of the options of a long run, which has fewer epochs
 LONG_RUN_PREFERENCE = 2  # of a variant, beside a default that has a shorter run's options; and again with groups
 SEARCH_ALLOWANCE = 3  # times the estimated steps; a search has no schedule, so the deadline may end it
 SAFETY = 0.97  # of the steps that the time allows, so that a schedule ends before the deadline
+MIN_MEASURED_SECONDS, MEASURED_FRACTION = 2.0, 0.1  # of a time slice, before its speed corrects its schedules
+MAX_MISS = 0.15  # of its steps, by which a schedule may miss the deadline
+MIN_CORRECTED_SECONDS = 10.0  # that must be left
+SPEED_IS_KNOWN = "its speed is measured"
 INCOMPARABLE = (
     "cannot change within a time budget, whose trials must be validated in the same environment; give "
     "limits.max_seconds instead of time_budget, or let the environment raise its own level"
@@ -41,16 +47,31 @@ class Trainer:
         self.on_checkpoint = on_checkpoint
 
     def train(
-        self, trial: TrialRecord, cores: int, end: float, slices: Sequence[TimeSlice], show: str = "none"
+        self,
+        trial: TrialRecord,
+        cores: int,
+        end: float,
+        slices: Sequence[TimeSlice],
+        show: str = "none",
+        measured_seconds: float = math.inf,
     ) -> Result:
         """Train until `end` at the latest. `slices` are all that the trial would still get, this one included.
+
+        Training also ends once its speed has been measured for `measured_seconds`. A single trial ends early if its
+        schedules would miss `end`, so that the next time slice corrects them.
 
         Raises:
             SlipstreamError: as `train`.
         """
         state = self.state
         begun = state.now
+        first_step = self._find_first_step(trial)
         training = self._prepare_training(trial, cores, end, slices, show)
+        meter = SpeedMeter(training.run, first_step)
+        training = self._add_stop_rules(training, meter, end, measured_seconds)
+        last_step = first_step + self.estimate_steps(trial, slices[:1])
+        share_steps(state, trial.number, training.run, first_step, last_step)
+        training = replace(training, restarts_episodes=self._can_restart_episodes(training.run, last_step - first_step))
         state.save()
         try:
             result = state.runner.train(training, uses_node(state, cores))
@@ -62,10 +83,61 @@ class Trainer:
             trial.seconds += result.seconds
             trial.core_seconds += cores * result.seconds
             trial.cores = cores
-            trial.speed = result.steps_per_second or trial.speed
-            state.ledger.busy_seconds += cores * result.seconds
+            self._note_costs(trial, result, meter, result.steps - first_step, state.now - begun)
             self._note_ending(trial, result, training)
         return result
+
+    def _find_first_step(self, trial: TrialRecord) -> int:
+        stored = checkpoint.list_checkpoints(self.state.locate(trial.number))
+        return checkpoint.get_sort_key(stored[-1])[0] if stored else self.state.plan.run.first_step
+
+    def _add_stop_rules(self, training: Trial, meter: SpeedMeter, end: float, measured_seconds: float) -> Trial:
+        state = self.state
+        run = training.run
+        seconds = end - state.now
+        may_correct = not (state.ledger.is_race or state.ledger.is_piloting) and self._can_correct_schedules(run)
+
+        def should_stop(steps: int, mean_return: float) -> str:
+            meter.note(steps)
+            if reason := training.should_stop(steps, mean_return):
+                return reason
+            left = end - state.now
+            if may_correct and meter.seconds > max(MIN_MEASURED_SECONDS, MEASURED_FRACTION * seconds):
+                miss = abs(run.total_steps - steps - SAFETY * meter.speed * left)
+                if miss > MAX_MISS * (steps + meter.speed * left) and left > MIN_CORRECTED_SECONDS:
+                    return SPEED_IS_KNOWN
+            return SPEED_IS_KNOWN * (meter.seconds >= measured_seconds)
+
+        return replace(training, should_stop=should_stop)
+
+    def _can_correct_schedules(self, run: Run) -> bool:
+        """A restart must not lose a replay buffer of images, or interrupt the episode of a real machine."""
+        facts = self.state.plan.facts
+        keeps_buffer = not run.has_replay or (facts is not None and not facts.images)
+        return keeps_buffer and not (self.state.has_fixed_steps or run.is_search or run.exclusive or run.cluster)
+
+    def _can_restart_episodes(self, run: Run, steps: int) -> bool:
+        """Dear steps are not repeated, if the time slice is long enough for new episodes to end."""
+        length = self.state.ledger.episode_steps
+        return self.state.has_dear_steps and 0 < 2 * length * run.worker_count * run.copies <= steps
+
+    def _note_costs(self, trial: TrialRecord, result: Result, meter: SpeedMeter, steps: int, wall: float) -> None:
+        ledger = self.state.ledger
+        is_measured = meter.seconds >= min(MIN_MEASURED_SECONDS, result.seconds / 2)
+        trial.speed = (meter.speed if is_measured else result.steps_per_second) or trial.speed
+        if ledger.is_piloting and trial.speed:
+            ledger.overhead = max(wall - result.seconds, wall - steps / trial.speed)
+            if self.state.plan.run.uses_pool:  # only the first time slice opens the environments
+                ledger.overhead = min(ledger.overhead, Ledger.overhead)
+        if not self.state.plan.run.time_limit and (ledger.is_piloting or self.state.has_dear_steps):
+            ledger.episode_steps = max(ledger.episode_steps, int(result.summary["mean_length"]))
+        core_seconds = trial.cores * result.seconds
+        ledger.busy_seconds += core_seconds
+        work = result.summary["work_seconds"]
+        # Processes that share a core also count the time in which they wait for it.
+        scale = min(1.0, core_seconds / max(sum(work.values()), 1e-9))
+        for kind, seconds in work.items():
+            ledger.add_work(kind, scale * seconds)
 
     def estimate_steps(self, trial: TrialRecord, slices: Sequence[TimeSlice]) -> int:
         """Estimate the steps that a trial makes in some time slices."""
@@ -75,7 +147,7 @@ class Trainer:
             run = state.plan.run
             facts = state.plan.facts
             if facts is None or not facts.step_seconds:
-                return run.total_steps
+                return max(run.total_steps, Run.total_steps) if ledger.is_piloting else run.total_steps
             return round_steps(
                 sum(each.seconds * estimate_speed(run, facts.step_seconds, each.cores) for each in slices)
             )
@@ -91,7 +163,7 @@ class Trainer:
         state = self.state
         place = state.locate(trial.number)
         stored = checkpoint.list_checkpoints(place)
-        steps = checkpoint.get_sort_key(stored[-1])[0] if stored else state.plan.run.first_step
+        steps = self._find_first_step(trial)
         allowance = SEARCH_ALLOWANCE if state.ledger.is_race and trial.learner == SEARCH.name else 1
         total = steps + allowance * self.estimate_steps(trial, slices)
         if state.has_fixed_steps:  # one step more, if it was killed before its validation
@@ -116,13 +188,13 @@ class Trainer:
             return ALL_STOP * state.ledger.is_satisfied
 
         own = Callbacks(on_checkpoint=lambda *_: self.on_checkpoint(trial))
-        if state.ledger.is_race:
+        if state.ledger.is_race or state.ledger.is_piloting:
             own.refused_changes["env_kwargs"] = INCOMPARABLE
         return Trial(
             f"trial {trial.number}",
             replace(run, total_steps=total),
             place,
-            state.objects,
+            add_step_log(state, trial.number),
             record_progress,
             (self.callbacks, own),
             state.begun + end,
@@ -154,6 +226,7 @@ class Trainer:
         )
         if is_impatient or (state.has_fixed_steps and result.steps >= run.total_steps):
             trial.done = True
-        is_asked = "ended" in result.summary and not (result.summary.get("out_of_patience") or state.is_stopping)
+        is_asked = result.summary.get("ended", SPEED_IS_KNOWN) != SPEED_IS_KNOWN
+        is_asked &= not (result.summary.get("out_of_patience") or state.is_stopping)
         if is_asked or result.solved_at is not None:
             state.ledger.is_satisfied = True

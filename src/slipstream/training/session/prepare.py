@@ -11,7 +11,6 @@ from slipstream.config.machine import measure_free_memory
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
-from slipstream.processes.keeper import KeeperPool
 from slipstream.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.processes.waiting import wait_for
 from slipstream.store import checkpoint
@@ -49,8 +48,6 @@ def prepare(
     file = directory.absolute() / "workers" / "layout.part"
     pool.start(0, describe, run, objects, file)
     wait_for(pool, run.limits.hang_seconds, asked)
-    if isinstance(pool, KeeperPool):
-        pool.release_keeper()
     described = checkpoint.read_part(file)
     remove_file(file)
     return described

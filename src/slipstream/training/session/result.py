@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import math
+import statistics
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from slipstream.config.run import UserObjects
 from slipstream.config.values import Json
 from slipstream.evaluation.verdict import Verdict
 from slipstream.policies.kind import describe_policy
+from slipstream.store.counters import Counter
 from slipstream.training.session.context import Context
 
 
@@ -100,6 +102,8 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
         **({"ended": context.stop_reason} if context.stop_reason else {}),
     }
     summary["step_seconds"] = context.step_seconds
+    summary["mean_length"] = statistics.fmean(episodes.lengths or [0])
+    summary["work_seconds"] = _sum_work_seconds(context)
     if run.is_search:
         summary["search"] = True
     for service in context.services:
@@ -107,3 +111,12 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
     with suppress(OSError):
         write_file(context.directory / "summary.json", json.dumps(summary, indent=1).encode())
     return from_summary(summary, context.objects, context.signal)
+
+
+def _sum_work_seconds(context: Context) -> dict[str, float]:
+    """Sum the times of all processes in this segment. A search does not time its environments apart."""
+    rows = context.store.rows
+    collecting = float(rows[: context.run.worker_count, Counter.T_COLLECT].sum())
+    stepping = collecting if context.run.is_search else float(rows[:, Counter.T_ENVIRONMENT].sum())
+    updating = float(rows[:, [Counter.T_GRADIENT, Counter.T_APPLY]].sum())
+    return {"steps": stepping, "acting": max(0.0, collecting - stepping), "updates": updating}

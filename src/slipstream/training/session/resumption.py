@@ -120,6 +120,7 @@ def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -
             name = objects.get("env", {}).get("defined", context.run.env)
             changes.append(f"env: {name} differs in its code or settings from the environment trained so far")
     context.environment_changed = context.episodes_restart or "evaluate_env_kwargs" in options
+    context.episodes_restart |= context.drops_open_episodes
 
 
 def get_saved_states(context: Context, loaded: Loaded) -> dict[int, Path]:

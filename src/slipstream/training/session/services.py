@@ -9,9 +9,9 @@ from slipstream.assembly.features import list_features
 from slipstream.assembly.remedies import list_causes_of_no_progress
 from slipstream.config.run import Run
 from slipstream.config.values import Json
-from slipstream.processes.keeper import KeeperPool
 from slipstream.processes.launcher import Launcher
 from slipstream.processes.process_pool import MixedPool, ProcessPool, ThreadPool
+from slipstream.processes.simulator_pool import PooledJobs, find_open_pool
 from slipstream.training.cluster.connection import count_required_gpus
 from slipstream.training.cluster.pool import ClusterPool
 from slipstream.training.session.context import Context, Service
@@ -25,8 +25,8 @@ from slipstream.watch.wrong_behaviour import EndsEarly
 def make_pool(context: Context, launcher: Launcher | None) -> ProcessPool | ThreadPool:
     """Make the pool that starts the workers."""
     run, directory, local_actor = context.run, context.directory, context.local_actor
-    if run.has_keeper:
-        return KeeperPool(directory, launcher, context.objects, owns_keeper=True)
+    if pool := find_open_pool(run, context.objects):
+        return PooledJobs(directory, pool, run, context.objects, run.worker_count, run.copies)
     if local_actor is not None and run.backend == "process":
         return MixedPool(directory, launcher, local_actor)
     if run.cluster:

@@ -1,4 +1,4 @@
-"""Short trainings that measure speed: for `--workers auto`, `slipstream tune-workers` and the pilot run of a race."""
+"""Short trainings that measure speed: for `--workers auto` and `slipstream tune-workers`."""
 
 from __future__ import annotations
 

@@ -27,6 +27,7 @@ class Trial:
         deadline: the `time.monotonic` at which it ends in any case.
         plan: the sources and reasons of its options, which the run prints.
         changes: further options with which it continues.
+        restarts_episodes: it continues with new episodes, as executing the open ones again would cost too much.
     """
 
     name: str
@@ -39,6 +40,7 @@ class Trial:
     show: str = "none"
     plan: Plan | None = None
     changes: Json = field(default_factory=dict)
+    restarts_episodes: bool = False
 
     def train_here(self) -> Result:
         """Train from the calling thread. A trial ends without a verdict.
@@ -62,6 +64,7 @@ class Trial:
             return segments.start(run, replace(self.objects), self.directory, self.plan).run()
         copied = not (self.directory / "metrics.jsonl").exists()
         segments.resume(self.directory, replace(self.objects), self.changes | {"total_steps": self.run.total_steps})
+        segments.session.context.drops_open_episodes = self.restarts_episodes
         if copied and (loaded := segments.session.context.loaded):  # with its source's episodes it would act alike
             loaded.workers = {i: file for i, file in loaded.workers.items() if i >= self.run.worker_count}
         return segments.run()

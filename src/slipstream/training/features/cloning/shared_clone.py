@@ -11,7 +11,7 @@ from slipstream.assembly.fine_tuning import source
 from slipstream.config.plan import Plan, list_values
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run, UserObjects
-from slipstream.evaluation.jobs import run_jobs
+from slipstream.evaluation.jobs import borrow_simulators, run_jobs
 from slipstream.store import checkpoint
 from slipstream.training.features.cloning.teachers import clone_teacher
 
@@ -41,7 +41,6 @@ def provide_clone(run: Run, objects: UserObjects, directory: Path, should_stop: 
     if all((directory / name).exists() for name in FILES):
         objects.clone = {name: (directory / name).read_bytes() for name in FILES}
         return
-    if objects.keeper is not None:  # the clone is made in another process
-        objects.keeper.close()
-    for files in run_jobs([partial(clone_teacher, run, objects)], run.backend == "thread", should_stop):
+    make_pool = borrow_simulators(run, objects, 1, run.copies)
+    for files in run_jobs([partial(clone_teacher, run, objects)], run.backend == "thread", should_stop, make_pool):
         objects.clone = files

@@ -20,7 +20,7 @@ from slipstream.envs.core.goals import (
     GoalFunction,
     find_outermost_method,
 )
-from slipstream.envs.core.kept_env import KEPT
+from slipstream.envs.core.kept_envs import KEPT
 from slipstream.errors import ConfigError
 from slipstream.rollout import Environment
 from slipstream.training.features.hierarchy.levels import Levels

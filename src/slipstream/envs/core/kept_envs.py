@@ -1,0 +1,89 @@
+"""The environments that stay open from one job of their process to the next; see the option `keep_open`."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from slipstream.envs.core.instances import is_instance, unwrap_environment
+
+Made = TypeVar("Made")
+
+
+@dataclass
+class KeptEnvironment:
+    """An environment with the factory, or its name, and the arguments that have made it."""
+
+    env: Any  # the user's object
+    factory: object
+    arguments: Mapping[str, object]
+    is_idle: bool = False
+
+    def matches(self, factory: object, arguments: Mapping[str, object]) -> bool:
+        """Tell whether the factory would make such an environment with these arguments."""
+        try:
+            return bool(self.factory == factory and self.arguments == arguments)
+        except (ValueError, TypeError):  # arrays that are not the same object
+            return False
+
+
+class KeptEnvironments:
+    """Defers the closing of this process's environments while it is `enabled`."""
+
+    def __init__(self) -> None:
+        self.enabled = False
+        self.each: list[KeptEnvironment] = []
+        self.is_constructing = False
+
+    def acquire(self, factory: object, arguments: Mapping[str, object], construct: Callable[[], Made]) -> Made:
+        """Return an idle environment of this kind. A new one takes the place of an idle one of another kind."""
+        if not self.enabled or self.is_constructing:  # one factory may call another
+            return construct()
+        idle = [kept for kept in self.each if kept.is_idle]
+        for kept in idle:
+            if kept.matches(factory, arguments):
+                kept.is_idle = False
+                return kept.env  # type: ignore[no-any-return]
+        if idle:
+            self._close(idle[0])
+        self.is_constructing = True
+        try:
+            env = construct()
+        finally:
+            self.is_constructing = False
+        if is_instance(env):
+            self.each.append(KeptEnvironment(env, factory, dict(arguments)))
+        return env
+
+    def retain(self, env: object) -> bool:
+        """Take back an environment that is out of use; return False if its user is to close it."""
+        for kept in self.each:
+            if unwrap_environment(kept.env) is unwrap_environment(env):
+                kept.is_idle = True
+                return True
+        return False
+
+    def count_idle(self) -> int:
+        """Count the environments that no job uses."""
+        return sum(kept.is_idle for kept in self.each)
+
+    def close(self) -> None:
+        """Close the idle environments, so that the next ones are new."""
+        for kept in [kept for kept in self.each if kept.is_idle]:
+            self._close(kept)
+
+    def forget_those_in_use(self) -> None:
+        """Leave it to their users to close them."""
+        self.each = [kept for kept in self.each if kept.is_idle]
+
+    def _close(self, kept: KeptEnvironment) -> None:
+        self.each = [other for other in self.each if other is not kept]
+        try:
+            kept.env.close()
+        except Exception as error:
+            warnings.warn(f"closing the environment: {error}", stacklevel=1)
+
+
+KEPT = KeptEnvironments()

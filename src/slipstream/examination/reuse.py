@@ -1,0 +1,41 @@
+"""Tests whether an environment that is slow to open can serve several runs, one after another."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
+from itertools import islice
+
+from slipstream.assembly.environment import make_environment
+from slipstream.config.facts import SLOW_OPENING_SECONDS, Facts
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.envs.core.kept_envs import KEPT
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.errors import RunFailed
+from slipstream.examination.random_play import RandomPlay
+from slipstream.examination.shared_state import count_compared_steps
+from slipstream.rollout import Environment
+
+
+def add_reuse(run: Run, objects: UserObjects, env: Environment, played: RandomPlay, facts: Facts) -> Facts:
+    """Add `Facts.is_reusable`: a used copy repeats the steps that the first copy has made when it was new.
+
+    Only then does a replay, which opens new copies, meet the episodes of training. A simulator that waits is another
+    program, which a new client would not renew either.
+    """
+    first_steps = played.first_steps
+    is_single = isinstance(env, Copies) and not (run.exclusive or facts.conflict)
+    if facts.open_seconds < SLOW_OPENING_SECONDS or not is_single or first_steps is None or played.failures:
+        return facts
+    if facts.waits:
+        return replace(facts, is_reusable=True)
+    count = min(len(first_steps.steps), count_compared_steps(facts.step_seconds))
+    with ExitStack() as cleanup, suppress(RunFailed):
+        if KEPT.count_idle():  # the second copy also shows what a constructor has drawn at random
+            seeds = derive_seeds(run, Role.EVALUATION, 5)
+            env = cleanup.enter_context(closing(make_environment(run, objects, 1, seeds, training=True, first=1)))
+        first_steps.restore_global_generators()
+        repeated = len(list(islice(first_steps.repeat_steps(env), count)))
+        return replace(facts, is_reusable=repeated == count > 0)
+    return facts
