@@ -112,7 +112,13 @@ def write_typed_options() -> str:
         algo[name] = " | ".join(dict.fromkeys(choices + ["Callable[[float], float]"] * (name in SCHEDULES)))
     classes["ReplayOptions"]["demonstrations"] = "object"
     run = classes["TrainOptions"] = annotate_fields(ss.Run) | dict.fromkeys(ALIASES, "int")
-    run |= {"algorithm": "str | PathLike[str] | ModuleType", "init": "object", "config": "str | PathLike[str]"}
+    run |= {
+        "algorithm": "str | PathLike[str] | ModuleType",
+        "init": "object",
+        "base": "object",
+        "against": "object",
+        "config": "str | PathLike[str]",
+    }
     run["algo"] = "AlgoOptions | Mapping[str, object] | str | ModuleType"  # a custom algorithm has other names
     del run["env"]
     return TYPED_HEAD + "".join(

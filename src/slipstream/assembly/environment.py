@@ -25,9 +25,10 @@ from slipstream.envs.core import generators, instances, module_state, registrati
 from slipstream.envs.core.infos import KeptInfo
 from slipstream.envs.core.spaces import Space, find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
-from slipstream.envs.description import Description, describe
+from slipstream.envs.description import Description, describe, describe_spaces
 from slipstream.envs.families.multi_agent.policy_mapping import join_action_spaces
 from slipstream.envs.families.multi_agent.rows import Agents, InputOptions
+from slipstream.envs.wrappers.delegate import strip_wrappers
 from slipstream.envs.wrappers.divergence import DivergenceLimit
 from slipstream.errors import ConfigError
 from slipstream.experience.logs.step_log import StepLog
@@ -113,7 +114,7 @@ def make_environment(
         time_limit=run.time_limit if training else 0,
         outputs=outputs,
         same_step=training and run.autoreset == "same_step",
-        single=run.is_search or (training and run.group_size > 1),
+        single=asked.single or objects.reads_environment or run.is_search or (training and run.group_size > 1),
     )
     if objects.stand_in is None:
         asked = replace(asked, wrappers=_list_wrappers(run, objects, training))
@@ -136,7 +137,10 @@ def make_environment(
             name = "policies" if run.policies != "shared" else "agent_id" if run.agent_id else "net.critic"
             value = {"policies": run.policies, "agent_id": run.agent_id}.get(name, run.net.critic)
             raise ConfigError(f"{name}: {value} is for multi-agent environments (pettingzoo:...), not for {run.env}")
-        adapt_spaces(run, made)
+        if training or not run.base or run.residual.form == "none":  # else the player adapts the spaces
+            adapt_spaces(run, made)
+        if "base" in asked.wrappers:
+            vars(made)["plant"] = describe_spaces(strip_wrappers(list_single_environments(made)[0]))
     except ConfigError:
         made.close()
         raise
@@ -149,6 +153,8 @@ def _list_wrappers(run: Run, objects: UserObjects, training: bool) -> dict[str, 
     wrappers: dict[str, Callable[[Any], Any]] = {}
     if training and run.divergence_limit:
         wrappers["divergence_limit"] = partial(DivergenceLimit, limit=run.divergence_limit)
+    for feature in list_features(run) if training else ():
+        wrappers |= feature.list_training_wrappers(objects)
     if objects.step_log:
         wrappers["time_budget"] = partial(StepLog, folder=Path(objects.step_log), source=objects.step_source)
     return wrappers

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol, cast
+from typing import Any, Protocol, cast
 
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config import features
@@ -79,6 +79,14 @@ class Feature:
     def check_options(self) -> None:
         """Raise ConfigError for options that do not suit the feature."""
 
+    def adapt_facts(self, facts: Facts) -> Facts:
+        """Return the facts of the environment as the network meets it, from which the options are derived."""
+        return facts
+
+    def adapt_portfolio(self, portfolio: Json, facts: Facts | None) -> Json:
+        """Change the candidates of a time budget."""
+        return portfolio
+
     def choose_options(self, facts: Facts | None, own_torso: bool) -> Json:
         """Return options that replace those of a preset or a derived configuration, but not the user's."""
         return {}
@@ -112,6 +120,10 @@ class Feature:
         """Collect the steps from which tables are recognized, where there is no random play."""
         return None
 
+    def add_facts(self, objects: UserObjects, env: Environment, facts: Facts) -> Facts:
+        """Measure what the feature needs to know, at the end of the examination."""
+        return facts
+
     def may_step_exclusive_environment(self) -> bool:
         """Tell whether those actions are safe on a real machine."""
         return False
@@ -136,6 +148,10 @@ class Feature:
     def adapt_request(self, request: BatchRequest) -> BatchRequest:
         """Change how environments are made."""
         return request
+
+    def list_training_wrappers(self, objects: UserObjects) -> dict[str, Callable[[Any], Any]]:
+        """Return the `BatchRequest.wrappers` of training."""
+        return {}
 
     def make_stand_in(self, env: Description) -> Agents | None:
         """Make what encodes observations and decodes actions for a trained policy."""

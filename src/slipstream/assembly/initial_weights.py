@@ -32,7 +32,7 @@ def _sample_observations(run: Run, network: Compiled, env: Environment) -> Array
     """
     rng, (obs, mask) = np.random.default_rng(derive_weights_seed(run)), env.reset()
     seen, uniform = [obs], np.zeros((len(obs), env.head.parameters), np.float32)
-    for t in range(0 if run.exclusive or run.init else BACKGROUND_STEPS):
+    for t in range(0 if run.exclusive or run.has_start else BACKGROUND_STEPS):
         step = env.step(network.distribution.sample(uniform, rng, mask))
         mask = step.mask
         if t % 2:

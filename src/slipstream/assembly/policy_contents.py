@@ -17,6 +17,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
 from slipstream.config.values import Json
 from slipstream.envs import factories, registry
+from slipstream.envs.controllers import name_controller
 from slipstream.envs.core import registrations
 from slipstream.envs.families.multi_agent import pettingzoo_envs
 from slipstream.errors import ConfigError
@@ -36,6 +37,7 @@ def collect_policy_contents(
     """The policy of a run, without its description and its counts."""
     config = run_to_dict(run)
     options = {name: config[name] for name in OPTIONS} | _find_equivalent_algorithm(run)
+    options["base"] = name_controller(run.base)  # without its place, so that nothing is imported
     custom = run.net.torso if not run.net.torso.isalnum() else ""
     options["net"]["torso"] = "auto" if custom else run.net.torso
     for (section, name), default in LEFT_OUT.items():

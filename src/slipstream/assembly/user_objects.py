@@ -62,9 +62,8 @@ def collect_user_objects(
 
 def find_unsendable(objects: UserObjects, **others: object) -> str:
     """Say which of the user's objects cannot be pickled for a worker process; the text is empty if all can."""
-    for name, thing in (
-        {"env": objects.env, "torso": objects.torso, "init": objects.controller} | objects.arguments | others
-    ).items():
+    own = {"env": objects.env, "torso": objects.torso, "init": objects.controller, "base": objects.base}
+    for name, thing in (own | objects.arguments | others).items():
         try:
             cloudpickle.dumps(thing)
         except Exception as error:
@@ -165,6 +164,7 @@ def load_user_objects(
     )
     made.controller = known.controller
     made.against = known.against
+    made.base = known.base
     try:
         told = json.loads((directory / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):

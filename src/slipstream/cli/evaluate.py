@@ -45,6 +45,8 @@ class Eval:
     """Also play the same episodes at random and with constant actions; in traffic, with SUMO's controllers."""
     against: str | None = None
     """A controller, run or policy file that plays the same episodes, for a paired comparison."""
+    base: str | None = None
+    """The controller of a policy that was trained with --base, as `file.py:NAME`; a run finds it by itself."""
     json: bool = False
     """Print one JSON object."""
 
@@ -63,6 +65,7 @@ def run_command(arguments: list[str]) -> int:
         env_kwargs=asked.env_kwargs,
         baselines=asked.baselines,
         against=asked.against,
+        base=asked.base,
     )
     if not asked.env_kwargs:  # the report shows it as the run's own
         keep_evaluation(asked.run, evaluation)

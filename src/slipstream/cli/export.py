@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
 from slipstream.config.argument_types import RunPath
 from slipstream.exporting.export import TOLERANCE, export
-
-if TYPE_CHECKING:
-    pass
 
 
 @dataclass(frozen=True)
@@ -31,6 +28,8 @@ class ExportArguments:
     """The environment's factory, `module:name` or `file.py:name`, for a run trained with a callable."""
     opset: int | None = None
     """The ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter."""
+    base: str | None = None
+    """The controller of a policy that was trained with --base, as `file.py:NAME`; a run finds it by itself."""
     json: bool = False
     """Print one JSON object."""
 
@@ -38,7 +37,7 @@ class ExportArguments:
 def run_command(arguments: list[str]) -> int:
     """Run `slipstream export`, and return the exit code."""
     a = parse_options(ExportArguments, arguments, "slipstream export")
-    e = export(a.run, a.format, out=a.out, tolerance=a.tolerance, env=a.env, opset=a.opset)
+    e = export(a.run, a.format, out=a.out, tolerance=a.tolerance, env=a.env, opset=a.opset, base=a.base)
     if a.json:
         put(e.to_dict())
         return 0
@@ -50,6 +49,8 @@ def run_command(arguments: list[str]) -> int:
     for i in e.inputs:
         print(f"  takes  {i['name']:<12} {i['dtype']} {['rows', *i['shape']]}".replace("'", ""))
     print(f"  gives  {', '.join(e.outputs)}")
+    if e.deployment:
+        print(f"  {e.deployment}")
     print(
         f"as the original on {e.observations:,} observations of {e.episodes} episodes: largest difference "
         f"{e.difference:.2g}, tolerance {e.tolerance:g}"

@@ -26,6 +26,7 @@ Options that you leave out come from the environment's preset, or are derived fr
   --evaluate-every N        evaluate every N steps and keep the best policy
   --target-return X         stop at this mean return
   --run DIR                 the run directory; default: runs/<env>-<algorithm>-<time>; --resume continues it
+  --base FILE.py:NAME       keep your controller in the policy, and learn a correction of it
   --init RUN|FILE           start from a policy, a Stable-Baselines3 zip, file.py:controller or log.csv
   --config FILE             options from a YAML file; --no-preset derives them even where there is a preset
   --show auto|plain|none    progress display; --json prints one JSON object instead

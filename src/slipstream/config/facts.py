@@ -75,6 +75,29 @@ class TableFacts:
 
 
 @dataclass(frozen=True)
+class BaseFacts:
+    """What the controller of `base` has shown.
+
+    Attributes:
+        noise: the most that costs it little; see `Residual.noise`.
+        returns: of its episodes.
+        action_units, observation_units: `Residual.units` of the output form and of the input form.
+        shifted_table, shifted_rows: the entry of the observation that the input form shifts, if it is a table.
+        choices: of all discrete actions together.
+        is_tuple: the observation is a Tuple.
+    """
+
+    noise: float = 0.0
+    returns: tuple[float, ...] = ()
+    action_units: tuple[float, ...] = ()
+    observation_units: tuple[float, ...] = ()
+    shifted_table: str = ""
+    shifted_rows: int = 0
+    choices: int = 0
+    is_tuple: bool = False
+
+
+@dataclass(frozen=True)
 class Facts:
     """The properties of an environment that are measured before training.
 
@@ -169,12 +192,15 @@ class Facts:
     has_plain_actions: bool = False
     divergence_limit: float = 0.0
     action_scale: float = 1.0
+    base: BaseFacts | None = None
 
     @staticmethod
     def from_dict(values: dict[str, Any]) -> Facts:
         """Rebuild the facts from `dataclasses.asdict` after JSON."""
         values = _convert_lists(values)
         values["tables"] = TableFacts(**_convert_lists(values.get("tables", {})))
+        if values.get("base"):
+            values["base"] = BaseFacts(**_convert_lists(values["base"]))
         return Facts(**values)
 
     @property

@@ -22,6 +22,12 @@ class PlanHooks(Protocol):
     def check_options(self) -> None:
         """See `Feature.check_options`."""
 
+    def adapt_facts(self, facts: Facts) -> Facts:
+        """See `Feature.adapt_facts`."""
+
+    def adapt_portfolio(self, portfolio: Json, facts: Facts | None) -> Json:
+        """See `Feature.adapt_portfolio`."""
+
     def choose_options(self, facts: Facts | None, own_torso: bool) -> Json:
         """See `Feature.choose_options`."""
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from slipstream.config.completion import complete_run
+from slipstream.config.features import list_features
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Net
 from slipstream.config.plan import Plan
@@ -61,6 +62,7 @@ def list_burdens(run: Run, default: Run) -> list[str]:
         "state": net.has_state,
         "size": has_network and sum(net.hidden) > max(sum(default.net.hidden), sum(Net.hidden)),
         "correction": net.base,
+        "shifted observations": bool(run.base) and run.residual.form == "input",
         "rows": has_network and net.has_tables and not default.net.has_tables,
     }
     return [name for name, applies in burdens.items() if applies]
@@ -88,6 +90,8 @@ def list_candidates(
     candidates: dict[str, Json] = {}
     runs: list[Run] = []
     portfolio = load_portfolio(plan.facts is not None and plan.facts.has_dear_steps)
+    for feature in list_features(plan.run):
+        portfolio = feature.adapt_portfolio(portfolio, plan.facts)
     for name, sections in _add_other_network(portfolio, plan).items():
         intent = sections.get("any", {}) | sections.get(SECTIONS.get(actions, "continuous"), {})
         if not intent and "any" not in sections:
@@ -100,7 +104,8 @@ def list_candidates(
         except ConfigError as error:
             on_skip(name, format_one_line(error))
             continue
-        if plan.run.net.has_tables and not run.net.has_tables and "net.torso" not in options:
+        is_same_form = run.residual.form == plan.run.residual.form
+        if plan.run.net.has_tables and is_same_form and not run.net.has_tables and "net.torso" not in options:
             on_skip(name, "it has no network for tables")
         elif run not in runs:
             runs.append(run)
@@ -145,6 +150,10 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
         raise ConfigError(f"{defining} is fixed")
     if find_foreign_options(plan.run.algorithm, {defining: None}):
         raise ConfigError(f"{plan.run.algorithm} has no {defining}")
+    if intent.get("residual.form") == "input" and facts and facts.base and not any(facts.base.observation_units):
+        raise ConfigError("the controller observes no real number that varies")
+    if intent.get("algorithm", plan.run.algorithm) != plan.run.algorithm and "algorithm" in _get_fixed_options(plan):
+        raise ConfigError("algorithm is fixed")
     if intent.get("algorithm") == "dqn" and actions != "categorical":
         raise ConfigError("dqn needs a single discrete action")
     of_network = [name for name in ("net.hidden", "net.activation") if name in _get_fixed_options(plan)]

@@ -32,7 +32,7 @@ from slipstream.errors import ConfigError
 
 MAX_LIGHT_WEIGHTS = 50_000  # of an MLP's hidden layers, up to which learning is faster than a Python environment
 # These select the preset or say what is trained, so every intermediate plan has them.
-DEFINING_OPTIONS = ("algorithm", "total_steps", "init", *KWARGS)
+DEFINING_OPTIONS = ("algorithm", "total_steps", "init", "base", *KWARGS)
 # These follow from the other options, and later ones from earlier ones.
 LAYOUT_OPTIONS = (
     "split.schedule",
@@ -75,7 +75,8 @@ def resolve_again(plan: Plan, arguments: Mapping[str, object] | None = None, cor
 def is_derived(request: Request, access: Access) -> bool:
     """Tell whether the configuration is derived from the environment, for lack of a preset or a whole one."""
     algorithm = (request.inherited | request.stated).get("algorithm")
-    return request.base is None and not (request.preset and access.by_id and has_preset(request.env, algorithm))
+    may_have_preset = request.preset and access.by_id and not request.stated.get("base")
+    return request.base is None and not (may_have_preset and has_preset(request.env, algorithm))
 
 
 def draft_run(request: Request, access: Access, unparsed: Iterable[str] = ()) -> Run:
@@ -308,6 +309,8 @@ def _derive_plan(plan: Plan, facts: Facts, options: Json) -> Plan:
     origins = dict.fromkeys(chosen, Origin(OptionSource.PRESET, f"from the preset of {plan.request.env}"))
     draft = draft_run(replace(plan.request, arguments=options, file={}), plan.access)
     options = chosen | {name: value for name, value in list_values(draft).items() if name in options}
+    for feature in list_features(draft):
+        facts = feature.adapt_facts(facts)
     limited, why, warnings = _limit_copies(facts, options)
     origins |= plan.origins | dict.fromkeys(limited, Origin(OptionSource.DERIVED, why))
     plan = replace(plan, origins=origins, warnings=tuple(f"{text}; see `slipstream check`" for text in warnings))

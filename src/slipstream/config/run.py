@@ -20,6 +20,7 @@ from slipstream.config.options import Limits as Limits
 from slipstream.config.options import Net as Net
 from slipstream.config.options import Pool as Pool
 from slipstream.config.options import Replay as Replay
+from slipstream.config.options import Residual as Residual
 from slipstream.config.options import Rule as Rule
 from slipstream.config.options import Split as Split
 from slipstream.config.options import Watch as Watch
@@ -120,6 +121,19 @@ class Run(Compatibility):
     """What the run starts from: the weights of a run, checkpoint, policy file or Stable-Baselines3 zip; or the clone of
     a controller (`file.py:NAME`, or a function or class in Python) or of a log (.csv, .npz, or a DataFrame). A policy
     whose weights do not fit the algorithm is cloned too."""
+    base: str = option(
+        "",
+        needs=(
+            excludes("run.env", "cannot play an external environment", among=(EXTERNAL,)),
+            excludes("run.hierarchy.every", "is incompatible with hierarchy.every"),
+            excludes("run.replay.hindsight", "is incompatible with HER", among=("auto", "future", "final", "episode")),
+        ),
+        fixed=True,
+        in_policy=True,
+        kw_only=True,
+    )
+    """Your controller (`file.py:NAME`, or a function, class or object in Python), which stays in the policy while a
+    network learns to correct it. It is delivered unchanged unless a paired test shows the correction to be better."""
     teacher: Literal["controller", "log"] | None = option(None, documented=False, kw_only=True)
     """What `init` names, if that is cloned."""
     cloning_steps: int = option(0, documented=False, kw_only=True)
@@ -331,6 +345,14 @@ class Run(Compatibility):
     """Opponent pool of self-play."""
     hierarchy: Hierarchy = option(Hierarchy(), fixed=True, in_policy=True, kw_only=True)
     """Hierarchical RL."""
+    residual: Residual = option(
+        Residual(),
+        needs=(requires("run.base", "is an option of base", hides=True),),
+        fixed=True,
+        in_policy=True,
+        kw_only=True,
+    )
+    """Residual RL."""
     limits: Limits = option(Limits())
     """Timeouts and failure limits."""
     watch: Watch = option(Watch())
@@ -360,6 +382,16 @@ class Run(Compatibility):
     def clones_policy(self) -> bool:
         """Whether the teacher is a stored policy. The name of a controller is no path, or ends with `.py:NAME`."""
         return self.teacher == "controller" and os.path.isabs(self.init) and ".py:" not in self.init
+
+    @property
+    def has_start(self) -> bool:
+        """Whether it starts from a policy or a controller, so that random actions must not be tried."""
+        return bool(self.init or self.base)
+
+    @property
+    def starts_near_policy(self) -> bool:
+        """Whether its initial weights already make a useful policy."""
+        return bool(self.init or (self.base and self.residual.form != "none"))
 
     @property
     def first_step(self) -> int:

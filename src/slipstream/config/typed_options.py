@@ -113,6 +113,17 @@ class HierarchyOptions(TypedDict, total=False):
     frozen: bool
 
 
+class ResidualOptions(TypedDict, total=False):
+    """The options of `residual`."""
+
+    form: Literal["output", "input", "none"]
+    noise: float
+    limit: float
+    span: float
+    units: Sequence[float]
+    table: str
+
+
 class LimitsOptions(TypedDict, total=False):
     """The options of `limits`."""
 
@@ -238,11 +249,13 @@ class TrainOptions(TypedDict, total=False):
     agent_id: bool
     seed: int
     init: object
+    base: object
     critic_steps: int
     relative_noise: float
     total_steps: int
     time_budget: float | str
     time_limit: int
+    divergence_limit: float
     max_rows: int
     stagger: int
     autoreset: Literal["next_step", "same_step"]
@@ -256,7 +269,7 @@ class TrainOptions(TypedDict, total=False):
     evaluate_target: float | None
     evaluate_patience: int
     verdict: bool | None
-    against: str
+    against: object
     normalize_observations: bool
     normalize_epsilon: float
     normalize_rewards: bool
@@ -281,6 +294,7 @@ class TrainOptions(TypedDict, total=False):
     replay: ReplayOptions
     pool: PoolOptions
     hierarchy: HierarchyOptions
+    residual: ResidualOptions
     limits: LimitsOptions
     watch: WatchOptions
     hindsight_info: bool | None

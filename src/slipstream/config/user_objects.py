@@ -44,6 +44,8 @@ class UserObjects:
         controller: the function, class or object that `init` was given.
         clone: the files of a clone that was made before the run, by their paths in its directory.
         pool: the `SimulatorPool` of the call, whose processes hold environments with `keep_open`.
+        base: the function, class or object that `base` was given.
+        reads_environment: a controller takes the environment or `info`, so environments are made one by one.
         step_log: the folder in which all steps are logged for the off-policy trials of a time budget.
         step_source: the number of the trial that trains with these steps; 0 for those of a validation.
         against: the controller or the policy that `against` was given.
@@ -66,3 +68,5 @@ class UserObjects:
     against: LocalValue = field(default_factory=LocalValue)
     step_log: str = ""
     step_source: int = 0
+    base: Any = None
+    reads_environment: bool = False

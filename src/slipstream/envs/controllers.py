@@ -9,23 +9,28 @@ import functools
 import inspect
 import os
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from gymnasium import spaces
 
 from slipstream.envs import factories
 from slipstream.envs.columns import split_leaves
+from slipstream.envs.controller_calls import Call
 from slipstream.envs.controller_copies import copy_controller, is_environment, list_owners
-from slipstream.envs.core.spaces import Actions, Space, is_integer_box, nest_values
+from slipstream.envs.core.instances import Instance
+from slipstream.envs.core.spaces import Actions, is_integer_box, nest_values
+from slipstream.envs.episode_context import CONTROLLED, bind_to_episodes
 from slipstream.errors import ConfigError, abbreviate_value, format_one_line, nearest
 from slipstream.rollout import Array
 
 Controller = Callable[..., Any] | str  # or its name: `file.py:NAME` or `module:NAME`
-BOUND_TOLERANCE = 1e-6  # the fraction of a bound by which an action may exceed it
+BOUND_TOLERANCE = 1e-6  # the fraction of a bound by which an action may exceed it without a warning
+OWN_FOLDER = Path(__file__).parent
+METHODS = ("__call__", "act", "reset")
 
 
 def is_controller(thing: object) -> bool:
@@ -88,14 +93,57 @@ def is_copyable(controller: Controller) -> bool:
     return True
 
 
+def bind_controller(controller: Any, env: object) -> Any:
+    """Make a controller that refers to the user's environment object read the copies of it; raises ConfigError."""
+    if isinstance(controller, str) or not is_controller(controller):
+        return controller
+    name = name_controller(controller)
+    if isinstance(env, Instance):
+        return controller if env.borrowed or env.env is None else bind_to_episodes(controller, env.env, name)
+    if inspect.ismethod(controller) and is_environment(controller.__self__):  # it was made beside those of a factory
+        return bind_to_episodes(controller, controller.__self__, name)
+    return controller
+
+
 def _is_factory(controller: object) -> bool:
     return inspect.isclass(controller.func if isinstance(controller, functools.partial) else controller)
 
 
-def make_episode_controller(controller: Any) -> Callable[..., Any]:  # any object with `act` will do
+class Situation(NamedTuple):
+    """What a controller may read of its episode. `env` and `info` are None where they are not known."""
+
+    obs: Any
+    mask: Array | None = None
+    info: dict[str, Any] | None = None
+    env: object = None
+
+
+def reads_environment(controller: Controller) -> bool:
+    """Tell whether a controller may take the environment or `info`, which only single environments have."""
+    target: Any = import_controller(controller)
+    owner = target.func if isinstance(target, functools.partial) else target
+    functions = [target] if callable(target) else []
+    if inspect.isclass(owner) or not callable(target):
+        functions += [vars(kind)[name] for kind in _list_classes(owner) for name in METHODS if name in vars(kind)]
+    return any(Call(function, is_action=True).names & {"env", "info"} for function in functions if callable(function))
+
+
+def _list_classes(owner: object) -> tuple[type, ...]:
+    return (owner if inspect.isclass(owner) else type(owner)).__mro__[:-1]
+
+
+def check_controller(controller: Controller) -> None:
+    """Raise ConfigError as `make_episode_controller`, if that needs no environment."""
+    controller = import_controller(controller)
+    if not reads_environment(controller):
+        make_episode_controller(controller)
+
+
+def make_episode_controller(controller: Any, values: Mapping[str, object] = {}) -> Callable[..., Any]:
     """Construct or copy a controller, call its `reset` if it has one, and return what computes its actions.
 
-    An object that cannot be copied is reset and used itself; `is_copyable` tells whether that is so.
+    Any object with `act` will do. Constructor and `reset` get those `values` that their parameters name. An object that
+    cannot be copied is reset and used itself; `is_copyable` tells whether that is so.
 
     Raises:
         ConfigError: its constructor or its `reset` raises, or it has no method for actions.
@@ -103,7 +151,9 @@ def make_episode_controller(controller: Any) -> Callable[..., Any]:  # any objec
     name = name_controller(controller)
     if _is_factory(controller):
         try:
-            instance = controller()
+            instance = _call_with(Call(controller, is_action=False), values, name)
+        except ConfigError:
+            raise
         except Exception as error:
             raise ConfigError(f"controller: {name}() {_describe_error(error)}") from error
         owners = [instance]
@@ -115,90 +165,136 @@ def make_episode_controller(controller: Any) -> Callable[..., Any]:  # any objec
             owners = list_owners(controller)
     if not callable(instance) and not hasattr(instance, "act"):
         raise ConfigError(f"controller: the class {name} needs a method __call__(self, obs) or act")
-    for owner in owners:
-        _reset_owner(owner, name)
+    token = CONTROLLED.set(values.get("env"))
+    try:
+        for owner in owners:
+            _reset_owner(owner, name, values)
+    finally:
+        CONTROLLED.reset(token)
     function: Callable[..., Any] = instance if callable(instance) else instance.act
     return function
 
 
-def _reset_owner(owner: Any, name: str) -> None:
-    """Call `reset()`, unless it starts an environment's episode or needs arguments."""
+def _call_with(call: Call, values: Mapping[str, object], name: str) -> Any:
+    for lacking in sorted(call.required - {key for key, value in values.items() if value is not None}):
+        raise ConfigError(
+            f"controller: {name} has the parameter {lacking}, which only a single Gymnasium environment provides; "
+            f"policy.act takes it as {lacking}="
+        )
+    return call(values)
+
+
+def _reset_owner(owner: Any, name: str, values: Mapping[str, object]) -> None:
+    """Call `reset`, unless it starts an environment's episode or needs other arguments than an episode has."""
     if not callable(getattr(owner, "reset", None)) or is_environment(owner):
         return
-    try:
-        inspect.signature(owner.reset).bind()
-    except TypeError:
+    call = Call(owner.reset, is_action=False)
+    if call.lacks_argument or any(values.get(key) is None for key in call.required):
         return
-    except ValueError:  # a compiled method may have no signature
-        pass
     try:
-        owner.reset()
+        call(values)
     except Exception as error:
         raise ConfigError(f"controller: the reset of {name} {_describe_error(error)}") from error
 
 
 class ControlledEpisode:
-    """Asks a controller for the actions of one episode, and checks them."""
+    """Asks a controller for the actions of one episode, and checks them. Its instance is made at the first step.
+
+    Attributes:
+        has_clipped: an action has exceeded the bounds.
+    """
 
     def __init__(self, controller: Callable[..., Any], decoder: Actions) -> None:
-        self.name = name_controller(controller)
+        self.controller = controller
         self.decoder = decoder
-        self.function = make_episode_controller(controller)
-        self.takes_mask = False
-        with suppress(ValueError, TypeError):  # a built-in function may have no signature
-            if parameter := inspect.signature(self.function).parameters.get("action_mask"):
-                self.takes_mask = bool(decoder.head.choices) or parameter.default is parameter.empty
+        self.call: Call | None = None
+        self.has_clipped = False
+        self.is_real = isinstance(decoder.space, spaces.Box) and not is_integer_box(decoder.space)
+
+    @property
+    def name(self) -> str:
+        """The controller's name in messages."""
+        return name_controller(self.controller)
 
     def act(self, obs: object, mask: Array | None) -> tuple[object, Array]:
-        """Return the action as the environment takes it, and its raw form.
+        """Return the action of a controller that reads no environment, and its raw form; raises as `ask`."""
+        action = self.ask(Situation(obs, mask))
+        return action, self.encode(action)
+
+    def ask(self, situation: Situation) -> Any:
+        """Return the action as the environment takes it, within its bounds.
 
         Raises:
             ConfigError: the controller raises, or its action is outside the action space or masked.
         """
-        space, head = self.decoder.space, self.decoder.head
-        allowed = np.ones(head.choices, bool) if mask is None else mask[: head.choices]
+        obs, mask, info, env = situation
+        head = self.decoder.head
+        values = {"obs": obs, "info": info, "env": env, "action_mask": None}
+        is_first = self.call is None
+        if self.call is None:
+            function = make_episode_controller(self.controller, values)
+            self.call = Call(function, is_action=True, has_masks=bool(head.choices))
+            self.takes_mask = "action_mask" in self.call.names
+        if self.takes_mask:
+            values["action_mask"] = np.ones(head.choices, bool) if mask is None else mask[: head.choices].copy()
+        token = CONTROLLED.set(env)
         try:
-            answer = self.function(obs, action_mask=allowed.copy()) if self.takes_mask else self.function(obs)
+            answer = _call_with(self.call, values, self.name) if is_first else self.call(values)
         except Exception as error:
+            if is_first and isinstance(error, ConfigError):
+                raise
             raise self._refuse(_describe_error(error), obs) from error
-        try:
-            parts = [_conform(leaf, value) for leaf, value in split_leaves(space, answer)]
-        except (ValueError, TypeError, LookupError):
-            raise self._refuse(
-                f"returned {abbreviate_value(answer)}, which is not in {format_one_line(space)},", obs
-            ) from None
-        flat = np.concatenate([np.ravel(part) for part in parts]) if self.decoder.parts else np.asarray(parts[0])
-        raw = self.decoder.encode(flat[None])[0]
+        finally:
+            CONTROLLED.reset(token)
+        action = self._conform_answer(answer, obs)
         if mask is not None and head.choices:
-            chosen = np.ravel(raw)[: len(head.sizes)].astype(np.int64) + np.cumsum([0, *head.sizes[:-1]])
-            if not allowed[chosen].all():
+            chosen = np.ravel(self.encode(action))[: len(head.sizes)].astype(np.int64)
+            if not mask[chosen + np.cumsum([0, *head.sizes[:-1]])].all():
                 hint = "" if self.takes_mask else " (a parameter action_mask gets the mask)"
                 raise self._refuse(f"returned {abbreviate_value(answer)}, which the action mask forbids{hint},", obs)
-        return nest_values(space, iter(parts)), raw
+        return action
+
+    def encode(self, action: object) -> Array:
+        """Return the raw form of an action."""
+        if not self.decoder.parts:
+            return np.asarray(self.decoder.encode(np.asarray(action)[None])[0])
+        flat = np.concatenate([np.ravel(part) for _, part in split_leaves(self.decoder.space, action)])
+        return np.asarray(self.decoder.encode(flat[None])[0])
+
+    def _conform_answer(self, answer: object, obs: object) -> object:
+        space = self.decoder.space
+        try:
+            if not self.decoder.parts:
+                return self._conform(space, answer)
+            return nest_values(space, iter([self._conform(*pair) for pair in split_leaves(space, answer)]))
+        except (ValueError, TypeError, LookupError):
+            problem = f"returned {abbreviate_value(answer)}, which is not in {format_one_line(space)},"
+            raise self._refuse(problem, obs) from None
+
+    def _conform(self, space: Any, value: object) -> Array | np.generic:
+        """Give an action the shape and the dtype of a space without parts; raises ValueError if it is outside."""
+        given = np.asarray(value)
+        if given.dtype.kind not in "biuf":
+            raise ValueError
+        numbers = given.reshape(space.shape)
+        if not np.isfinite(numbers).all():
+            raise ValueError
+        if self.is_real or (isinstance(space, spaces.Box) and not is_integer_box(space)):
+            clipped = np.minimum(np.maximum(numbers, space.low), space.high)
+            if not self.has_clipped and (clipped != numbers).any():
+                self.has_clipped = bool((np.abs(clipped - numbers) > BOUND_TOLERANCE * np.abs(clipped)).any())
+            return np.asarray(clipped, space.dtype)
+        whole = numbers.astype(space.dtype)
+        if (whole != numbers).any() or not space.contains(whole):
+            raise ValueError
+        return whole[()]  # type: ignore[no-any-return]
 
     def _refuse(self, problem: str, obs: object) -> ConfigError:
         return ConfigError(f"controller: {self.name} {problem} for the observation {format_one_line(obs)}")
 
 
 def _describe_error(error: Exception) -> str:
-    frames = traceback.extract_tb(error.__traceback__)[1:]
+    frames = traceback.extract_tb(error.__traceback__)
+    frames = traceback.StackSummary.from_list([each for each in frames if Path(each.filename).parent != OWN_FOLDER])
     place = f" ({frames[-1].filename}, line {frames[-1].lineno})" if frames else ""
     return f"raised {type(error).__name__}: {format_one_line(error)}{place}"
-
-
-def _conform(space: Space, value: object) -> Array | np.generic:
-    """Give an action the shape and the dtype of a space without parts; raises ValueError if it is outside."""
-    if np.asarray(value).dtype.kind not in "biuf":
-        raise ValueError
-    numbers = np.asarray(value, np.float64).reshape(space.shape or ())
-    if not np.isfinite(numbers).all():
-        raise ValueError
-    if isinstance(space, spaces.Box) and not is_integer_box(space):
-        clipped = np.clip(numbers, space.low, space.high)
-        if (np.abs(clipped - numbers) > BOUND_TOLERANCE * np.abs(clipped)).any():
-            raise ValueError
-        return np.asarray(clipped, space.dtype)
-    whole = numbers.astype(space.dtype)
-    if (whole != numbers).any() or not space.contains(whole):
-        raise ValueError
-    return whole[()]

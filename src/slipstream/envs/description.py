@@ -69,6 +69,7 @@ class Description:
         two_players: a zero-sum game in which the players take turns.
         relabels: it is goal-conditioned and can be asked for the rewards of other goals.
         info: shapes of the entries of `info` that are kept for `compute_reward`.
+        plant: the environment's own spaces, where these are of a network that corrects a controller.
     """
 
     observation_space: Space
@@ -85,6 +86,12 @@ class Description:
     relabels: bool = False
     info: dict[str, tuple[int, ...]] = field(default_factory=dict)
     team: Team | None = None
+    plant: Description | None = None
+
+    @property
+    def outer(self) -> Description:
+        """The description of the environment as its user has it."""
+        return self.plant or self
 
     @cached_property
     def encoder(self) -> Observations:
@@ -188,6 +195,7 @@ class Description:
             "head": asdict(self.head),
             "team": None if self.team is None else _team_to_dict(self.team),
             **arguments.encode(plain),
+            **({} if self.plant is None else {"plant": self.plant.to_dict()}),
         }
 
     @staticmethod
@@ -199,6 +207,7 @@ class Description:
             dtype=np.dtype(data["dtype"]),
             head=_head_from_dict(data["head"]),
             team=None if data["team"] is None else _team_from_dict(data["team"]),
+            plant=Description.from_dict(data["plant"]) if "plant" in data else None,
             **{name: arguments.decode(data[name]) for name in PLAIN},
         )
 
@@ -232,8 +241,16 @@ def describe(env: Any) -> Description:
         two_players=hasattr(env, "player"),
         relabels=has_goals(env) and hasattr(env, "envs"),
         info={} if kept is None else kept.shapes,
+        plant=vars(env).get("plant"),
         **form,
     )
+
+
+def describe_spaces(env: Any) -> Description:
+    """Describe one single-agent environment of the user's by its spaces alone."""
+    encoder = make_observation_encoder(env.observation_space)
+    head = make_action_decoder(env.action_space).head
+    return Description(env.observation_space, env.action_space, encoder.shape, np.dtype(encoder.dtype), head)
 
 
 def _head_from_dict(data: dict[str, Any]) -> Head:

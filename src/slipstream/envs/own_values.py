@@ -7,9 +7,12 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.envs.controllers import Situation
+from slipstream.envs.core.instances import unwrap_environment
 from slipstream.envs.core.spaces import Observations, decode_observations, list_leaves, nest_values
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import describe
+from slipstream.envs.wrappers.delegate import strip_wrappers
 from slipstream.rollout import Array, Environment
 
 
@@ -18,7 +21,11 @@ class _Tap:
 
     def __init__(self, wrapped: Any) -> None:  # the user's object, which need not be a gymnasium.Env
         self.wrapped = wrapped
-        self.obs = self.action = self.next_action = None
+        self.obs = self.info = self.action = self.next_action = None
+
+    @property
+    def unwrapped(self) -> object:
+        return unwrap_environment(self.wrapped)
 
     def __getattr__(self, name: str) -> object:
         return getattr(self.wrapped, name)
@@ -32,6 +39,7 @@ class _Tap:
 
     def _keep(self, result: object) -> object:
         self.obs, self.next_action = result[0] if isinstance(result, tuple | list) and result else None, None
+        self.info = result[-1] if isinstance(result, tuple | list) and result else None
         return result
 
 
@@ -50,8 +58,21 @@ class OwnValues:
     def get_observation(self, row: int, encoded: Array) -> object:
         """Return a copy of one environment's observation; `encoded` are those of the batch."""
         if self.batch is not None:
-            return copy.deepcopy(self.batch.envs[row].obs)
+            obs = self.batch.envs[row].obs
+            return obs.copy() if type(obs) is np.ndarray else copy.deepcopy(obs)
         return _decode_observation(self.described.encoder, encoded[row : row + 1])
+
+    def get_situation(self, row: int, encoded: Array, mask: Array | None) -> Situation:
+        """Return what a controller may read of one environment; `encoded` and `mask` are those of the batch."""
+        situation = Situation(self.get_observation(row, encoded), None if mask is None else mask[row])
+        if self.batch is None:
+            return situation
+        tap = self.batch.envs[row]
+        return situation._replace(info=tap.info, env=strip_wrappers(tap.wrapped))
+
+    def get_next_action(self, row: int) -> Any:
+        """Return the action of `set_next_action`."""
+        return None if self.batch is None else self.batch.envs[row].next_action
 
     def get_last_action(self, row: int, raw: Array) -> object:
         """Return the action of one environment's last step; `raw` were those of the batch."""

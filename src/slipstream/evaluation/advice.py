@@ -15,6 +15,9 @@ def advise(finished: FinishedRun, verdict: Verdict) -> str:
     """Return one or two sentences that follow from the figures of the verdict."""
     if finished.run.env == EXTERNAL and not verdict.delivers_clone:
         return "A larger total_steps continues the run."
+    if verdict.delivers_base:
+        learned = quote_shell_word(finished.loaded.path)
+        return f"{_suggest_budget(finished)}; `slipstream eval {learned}` measures the learned policy."
     return _warn(finished, verdict) or _judge_target(finished, verdict) or _recommend(finished, verdict)
 
 
@@ -25,6 +28,11 @@ def _warn(finished: FinishedRun, verdict: Verdict) -> str:
     if (better := verdict.better_checkpoint) is not None:
         path = quote_shell_word(finished.directory / better.name)
         return f"{better.name} is better ({format_figure(better.mean)}); `slipstream eval {path}` measures it."
+    lost = [other.name for other in verdict.comparisons if other.outcome == "worse" and other.name in finished.rules]
+    if any(finished.rules[name].controller is not None for name in lost) and not finished.run.base:
+        return (
+            "Do not use this policy yet. --base (base=) keeps your controller in the policy, and never delivers less."
+        )
     if verdict.delivers_clone:
         return f"RL has not improved on the clone. {_suggest_budget(finished)}."
     if verdict.is_unchanged and finished.run.is_search and "race_seconds" not in finished.summary:
@@ -98,7 +106,7 @@ def _suggest_budget(finished: FinishedRun) -> str:
 
 
 def _suggest_evaluation(finished: FinishedRun) -> str:
-    option = "" if finished.run.init else " --baselines"
+    option = "" if finished.run.has_start else " --baselines"
     return f"`slipstream eval {quote_shell_word(finished.directory)}{option} --episodes 1000` measures it better"
 
 

@@ -19,6 +19,8 @@ Pair = tuple[PlayedEpisode, PlayedEpisode]
 ROUNDING = 1e-6  # of a return: rewards are float32, so sums of the same rewards differ in their last digits
 TOLERATED_FAILURES = 0.01  # more than the loser's, as a fraction of the episodes; a simulator may fail under any player
 MIN_REGRESSION_PAIRS = 8
+MIN_SEPARATED_EPISODES = 4  # of each player; chance separates so many once in 70 times
+MIN_SIGN_PAIRS = 6  # chance loses so many in a row once in 64 times
 ONE_EPISODE = "all episodes were the same one"
 
 
@@ -36,6 +38,7 @@ class Comparison:
         paired: both players have met the same episodes.
         failures: the other player's episodes in which the environment has raised.
         withheld: why the outcome is not decided although the interval excludes zero.
+        is_separated: every episode of the policy has returned less than all of the other player's.
     """
 
     name: str
@@ -48,6 +51,7 @@ class Comparison:
     paired: bool = True
     failures: int = 0
     withheld: str = ""
+    is_separated: bool = False
 
     @classmethod
     def from_margin(cls, name: str, mean: float, episodes: int, difference: float, margin: float) -> Comparison:
@@ -82,6 +86,8 @@ class Comparison:
         text += f"difference {format_figure(self.difference)}"
         if interval := describe_interval(self.low, self.high):
             text += f", {interval}"
+        if self.is_separated:
+            text += "; every episode is worse than all of that player's"
         if self.failures:
             text += f"; {self.failures} of its episodes failed"
         if self.withheld:
@@ -115,6 +121,15 @@ def compare_players(ours: Estimate, theirs: Estimate, name: str, seeds_pair: boo
         mean += _adjust_to_all_episodes(pairs, ours)
     comparison = Comparison.from_interval(name, mean, len(pairs or theirs.episodes), difference)
     comparison = replace(comparison, paired=bool(pairs), failures=theirs.failures.count)
+    if min(len(ours.returns), len(theirs.returns)) >= MIN_SEPARATED_EPISODES and max(ours.returns) < min(
+        theirs.returns
+    ):
+        # No interval is needed, and the spread of diverged episodes would make any too wide.
+        comparison = replace(comparison, outcome="worse", is_separated=True)
+    elif len(pairs) >= MIN_SIGN_PAIRS and all(_get_return(a, worst) < _get_return(b, worst) for a, b in pairs):
+        comparison = replace(
+            comparison, outcome="worse" if -difference.mean > ROUNDING * abs(mean) else comparison.outcome
+        )
     excess = ours.failures.fraction - theirs.failures.fraction
     if comparison.outcome == "better" and excess > TOLERATED_FAILURES:
         return comparison.withhold("the environment fails more often under the policy")

@@ -20,7 +20,7 @@ from slipstream.envs.core.failures import EnvFailures
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.envs.seeding import get_global_generators
 from slipstream.errors import RunFailed, format_one_line
-from slipstream.evaluation.players import Player
+from slipstream.evaluation.player import Player, Ranges
 from slipstream.rollout import Array, Environment, Step
 
 ENDLESS = 2**62  # a number of episodes or steps that is never reached
@@ -56,6 +56,8 @@ class PlayedEpisode:
         looped: it did not terminate, and most of its observations repeated earlier ones.
         success: what `info` reports, or NaN.
         ranges: minimum, maximum, sum and count of each number in `info`.
+        corrections: the same of a policy's corrections of its controller.
+        was_clipped: its player is a controller whose actions have exceeded the bounds by its end.
     """
 
     key: tuple[int, int]
@@ -74,6 +76,8 @@ class PlayedEpisode:
     agents: dict[str, float] = field(default_factory=dict)
     ranges: dict[str, tuple[float, float, float, int]] = field(default_factory=dict)
     trace: list[TracedStep] = field(default_factory=list)
+    corrections: Ranges = field(default_factory=dict)
+    was_clipped: bool = False
 
 
 class Observer:
@@ -247,6 +251,8 @@ class EpisodeLoop:
             episode.seed = int(self.env.seeds[copy])
         if not math.isfinite(episode.total):
             episode.error = NOT_FINITE
+        episode.corrections = self.player.get_corrections(copy)
+        episode.was_clipped = self.player.has_clipped
         episode.last_info = (step.last_infos or {}).get(copy, {})
         episode.checksum = crc32(episode.total.hex().encode(), episode.checksum)
 

@@ -25,7 +25,15 @@ from slipstream.config.machine import use_one_thread
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import registry
-from slipstream.envs.controllers import Controller, import_controller, is_controller, is_copyable, name_controller
+from slipstream.envs.controllers import (
+    Controller,
+    bind_controller,
+    import_controller,
+    is_controller,
+    is_copyable,
+    name_controller,
+    reads_environment,
+)
 from slipstream.envs.core import instances
 from slipstream.envs.description import Description
 from slipstream.envs.families.traffic import scenes
@@ -82,6 +90,7 @@ def evaluate(
     env_kwargs: dict[str, Any] | None = None,
     baselines: bool = False,
     against: Subject | None = None,
+    base: Controller | None = None,
 ) -> Evaluation:
     """Evaluate a run's latest policy, a loaded one, or your own controller, in fresh environments.
 
@@ -103,6 +112,7 @@ def evaluate(
         baselines: also play the same episodes at random and with a few constant actions; traffic gets the untrained
             policy and SUMO's controllers instead.
         against: a controller, a run or a policy that plays the same episodes, for a paired comparison.
+        base: the controller of a run with `base`, if it cannot be imported.
 
     Raises:
         ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved.
@@ -115,6 +125,8 @@ def evaluate(
             raise ConfigError(f"{name}: {abbreviate_value(value)} is not int")
         if int(value) < 1:
             raise ConfigError(f"{name}: {value} is too small; the minimum is 1")
+    if base is not None:
+        run = load(run, env=env, torso=torso, base=base)  # type: ignore[arg-type]
     ours = _enter_subject(run, deterministic, env, torso, env_kwargs)
     ours.run = ours.run if seed is None else run_from_dict({"seed": seed}, ours.run)
     theirs = None if against is None else _enter_opponent(against, ours, deterministic, torso)
@@ -152,7 +164,9 @@ def evaluate(
         if theirs is not None:
             evaluation = _add_opponent(evaluation, ours, estimate, theirs, schedule)
     warnings = list_caveats(evaluation)
-    if policy and as_in_training:
+    if ours.has_clipped or (theirs is not None and theirs.has_clipped):
+        warnings.append("the controller's actions have exceeded the bounds of the action space, and were clipped")
+    if policy and as_in_training and not policy.usage.follows_base:
         warnings.append(
             compare_with_training(evaluation, policy.run, policy.description, policy.training_returns) or ""
         )
@@ -163,12 +177,16 @@ def evaluate(
 
 def _enter_policy(policy: Policy, run: Run, objects: UserObjects, deterministic: bool | None) -> PlayerSetup:
     player = players.PolicyPlayer(policy, policy.deterministic if deterministic is None else deterministic)
-    return PlayerSetup(str(checkpoint.find_run_directory(policy.checkpoint)), run, objects, player, policy.description)
+    return PlayerSetup(
+        str(checkpoint.find_run_directory(policy.checkpoint)), run, objects, player, policy.description.outer
+    )
 
 
 def _enter_controller(controller: Any, run: Run, objects: UserObjects) -> PlayerSetup:
-    is_shared = not is_copyable(import_controller(controller))
-    make = functools.partial(players.ControllerPlayer, controller)
+    bound = bind_controller(controller, objects.env)
+    objects.reads_environment |= bound is not controller or reads_environment(controller)
+    is_shared = not is_copyable(import_controller(bound))
+    make = functools.partial(players.ControllerPlayer, bound)
     return PlayerSetup(name_controller(controller), run, objects, make, is_shared=is_shared)
 
 
@@ -201,7 +219,8 @@ def _enter_opponent(
         return _enter_controller(subject, ours.run, ours.objects)
     policy = subject if isinstance(subject, Policy) else load(subject, torso=torso)
     shared: Json = {name: vars(ours.run)[name] for name in ("env", "env_kwargs", "seed", "exclusive", "backend")}
-    objects = replace(ours.objects, torso=policy.objects.torso, description=None)
+    ours.objects.reads_environment |= policy.needs_base or bool(ours.run.base)  # both meet the same seeds
+    objects = replace(ours.objects, torso=policy.objects.torso, base=policy.objects.base, description=None)
     return _enter_policy(policy, replace(policy.run, **shared), objects, deterministic)
 
 
@@ -242,6 +261,7 @@ def _play(side: PlayerSetup, schedule: Schedule) -> list[PlayedEpisode]:
         finished.set()
         if side.policy is not None:
             side.policy.reset()
+    side.has_clipped |= any(episode.was_clipped for episode in played)
     return sorted(played, key=lambda episode: episode.key) if schedule.simulators else played
 
 
@@ -284,7 +304,7 @@ def _do_seeds_pair(side: PlayerSetup, estimate: Estimate) -> bool:
         return True
 
     def record(env: Environment) -> list[int]:
-        player = side.make_player(env) if side.policy is None else players.PolicyPlayer(side.policy, True)
+        player = side.make_player(env) if side.policy is None else players.make_policy_player(side.policy, True, env)
         return record_checksums(player, TESTED_STEPS, env)
 
     return check_seeding(lambda: side.open_environment(1), record).repeats  # each side has had new environments

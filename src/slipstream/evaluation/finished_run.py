@@ -45,7 +45,9 @@ class FinishedRun:
         self.loaded = checkpoint.load_newest(directory)
         self.state = self.loaded.state
         self.run: Run = run_from_dict(self.state["config"])
-        self.env = description.read_description(self.state["parts"])
+        described = description.read_description(self.state["parts"])
+        self.env = described and described.outer
+        self.base_name = f"the controller {name_controller(self.run.base)}" if self.run.base else ""
         self.init_name = f"the controller {name_controller(self.run.init)}"
         if self.run.clones_policy:
             self.init_name = f"the policy {self.run.init}"
@@ -114,14 +116,18 @@ class FinishedRun:
 
     @cached_property
     def rules(self) -> dict[str, Opponent]:
-        """The user's own players by their names: that of `against`, and the controller of `init`."""
+        """The user's own players by their names: the controller of `base`, that of `against`, and that of `init`."""
         rules = {}
+        if self.run.base:
+            rules[self.base_name] = _make_controller_rule(self.objects.base or self.run.base)
         against = self.objects.against.value or self.run.against
         if isinstance(against, Policy):
             stored = players.StoredPolicy(against.run, against.objects, against.snapshot(), against.deterministic)
             rules[f"the policy {self.run.against}"] = Opponent(partial(players.ForeignPolicyPlayer, stored))
         elif against and (is_controller(against) or not Path(against).is_absolute()):  # a path is absolute
-            rules[f"the controller {name_controller(against)}"] = _make_controller_rule(against)
+            name = f"the controller {name_controller(against)}"
+            if self.run.against != self.run.base or name_controller(against) == "<lambda>":
+                rules[name + " of against" * (name in rules)] = _make_controller_rule(against)
         elif against:
             rules[f"the policy {against}"] = Opponent(partial(players.ForeignPolicyPlayer, against))
         teacher = self.objects.controller or self.run.init

@@ -68,7 +68,8 @@ def list_own_players(finished: FinishedRun) -> dict[str, players.StoredPolicy]:
     """List the players among which a run's policy is chosen."""
     saved = {DETERMINISTIC: finished.final_policy, CLONE: finished.clone, PEAK: finished.peak}
     own = {name: _make_player(finished, policy) for name, policy in saved.items() if policy is not None}
-    if finished.clone is None or not is_value_based(finished.run):  # whose samples are epsilon-greedy
+    # The samples of a value-based clone are epsilon-greedy, and those of a correction only explore.
+    if (finished.clone is None or not is_value_based(finished.run)) and not finished.run.base:
         own[SAMPLED] = replace(own[DETERMINISTIC], deterministic=False)
     return own
 
@@ -90,7 +91,7 @@ def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota
     if episodes < MIN_SAMPLED_EPISODES:
         quotas.pop(SAMPLED, None)
     # Random actions may harm what is being fine-tuned, and dear episodes say more of the policy and of the rules.
-    if (limits.has_own_start or not run.init) and episodes >= MIN_BASELINE_EPISODES:
+    if (limits.has_own_start or not run.has_start) and episodes >= MIN_BASELINE_EPISODES:
         assert finished.env is not None
         quotas[players.RANDOM_PLAY] = Quota(players.Player, BASELINE_EPISODES)
         for name, action in players.list_constant_actions(finished.env).items():

@@ -13,6 +13,7 @@ from slipstream.config.run import EXTERNAL
 from slipstream.errors import RunFailed, SlipstreamError, abbreviate_value, quote_shell_word
 from slipstream.evaluation import players, traces
 from slipstream.evaluation.advice import advise
+from slipstream.evaluation.against_base import beats_base, summarize_corrections, wins_only_episode
 from slipstream.evaluation.comparison import ONE_EPISODE, Comparison, compare_players
 from slipstream.evaluation.episodes import PlayedEpisode, list_completed, require_completed
 from slipstream.evaluation.estimate import (
@@ -53,7 +54,7 @@ def pass_verdict(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
     if env is not None and (env.two_players or env.turns):
         advice = f"`slipstream arena {quote_shell_word(finished.directory)} random` rates it."
         verdict = Verdict(reason="the returns of self-play say nothing of its strength", advice=advice)
-    elif not finished.state["version"] and not finished.run.init:
+    elif not finished.state["version"] and not finished.run.has_start:
         reason = f"nothing was learned: the run ended after {finished.state['steps']:,} steps, before its first update"
         verdict = Verdict(reason=reason, advice="Give it more time or more steps.")
     else:
@@ -65,6 +66,9 @@ def pass_verdict(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
             trend_returns=quarters,
             lacks_rule=can_have_rule and not finished.rules,
             is_unchanged=finished.has_initial_weights,
+            base=finished.base_name,
+            form=finished.run.residual.form if finished.run.base else "",
+            rules=tuple(finished.rules),
         )
         verdict = replace(verdict, advice=advise(finished, verdict))
     write_verdict(finished, verdict)
@@ -120,11 +124,33 @@ def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdi
     reported = [delivered, *(other.name for other in verdict.comparisons)]
     if any(episode.cut for name in reported for episode in played.episodes.get(name, ())):
         verdict = replace(verdict, cut_at=rounds.max_steps)
+    clipped = [name for name in rules if any(episode.was_clipped for episode in played.episodes[name])]
+    verdict = replace(_test_against_base(verdict, finished, played, estimates, delivered), clipped=tuple(clipped))
     plotted = {"policy": delivered} | {name: name for name in rules}
     assert finished.env is not None
     curves = {label: traces.extract_curves(played.episodes[name], finished.env) for label, name in plotted.items()}
     traces.keep_curves(finished.directory, curves)
     return verdict
+
+
+def _test_against_base(
+    verdict: Verdict, finished: FinishedRun, played: PlayedEpisodes, estimates: dict[str, Estimate], learned: str
+) -> Verdict:
+    """Deliver the controller of `base` unless the learned policy has beaten it."""
+    name = finished.base_name
+    if not name:
+        return verdict
+    verdict = replace(verdict, corrections=summarize_corrections(played.episodes[learned]))
+    if name not in estimates:
+        return verdict
+    is_better = beats_base(estimates[learned], estimates[name], played.order != "unseeded")
+    if is_better or wins_only_episode(played.episodes[learned], played.episodes[name]):
+        return replace(verdict, beats_base=True)
+    of_base = _summarize_estimate(estimates[name])
+    figures = {key: vars(of_base)[key] for key in ("mean", "margin", "low", "high", "catastrophe")}
+    if verdict.is_one_episode:
+        figures = {"mean": of_base.mean}
+    return replace(verdict, **figures, base_mean=of_base.mean, learned_mean=verdict.mean)
 
 
 def estimate_players(finished: FinishedRun, played: PlayedEpisodes) -> dict[str, Estimate]:

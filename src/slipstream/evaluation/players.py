@@ -13,8 +13,9 @@ from slipstream.envs.columns import flatten_value
 from slipstream.envs.controllers import ControlledEpisode, Controller, import_controller, is_copyable, name_controller
 from slipstream.envs.description import Description, describe
 from slipstream.envs.own_values import OwnValues
-from slipstream.envs.random_actions import sample_random_actions
 from slipstream.errors import ConfigError
+from slipstream.evaluation.corrected_player import CorrectedPlayer
+from slipstream.evaluation.player import Player as Player
 from slipstream.nets import distributions
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, check_spaces
@@ -23,20 +24,6 @@ from slipstream.store.checkpoint import SavedPolicy
 
 RANDOM_PLAY = "random play"
 MAX_CONSTANT_ACTIONS = 4
-
-
-class Player:
-    """Chooses raw actions for a batch of environments. This base class plays uniformly at random."""
-
-    def __init__(self, env: Environment, rng: np.random.Generator) -> None:
-        self.head, self.rng = env.head, rng
-
-    def reset(self, row: int | None = None) -> None:
-        """Forget the episode of one row, or of all."""
-
-    def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
-        """Choose the actions of all rows; a row that is not `acting` has ended, and ignores its action."""
-        return sample_random_actions(self.head, len(obs), self.rng, mask)
 
 
 MakePlayer = Callable[[Environment, np.random.Generator], Player]  # it can be sent to another process
@@ -57,6 +44,13 @@ class PolicyPlayer(Player):
         return self.policy.choose(obs, self.deterministic, mask)
 
 
+def make_policy_player(policy: Policy, deterministic: bool, env: Environment) -> Player:
+    """Make the player of a policy for a batch that has the environment's own spaces, and has not been reset yet."""
+    if policy.needs_base:
+        return CorrectedPlayer(policy, deterministic, env)
+    return PolicyPlayer(policy, deterministic)
+
+
 @dataclass(frozen=True)
 class StoredPolicy:
     """Makes the player of a policy from its weights."""
@@ -74,7 +68,7 @@ class StoredPolicy:
         policy = self.make_policy()
         policy.rng = rng
         check_spaces(policy, env)
-        return PolicyPlayer(policy, self.deterministic)
+        return make_policy_player(policy, self.deterministic, env)
 
 
 class ConstantPlayer(Player):
@@ -132,6 +126,7 @@ class ControllerPlayer(Player):
             )
         self.values = OwnValues(env)
         self.episodes: dict[int, ControlledEpisode] = {}
+        self.has_masks = False
 
     def reset(self, row: int | None = None) -> None:
         """See `Player.reset`."""
@@ -143,9 +138,12 @@ class ControllerPlayer(Player):
         for row in np.flatnonzero(acting).tolist():
             if row not in self.episodes:
                 self.episodes[row] = ControlledEpisode(self.controller, self.decoder)
-            allowed = None if mask is None else mask[row]
-            action, raw[row] = self.episodes[row].act(self.values.get_observation(row, obs), allowed)
+            episode = self.episodes[row]
+            action = episode.ask(self.values.get_situation(row, obs, mask))
+            raw[row] = episode.encode(action)
             self.values.set_next_action(row, action)
+            self.has_clipped |= episode.has_clipped
+        self.has_masks |= mask is not None
         return raw
 
 
@@ -160,17 +158,20 @@ class ForeignPolicyPlayer(Player):
         self.policy = load(source) if isinstance(source, str) else source.make_policy()
         self.deterministic = self.policy.deterministic if isinstance(source, str) else source.deterministic
         self.policy.rng = rng
-        own = self.policy.description
+        own = self.policy.description.outer
         if (own.observation_space, own.action_space) != (described.observation_space, described.action_space):
             raise ConfigError(f"against: the environment has {described}, but the policy was trained with {own}")
         self.values = OwnValues(env)
+        self.corrected = CorrectedPlayer(self.policy, self.deterministic, env) if self.policy.needs_base else None
 
     def reset(self, row: int | None = None) -> None:
         """See `Player.reset`."""
-        self.policy.reset(row)
+        (self.corrected or self.policy).reset(row)
 
     def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
         """See `Player.choose`."""
+        if self.corrected is not None:
+            return self.corrected.choose(obs, mask, acting)
         own = self.policy.description
         encoded = np.zeros((len(obs), *own.shape), own.dtype)
         for row in np.flatnonzero(acting).tolist():

@@ -24,7 +24,7 @@ from slipstream.envs.seeding import has_own_generators, set_episode_seeds
 from slipstream.evaluation.episodes import PlayedEpisode, divide_episodes, play_episodes
 from slipstream.evaluation.jobs import run_jobs
 from slipstream.evaluation.observers import Details
-from slipstream.evaluation.players import MakePlayer, Player, PolicyPlayer, StoredPolicy
+from slipstream.evaluation.players import MakePlayer, Player, PolicyPlayer, StoredPolicy, make_policy_player
 from slipstream.policies.policy import Policy, check_spaces
 from slipstream.rollout import Environment
 
@@ -71,6 +71,7 @@ class PlayerSetup:
     Attributes:
         description: of the environment; it is set once the player has played.
         is_shared: it is a controller that cannot be copied, so it plays one episode at a time.
+        has_clipped: see `Player`.
     """
 
     name: str
@@ -79,6 +80,7 @@ class PlayerSetup:
     player: PolicyPlayer | MakePlayer
     description: Description | None = None
     is_shared: bool = False
+    has_clipped: bool = False
 
     @property
     def policy(self) -> Policy | None:
@@ -96,7 +98,7 @@ class PlayerSetup:
     def make_player(self, env: Environment, stream: int = 0) -> Player:
         """Return the player for a batch that has not been reset yet."""
         if isinstance(self.player, PolicyPlayer):
-            return self.player
+            return make_policy_player(self.player.policy, self.player.deterministic, env)
         return self.player(env, np.random.default_rng(derive_seeds(self.run, Role.EVALUATION, 2, stream)))
 
     def play(self, schedule: Schedule) -> Generator[PlayedEpisode, None, None]:

@@ -25,6 +25,7 @@ ORDERS = {
 }
 HOW_TO_ADD_A_RULE = "`--against FILE.py:RULE` (against=) of train or eval compares it with your own rule"
 UNCHANGED = "Nothing was learned: the weights are unchanged since the start of the run."
+MAX_SHOWN_CORRECTIONS = 3
 FEW_DISTINCT = 0.5  # of the episodes, below which the repeats are worth a sentence
 NOTABLE_ASYMMETRY = 1.2  # the ratio of an interval's two sides from which both ends are shown
 
@@ -60,6 +61,11 @@ class Verdict:
         env_kwargs: the arguments, as text, in which the environment differed from that of training.
         lacks_rule: the user has given no rule to compare with.
         is_unchanged: training has changed no weight.
+        rules: the names of the user's own players, and `clipped` those whose actions have exceeded the bounds.
+        base, form: the name of the controller of `base`, and the form of its correction.
+        beats_base: the learned policy has won its paired test. Otherwise that controller is the run's policy.
+        base_mean, learned_mean: the returns of both, if the controller is delivered after such a test.
+        corrections: the minimum, mean and maximum by which the learned policy has changed each number.
     """
 
     mean: float | None = None
@@ -95,6 +101,19 @@ class Verdict:
     lacks_rule: bool = False
     peak_steps: int = 0
     is_unchanged: bool = False
+    rules: tuple[str, ...] = ()
+    clipped: tuple[str, ...] = ()
+    base: str = ""
+    form: str = ""
+    beats_base: bool = False
+    base_mean: float | None = None
+    learned_mean: float | None = None
+    corrections: dict[str, tuple[float, float, float]] = field(default_factory=dict, hash=False)
+
+    @property
+    def delivers_base(self) -> bool:
+        """Whether the run's policy is the unchanged controller of `base`."""
+        return bool(self.base) and not self.beats_base
 
     @property
     def is_one_episode(self) -> bool:
@@ -104,6 +123,7 @@ class Verdict:
     def to_dict(self) -> Json:
         """Return it as JSON holds it, with its `lines`."""
         plain = {name: list(value) if isinstance(value, tuple) else value for name, value in asdict(self).items()}
+        plain["corrections"] = {name: list(figures) for name, figures in self.corrections.items()}
         return plain | {"lines": str(self).splitlines()}
 
     @classmethod
@@ -115,16 +135,24 @@ class Verdict:
             if known.get(name):
                 known[name] = kind(**known[name])
         known |= {name: tuple(value) for name, value in known.items() if isinstance(value, list)}
+        known["corrections"] = {name: tuple(figures) for name, figures in known.get("corrections", {}).items()}
         return cls(**known)
 
     def __str__(self) -> str:
+        if self.delivers_base:
+            return _describe_delivered_base(self)
         if self.mean is None:
             advice = _join_sentences(UNCHANGED if self.is_unchanged else "", self.advice)
             return f"The policy was not measured, as {self.reason}.\n{advice}"
         lines = [
-            _describe_return(self, self.mean),
-            _join_sentences(_describe_comparisons(self), _describe_missing_players(self)),
-            _join_sentences(_describe_risks(self), _describe_repeats(self), _describe_gap_to_training(self)),
+            _join_sentences(_describe_defeat(self), _describe_return(self, self.mean)),
+            _join_sentences(_describe_comparisons(self), _describe_missing_players(self), _describe_clipping(self)),
+            _join_sentences(
+                _describe_corrections(self),
+                _describe_risks(self),
+                _describe_repeats(self),
+                _describe_gap_to_training(self),
+            ),
             _join_sentences(_describe_trend(self), self.advice),
         ]
         return "\n".join(filter(None, lines))
@@ -132,6 +160,47 @@ class Verdict:
 
 def _join_sentences(*sentences: str) -> str:
     return " ".join(filter(None, sentences))
+
+
+def _describe_delivered_base(verdict: Verdict) -> str:
+    first = f"{verdict.base.capitalize()[:1]}{verdict.base[1:]} is delivered unchanged, as no policy has beaten it."
+    if verdict.base_mean is None:
+        reason = verdict.reason or "; ".join(verdict.unmeasured)
+        second = f"The learned policy was not compared with it{', as' if verdict.reason else ':'} {reason}."
+    else:
+        other = next(other for other in verdict.comparisons if other.name == verdict.base)
+        second = (
+            f"It returns {_describe_mean(verdict, verdict.base_mean)}. The learned policy returns "
+            f"{format_figure(verdict.learned_mean or 0.0)}, which is {other}."
+        )
+    lines = [first, _join_sentences(second, _describe_clipping(verdict)), verdict.advice]
+    return "\n".join(filter(None, lines))
+
+
+def _describe_defeat(verdict: Verdict) -> str:
+    lost = [other for other in verdict.comparisons if other.name in verdict.rules and other.outcome == "worse"]
+    if not lost:
+        return ""
+    how = ": every episode is worse than all of its episodes" if lost[0].is_separated else ""
+    return f"The policy loses to {lost[0].name}{how}."
+
+
+def _describe_clipping(verdict: Verdict) -> str:
+    return _join_sentences(*(f"Actions of {name} exceeded the bounds, and were clipped." for name in verdict.clipped))
+
+
+def _describe_corrections(verdict: Verdict) -> str:
+    shown = list(verdict.corrections.items())[:MAX_SHOWN_CORRECTIONS]
+    if not shown:
+        return ""
+    if verdict.form == "output" and all({low, high} <= {0.0, 1.0} for _, (low, _, high) in shown):
+        fraction = sum(mean for _, mean, _ in verdict.corrections.values()) / len(verdict.corrections)
+        return f"It overrules {100 * fraction:.2g} % of the controller's choices."
+    ranges = ", ".join(f"{name} by {low:+.3g} to {high:+.3g}" for name, (low, _, high) in shown)
+    ranges += ", and others by less" * (len(verdict.corrections) > len(shown))
+    if verdict.form == "input":
+        return f"It shifts what the controller observes, which can defeat a safety check there: {ranges}."
+    return f"It corrects {ranges}."
 
 
 def _count_episodes(count: int, kind: str = "") -> str:

@@ -76,7 +76,7 @@ class Director:
         self.space = Space(count_used_units(blocks, weights), np.zeros(blocks.inputs), np.zeros(blocks.inputs))
         self.search: Any = None
         self.test: EpisodeBatch | None = None
-        purpose = Purpose.UNITS if run.init else Purpose.RANDOM_UNITS
+        purpose = Purpose.UNITS if run.starts_near_policy else Purpose.RANDOM_UNITS
         self.main = self._make_batch(purpose, weights[None].copy(), UNIT_EPISODES)
 
     def list_batches(self) -> list[EpisodeBatch]:
@@ -127,7 +127,7 @@ class Director:
         if progress.is_restart:
             return self._begin_search(self.space.encode(self.blocks, 0 * self.incumbent.weights, rng), step_size)
         start = self.space.encode(self.blocks, self.incumbent.weights, rng)
-        if self.run.init:
+        if self.run.starts_near_policy:
             progress.candidates = calibration.sample_points(start, step_size, rng)
             weights = self.space.decode(self.blocks, progress.candidates)
             self.main = self._make_batch(Purpose.CALIBRATION, weights, calibration.SEEDS)
@@ -160,7 +160,7 @@ class Director:
         has_stalled = self.incumbent.number == progress.first_incumbent
         can_grow = self.space.units < self.blocks.units
         # The incumbent may be in a poor local optimum. The user's start is not given up.
-        progress.is_restart = has_stalled and not (can_grow or progress.is_restart or self.run.init)
+        progress.is_restart = has_stalled and not (can_grow or progress.is_restart or self.run.starts_near_policy)
         if has_stalled or progress.stage % STAGES_PER_DOUBLING == 0:
             self.space.units = min(self.blocks.units, max(FIRST_UNITS, 2 * self.space.units))
         progress.stage += 1

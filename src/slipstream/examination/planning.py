@@ -24,15 +24,16 @@ from slipstream.config.machine import count_usable_cores, measure_free_memory
 from slipstream.config.plan import Plan
 from slipstream.config.request import Request, read_request
 from slipstream.config.resolver import draft_run, is_derived, resolve, resolve_again
-from slipstream.config.run import EXTERNAL, LocalValue, Run, UserObjects
+from slipstream.config.run import EXTERNAL, LocalValue, Residual, Run, UserObjects
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import (
-    import_controller,
+    bind_controller,
+    check_controller,
     is_controller,
-    make_episode_controller,
     make_name_absolute,
     name_controller,
+    reads_environment,
 )
 from slipstream.envs.core import instances, registrations
 from slipstream.errors import ConfigError, abbreviate_value
@@ -63,6 +64,8 @@ def make_request(
     objects = collect_user_objects(request.env if env is None else env, torso, kwargs, borrow)
     if "against" in request.stated:
         request = request.with_arguments({"against": name_opponent(request.stated["against"], objects)})
+    if "base" in request.stated:
+        request = request.with_arguments({"base": name_base(request.stated["base"], objects)})
     return request if objects.env is None else replace(request, env=registry.get_env_name(objects.env)), objects
 
 
@@ -154,10 +157,10 @@ def _inherit_options(request: Request, objects: UserObjects) -> Json:
 def _name_init(init: object, objects: UserObjects) -> str:
     """Return the name by which any process finds what `init` was given; a controller is added to `objects`."""
     if not isinstance(init, str) and is_controller(init):
-        objects.controller = init
-        return _locate_controller(init)
+        objects.controller = _adopt_controller(init, objects)
+        return _locate_controller(init, objects.controller)
     if isinstance(init, str) and is_controller(init):
-        import_controller(init)
+        objects.reads_environment |= reads_environment(init)
         return make_name_absolute(init)
     if not isinstance(init, str | os.PathLike):
         raise ConfigError(
@@ -179,7 +182,7 @@ def name_opponent(against: object, objects: UserObjects) -> str:
         objects.against = LocalValue(against)
         return str(against.checkpoint.absolute())
     if isinstance(against, str) and is_controller(against):
-        make_episode_controller(import_controller(against))
+        check_controller(_adopt_controller(against, objects))
         return make_name_absolute(against)
     if isinstance(against, str | os.PathLike):
         path = Path(against).expanduser().absolute()
@@ -190,14 +193,42 @@ def name_opponent(against: object, objects: UserObjects) -> str:
         return str(path)
     if not is_controller(against):
         raise ConfigError(f"against: {abbreviate_value(against)} is not a controller, a run, a policy or a policy file")
-    make_episode_controller(against)
-    objects.against = LocalValue(against)
-    return _locate_controller(against)
+    objects.against = LocalValue(_adopt_controller(against, objects))
+    check_controller(objects.against.value)
+    return _locate_controller(against, objects.against.value)
 
 
-def _locate_controller(controller: Any) -> str:
-    """Return the import path of a function or class; an object and its methods have only a name."""
-    if inspect.isfunction(controller) or inspect.isclass(controller):
+def name_base(base: object, objects: UserObjects) -> str:
+    """Check what `base` was given, and return its name in the configuration; an object is added to `objects`.
+
+    Raises:
+        ConfigError: it is no controller.
+    """
+    if base is None or (isinstance(base, str) and not base):
+        return ""
+    if not is_controller(base):
+        raise ConfigError(
+            f"base: {abbreviate_value(base)} is not a controller; give a function, a class or FILE.py:NAME. A run or a "
+            "policy is for init"
+        )
+    adopted = _adopt_controller(base, objects)
+    check_controller(adopted)
+    if isinstance(base, str):
+        return make_name_absolute(base)
+    objects.base = adopted
+    return _locate_controller(base, adopted)
+
+
+def _adopt_controller(controller: Any, objects: UserObjects) -> Any:
+    """Return the controller that reads the environment of its own episode."""
+    bound = bind_controller(controller, objects.env)
+    objects.reads_environment |= bound is not controller or reads_environment(controller)
+    return bound
+
+
+def _locate_controller(controller: Any, adopted: object) -> str:
+    """Return the import path of a function or class; an object, its methods and a bound copy have only a name."""
+    if adopted is controller and (inspect.isfunction(controller) or inspect.isclass(controller)):
         return registrations.locate_definition(controller)[0] or name_controller(controller)
     return name_controller(controller)
 
@@ -222,4 +253,4 @@ def _make_probe_run(request: Request, access: Access) -> Run:
     ):  # PPO takes every action space
         run = run_from_dict({"algorithm": "ppo"}, run)
     copies = min(run.copies, access.most_copies or run.copies)
-    return replace(run, copies=copies, observation_offset=(), observation_scale=())
+    return replace(run, copies=copies, observation_offset=(), observation_scale=(), residual=Residual("none"))

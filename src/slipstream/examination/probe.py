@@ -106,7 +106,7 @@ def play(
         return _costs_too_much(run, played)
 
     rng = np.random.default_rng(derive_seeds(run, Role.EVALUATION, 4))
-    if run.init:  # random actions may harm a real machine
+    if run.has_start:  # random actions may harm a real machine
         return _follow_start(run, objects, env)
     steps = max(min(MAX_STEPS, run.total_steps // 20), 2 * MIN_TIMED_STEPS * env.agents) if run.total_steps else 0
     if steps and needs_evidence(describe(env)) and not run.exclusive:
@@ -135,7 +135,7 @@ def _follow_start(run: Run, objects: UserObjects, env: Environment) -> RandomPla
     features = list_features(run)
     rng = np.random.default_rng(derive_seeds(run, Role.EVALUATION, 4))
     is_safe = not run.exclusive or any(feature.may_step_exclusive_environment() for feature in features)
-    with suppress(ConfigError):  # a source that does not fit is reported when its weights are taken
+    with suppress(ConfigError):  # it is reported when the source's weights are taken, or the controller is calibrated
         if run.total_steps and is_safe:
             act = make_act(run, objects, env)
             played = random_play.measure_step_cost(env, lambda obs, mask: act(obs, mask, rng), 2 * MIN_TIMED_STEPS)
@@ -234,7 +234,7 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         has_plain_actions=isinstance(d.action_space, spaces.Discrete | spaces.Box),
         returns=tuple(r for r in played.returns if np.isfinite(r)),
         warnings=tuple(filter(None, problems))[:3],
-        ordered=not run.init and is_action_ordered(d.head, played.samples),
+        ordered=not run.has_start and is_action_ordered(d.head, played.samples),
         tables=find_tables(d, played.samples, run.net),
     )
 
@@ -242,7 +242,9 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
 def _list_unmeasured(run: Run, played: RandomPlay, found_hidden_state: bool) -> dict[str, str]:
     """Return `Facts.unmeasured`."""
     described, unmeasured = played.description, {}
-    too_short = "init rules out random play" if run.init else f"random play had only {played.steps:,} steps"
+    too_short = f"random play had only {played.steps:,} steps"
+    if run.has_start:
+        too_short = f"{'base' if run.base else 'init'} rules out random play"
     if played.cost.seconds is None:
         unmeasured["step_seconds"] = too_short
     if not random_play.is_small(described):
@@ -370,14 +372,16 @@ class Examination:
         facts = self._play_and_compare()
         self.note(facts)
         facts = add_reuse(self.run, self.objects, self.env, self.played, facts)
-        if self.run.init or self.run.exclusive:  # no action is tried beyond those of random play
+        for feature in list_features(self.run):
+            facts = feature.add_facts(self.objects, self.env, facts)
+        if self.run.has_start or self.run.exclusive:  # no action is tried beyond those of random play
             return facts
         return add_plant_scales(self.env, self.played, facts)
 
     def _play_and_compare(self) -> Facts:
         """Play at random, and compare two copies. Waiting simulators do both at the same time."""
         run = self.run
-        may_wait = run.waits is not False and run.backend == "process" and not run.init
+        may_wait = run.waits is not False and run.backend == "process" and not run.has_start
         if not (may_wait and copy_comparison.needs_comparison(run, self.objects, self.env, waits=True)):
             return self._compare_in_turns(*self._play())
         encoder = vars(self.env).get("encoder")  # random play gives it an offset

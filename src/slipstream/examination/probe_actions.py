@@ -12,7 +12,7 @@ from slipstream.rollout import Environment
 
 def make_act(run: Run, objects: UserObjects, env: Environment) -> Act:
     """Return the action function: the source in `init`, or else random play. A log lends its first action."""
-    if not run.init:
+    if not run.has_start:
         return lambda obs, mask, rng: sample_random_actions(env.head, env.agents, rng, mask)
     for feature in list_features(run):
         act = feature.make_probe_actor(objects, env)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from slipstream.config.machine import use_one_thread
 from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json
+from slipstream.envs.controllers import name_controller
 from slipstream.errors import ConfigError, RunFailed, unknown
 from slipstream.nets.policy_file import SUFFIX
 from slipstream.system.files import replace_path
@@ -47,6 +48,7 @@ class Export:
         observations: of the real environment, with which it was compared with the original.
         difference: the largest there was; of each output in `differences`.
         files: of a multi-agent policy, each network's file and its agents; `file` is the first.
+        deployment: how the file and the controller of `base` make an action together.
     """
 
     file: str
@@ -63,6 +65,7 @@ class Export:
     tolerance: float
     bytes: int
     files: dict[str, list[str]] = field(default_factory=dict)
+    deployment: str = ""
 
     def to_dict(self) -> Json:
         """Return the fields as a JSON-compatible dict."""
@@ -79,6 +82,7 @@ def export(
     torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
     opset: int | None = None,
+    base: Any = None,
 ) -> Export:
     """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original.
 
@@ -95,6 +99,7 @@ def export(
         torso: the torso's factory, for a run trained with a callable.
         env_kwargs: arguments that override the run's, for the environment that the file is verified with.
         opset: the ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter.
+        base: the controller of a run with `base`, if it cannot be imported. The file holds only its correction.
 
     Raises:
         ConfigError: no policy there, a format that cannot take its network, or an extra that is missing.
@@ -114,7 +119,7 @@ def export(
     from slipstream.policies.policy import get_artifact_path
 
     if format == "policy":
-        policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
+        policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs, base=base)
         return _export_policy_file(
             run, policy, Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", SUFFIX)
         )
@@ -123,7 +128,12 @@ def export(
     from slipstream.exporting import formats
 
     kind = formats.check(format)
-    policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
+    policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs, base=base)
+    if policy.usage.follows_base:
+        raise ConfigError(
+            f"{Path(run)}: no correction has beaten the controller, so deploy that as it is; {policy.checkpoint} has "
+            "the learned one"
+        )
     if external.owns(policy.objects.env or policy.run.env):
         spaces = policy.description.observation_space, policy.description.action_space
         policy.objects.env = partial(external.StandIn, *spaces)
@@ -232,7 +242,25 @@ def _write_verified_files(
         tolerance=tolerance,
         bytes=first.stat().st_size,
         files={str(own): agents for own, (*_, agents) in made.items() if agents},
+        deployment=explain_deployment(policy),
     )
+
+
+def explain_deployment(policy: Policy) -> str:
+    """Say how a correction is used with its controller; the text is empty for a policy that stands alone."""
+    plant = policy.description.plant
+    if plant is None:
+        return ""
+    name = name_controller(policy.run.base)
+    if policy.run.residual.form == "input":
+        return f"action is a shift: give {name} the observation plus it, within the observation's bounds"
+    own = f"the action of {name}{', one-hot' * bool(plant.head.choices)}"
+    given = f"the observation is followed by {own}" if policy.description.single_box else f"base_action is {own}"
+    if policy.run.residual.table and plant.head.kind != "categorical":
+        given += ", and 0 in rows of padding"
+    if plant.head.choices:
+        return f"{given}; action 0 keeps that choice, and action k + 1 means the environment's choice k"
+    return f"{given}; add action to that, and clip the sum to the bounds"
 
 
 def describe(policy: Policy, standalone: Standalone) -> Json:
@@ -250,6 +278,7 @@ def describe(policy: Policy, standalone: Standalone) -> Json:
         "inputs": [asdict(i) for i in standalone.inputs],
         "outputs": standalone.outputs,
         "has_value": standalone.has_value,
+        **({"deployment": text} if (text := explain_deployment(policy)) else {}),
         "observation_space": str(standalone.space),
         "action_space": str(standalone.action_space),
         "parameters": "values of actions" if standalone.by_value else drawn[standalone.head.kind],

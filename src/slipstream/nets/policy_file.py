@@ -42,6 +42,7 @@ class Usage:
 
     Attributes:
         samples: its deterministic actions are clearly worse, so it samples by default.
+        follows_base: no correction has beaten the controller of `base`, which therefore acts alone.
         environments: the number that training had open, and whether their steps wait off the CPU.
     """
 
@@ -49,6 +50,7 @@ class Usage:
     longest_episode: int = 0
     environments: int = 0
     waits: bool = False
+    follows_base: bool = False
 
     def __post_init__(self) -> None:
         if not all(isinstance(value, int) and value >= 0 for value in vars(self).values()):
@@ -184,6 +186,8 @@ def _find_unsafe_option(options: Json) -> str:
     for section, values in options.items():  # other spellings are accepted for a name
         if isinstance(values, dict) and not all(key.islower() and key.isidentifier() for key in values):
             return f"an option of {section} is misspelled"
+    if any(mark in str(options.get("base", "")) for mark in ":/\\") or str(options.get("base")).endswith(".py"):
+        return f"base is {options['base']!r}"
     torso = options.get("net", {}).get("torso", "auto")
     if not str.isalnum(torso):
         return f"net.torso is {torso!r}"

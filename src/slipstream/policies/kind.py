@@ -5,6 +5,7 @@ from __future__ import annotations
 from slipstream.config.options import Net
 from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run
+from slipstream.envs.controllers import name_controller
 from slipstream.envs.description import Description
 
 TIMES = " \N{MULTIPLICATION SIGN} "
@@ -13,6 +14,13 @@ ALGORITHMS = {"cmaes": "CMA-ES", "nstep_q": "n-step Q-learning"}  # the others a
 
 def describe_policy(run: Run, env: Description | None, has_own_torso: bool = False, parent: Run | None = None) -> str:
     """Name the algorithm and the network. `parent` is the run whose network a search has fine-tuned, if it is known."""
+    text = _describe_network(run, env, has_own_torso, parent)
+    if not run.base or run.residual.form == "none":
+        return text
+    return f"{name_controller(run.base)} with its {run.residual.form} corrected by {text}"
+
+
+def _describe_network(run: Run, env: Description | None, has_own_torso: bool, parent: Run | None) -> str:
     net = run.net
     if run.is_search and not net.base:
         return f"{_name_algorithm(run)}, {_describe_small_policy(net)}"

@@ -22,7 +22,8 @@ from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import description
-from slipstream.errors import ArgumentError, ConfigError, explain_read_errors, unknown
+from slipstream.envs.controllers import bind_controller, import_controller, is_controller
+from slipstream.errors import ArgumentError, ConfigError, abbreviate_value, explain_read_errors, unknown
 from slipstream.nets import policy_file
 from slipstream.nets.pieces import lay_out_parameters
 from slipstream.policies.policy import Policy
@@ -37,6 +38,7 @@ def load(
     env: object = None,
     torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
+    base: Any = None,
 ) -> Policy:
     """Load the policy of a policy file, of a run's newest intact checkpoint, of a checkpoint, or of a pool member.
 
@@ -44,15 +46,34 @@ def load(
 
     Args:
         run: a file of `Policy.save`; a run directory, a checkpoint or `pool/` file in it; or the result of `train`.
-        which: `best` for that of the best evaluation (`evaluate_every`), or the name of a checkpoint.
+        which: `best` for that of the best evaluation (`evaluate_every`), `last` for the newest weights whatever
+            the verdict, or the name of a checkpoint.
         env: an environment for evaluation, in the place of the run's environment; anything that `train` takes. It
             is not opened here, except for runs of formats 1 and 2.
         torso: the torso's factory, for a run trained with a callable.
         env_kwargs: arguments that override the run's, likewise.
+        base: the controller, for a run with `base`. A run imports it by its name if it can; a policy file never does.
 
     Raises:
         ConfigError: nothing there to load, or it is damaged.
     """
+    policy = _load_policy(run, which, env, torso, env_kwargs)
+    if base is not None:
+        if not policy.run.base:
+            raise ConfigError(f"base: {os.fspath(run)} was trained without one, so it corrects no controller")
+        if not is_controller(base):
+            raise ConfigError(f"base: {abbreviate_value(base)} is not a controller")
+        policy.objects.base = bind_controller(import_controller(base), policy.objects.env)
+    return policy
+
+
+def _load_policy(
+    run: str | os.PathLike[str],
+    which: str,
+    env: object,
+    torso: Callable[..., Any] | None,
+    env_kwargs: dict[str, Any] | None,
+) -> Policy:
     if not isinstance(run, str | os.PathLike):
         raise ArgumentError(f"run: {type(run).__name__} is neither a run's directory nor the result of train")
     if policy_file.is_policy_file(Path(run)):
@@ -66,6 +87,8 @@ def load(
         raise ConfigError(f"{run}: no such file")
     loaded = checkpoint.read_stored_policy(_find_checkpoint(Path(run), which) if which else Path(run))
     options = run_from_dict(loaded.state["config"])
+    if options.base and not which and checkpoint.find_run_directory(Path(run)) == Path(run):
+        loaded.state["follows_base"] = not checkpoint.read_verdict(loaded).get("beats_base")
     if loaded.state.get("format", 1) < 3:
         options = _restore_integer_keys(options, checkpoint.find_run_directory(Path(run)))
     objects = load_user_objects(run, env, torso, bool(options.exclusive))
@@ -131,6 +154,8 @@ def _find_checkpoint(run: Path, name: str) -> Path:
     path = run / "checkpoints" / name
     if path.exists():
         return path
+    if name == "last":
+        return checkpoint.load_newest(run).path
     if name == checkpoint.BEST:
         raise ConfigError(f"{run}: no best policy is kept: it was trained without evaluate_every, or not for so long")
     raise unknown("checkpoint", name, [p.name for p in checkpoint.list_checkpoints(run)])

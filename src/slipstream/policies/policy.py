@@ -25,16 +25,18 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.source_files import drop_folder
 from slipstream.config.values import Json
 from slipstream.envs import description, registry
+from slipstream.envs.controllers import Situation
 from slipstream.envs.core import infos
 from slipstream.envs.core.instances import Instance
 from slipstream.envs.core.sequences import Padded
-from slipstream.envs.core.spaces import list_leaf_paths
+from slipstream.envs.core.spaces import Space, list_leaf_paths
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ArgumentError, ConfigError, format_one_line
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy_file import PolicyFile, Usage
+from slipstream.policies.corrected import CorrectedEpisode
 from slipstream.policies.resizing import ResizedPolicies
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
@@ -72,6 +74,7 @@ class Policy:
         self.state: Array | None = None
         self.starts: Array = np.ones(0, bool)
         self.usage = _read_usage(run, loaded)
+        self.corrected_episode: CorrectedEpisode | None = None
         self._warned_of_reset = False
         self._resized: ResizedPolicies[Policy] | None = None
         if run.net.has_tables:
@@ -83,6 +86,15 @@ class Policy:
     def deterministic(self) -> bool:
         """Whether it is deterministic by default: not under hidden information, nor if the verdict is against it."""
         return not self.usage.samples and (is_value_based(self.run) or not self.description.mixed_strategies)
+
+    @property
+    def needs_base(self) -> bool:
+        """Whether the controller of `base` takes part in its actions."""
+        return bool(self.run.base) and (self.usage.follows_base or self.run.residual.form != "none")
+
+    def begin_corrected_episode(self) -> CorrectedEpisode:
+        """Make the controller's part of a new episode; raises ConfigError if there is no controller."""
+        return CorrectedEpisode(self.run, self.objects, self.description.outer, self.usage.follows_base)
 
     def __deepcopy__(self, memo: dict[int, object]) -> Policy:
         """Build the network again, as compiled kernels hold the addresses of its arrays."""
@@ -129,6 +141,10 @@ class Policy:
         Raises:
             ConfigError: the policy cannot act in the environment.
         """
+        if self.description.plant is not None and env.plant is None:
+            if not self.description.plant.fits(env):
+                raise ConfigError(f"env: it has {env}, but the policy was trained with {self.description.plant}")
+            return self.description.plant
         if self.description.fits(env):
             return self.description
         if self._resized is None or env.shape == self.description.shape:
@@ -142,7 +158,12 @@ class Policy:
 
     def snapshot(self) -> checkpoint.SavedPolicy:
         """Copy the weights and statistics, from which another process can build the same policy."""
-        state = {"steps": self.steps, "version": self.version, "parts": {"environment": self.description.to_dict()}}
+        state: Json = {
+            "steps": self.steps,
+            "version": self.version,
+            "parts": {"environment": self.description.to_dict()},
+        }
+        state["follows_base"] = self.usage.follows_base
         arrays = {"weights": self._flat.weights.copy(), "moments": self._moments.copy()}
         return checkpoint.SavedPolicy(self.checkpoint, state, arrays)
 
@@ -184,6 +205,7 @@ class Policy:
         if self.description.has_levels or self.description.turns:
             self.env.forget()
         self._steps_until_warning = 10 * (2 * self.usage.longest_episode or ASSUMED_EPISODE_STEPS)
+        self.corrected_episode = None
         if row is None:
             self.state = None
         elif self.state is not None and row < len(self.starts):  # any other row has no hidden state yet
@@ -195,6 +217,9 @@ class Policy:
         deterministic: bool | None = None,
         action_mask: object = None,
         batched: bool | None = None,
+        *,
+        info: Json | None = None,
+        env: object = None,
     ) -> Any:
         """Return the policy's actions for one observation or a batch, in the environment's action space.
 
@@ -206,6 +231,8 @@ class Policy:
                 Default: `self.deterministic`.
             action_mask: `[actions]` or `[B, actions]`, True where an action is allowed; multi-agent: a dictionary.
             batched: whether `obs` is a batch; inferred from its shape if not given.
+            info, env: for a controller of `base` that reads them. Such a policy takes one observation at a time, and
+                `reset` gives it a new controller.
 
         Returns:
             An action the environment takes, or `B` of them; multi-agent: a dictionary.
@@ -213,6 +240,27 @@ class Policy:
         Raises:
             ConfigError: the observation or the mask does not fit the environment's spaces. It is a ValueError too.
         """
+        if self.needs_base:
+            return self._act_with_base(Situation(obs, None, info, env), deterministic, action_mask, batched)
+        return self._act_alone(obs, deterministic, action_mask, batched)
+
+    def _act_with_base(
+        self, situation: Situation, deterministic: bool | None, action_mask: object, batched: bool | None
+    ) -> Any:
+        plant = self.description.outer
+        if batched or (batched is None and _is_batched(situation.obs, plant.observation_space)):
+            raise ArgumentError("act: a policy with base has one controller, so it takes one observation at a time")
+        if action_mask is None and infos.has_action_mask(plant.observation_space, plant.head):
+            action_mask = situation.obs[infos.MASK]
+        if action_mask is not None:
+            situation = situation._replace(mask=infos.to_full_mask(action_mask, plant.head, plant.action_space))
+        episode = self.corrected_episode = self.corrected_episode or self.begin_corrected_episode()
+        if episode.follows_base:
+            return episode.controller.ask(situation)
+        seen, mask = episode.observe(situation)
+        return episode.correct(situation, self._act_alone(seen, deterministic, mask, False))
+
+    def _act_alone(self, obs: object, deterministic: bool | None, action_mask: object, batched: bool | None) -> Any:
         try:
             sized = self._find_size(obs, batched)
             rows, mask, many = sized._encode_inputs(obs, action_mask, batched)
@@ -236,7 +284,7 @@ class Policy:
         if self._resized is None or self.description.team is not None:
             return self
         if batched is None:
-            batched = self._is_batched(obs)
+            batched = _is_batched(obs, self.env.encoder.space)
         return self._resized.find_by_rows(self._resized.resizer.count_rows(obs, batched))
 
     def _warn_of_missing_reset(self) -> None:
@@ -246,7 +294,7 @@ class Policy:
             warnings.warn(
                 f"this policy is recurrent (net.core {self.run.net.core}), and has kept its hidden state for longer "
                 "than an episode is expected to last; call policy.reset() at the start of each episode",
-                stacklevel=3,
+                stacklevel=4,
             )
 
     def _encode_inputs(self, obs: Any, action_mask: Any, batched: bool | None) -> tuple[Array, Array | None, bool]:
@@ -256,7 +304,7 @@ class Policy:
             if not isinstance(obs, dict) or not (self.description.has_levels or set(obs) <= set(env.ids)):
                 raise ConfigError(f"obs must be a dictionary of observations by agent, of {env.names[:8]}")
             return *env.encode_observations(obs, action_mask or {}), False
-        many = self._is_batched(obs) if batched is None else batched
+        many = _is_batched(obs, env.encoder.space) if batched is None else batched
         lead = (_count_observations(obs, env.encoder.space),) if many else ()
         rows = np.asarray(env.encoder.encode(obs, lead)).reshape(-1, *env.shape)
         if action_mask is None and infos.has_action_mask(env.encoder.space, env.head):
@@ -298,13 +346,14 @@ class Policy:
         self.normalizer.observations(rows, out=(seen := np.zeros(rows.shape, np.float32)))
         return seen
 
-    def _is_batched(self, obs: Any) -> bool:
-        path, leaf = next(list_leaf_paths(self.env.encoder.space))
-        for key in path:
-            obs = obs[key]
-        if isinstance(leaf, Padded):  # its lengths may differ, so it is no array
-            return len(obs) > 0 and (np.size(obs[0]) == 0 or np.ndim(obs[0]) > len(leaf.element.shape))
-        return int(np.ndim(obs)) > len(leaf.shape or ())
+
+def _is_batched(obs: Any, space: Space) -> bool:
+    path, leaf = next(list_leaf_paths(space))
+    for key in path:
+        obs = obs[key]
+    if isinstance(leaf, Padded):  # its lengths may differ, so it is no array
+        return len(obs) > 0 and (np.size(obs[0]) == 0 or np.ndim(obs[0]) > len(leaf.element.shape))
+    return int(np.ndim(obs)) > len(leaf.shape or ())
 
 
 def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) -> Usage:
@@ -313,7 +362,8 @@ def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) ->
         return usage
     samples = not checkpoint.read_verdict(loaded).get("deterministic", True)
     longest = 0 if run.time_limit else max(loaded.state.get("lengths", ()), default=0)
-    return Usage(samples, int(longest), run.worker_count * run.copies, bool(run.waits))
+    follows_base = bool(loaded.state.get("follows_base"))
+    return Usage(samples, int(longest), run.worker_count * run.copies, bool(run.waits), follows_base)
 
 
 def exists_once(run: Run, objects: UserObjects) -> bool:
@@ -340,13 +390,14 @@ def _count_observations(obs: Any, space: Any) -> int:
 def open_environments(
     policy: Policy, options: Run, objects: UserObjects, copies: int, outputs: Path | None = None
 ) -> Environment:
-    """Open `copies` environments for a policy, or as many as can exist.
+    """Open `copies` environments for a policy's network, or as many as can exist. They contain its controller.
 
     Raises:
         ConfigError: they have other spaces than the policy was trained with.
     """
     copies = 1 if exists_once(options, objects) else min(copies, policy.count_simulators(objects) or copies)
-    rows = make_environment(options, objects, copies, derive_seeds(options, Role.EVALUATION, 1), outputs=outputs)
+    seeds = derive_seeds(options, Role.EVALUATION, 1)
+    rows = make_environment(options, objects, copies, seeds, training=policy.needs_base, outputs=outputs)
     check_spaces(policy, rows)
     return rows
 

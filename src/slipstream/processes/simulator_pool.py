@@ -69,8 +69,8 @@ class SimulatorPool:
         self.room = tempfile.TemporaryDirectory(prefix="slipstream-", ignore_cleanup_errors=True)
         self.processes = ProcessPool(Path(self.room.name), launcher)
         # A class that is unpickled again gets new globals and attributes, which its open instances may depend on.
-        code = objects.env, objects.torso, objects.controller, objects.registered, *objects.arguments.values()
-        self.sent_once = [value for value in code if value is not None]
+        code = objects.env, objects.torso, objects.controller, objects.base, objects.registered
+        self.sent_once = [value for value in (*code, *objects.arguments.values()) if value is not None]
         self.lock = threading.RLock()
         self.hosts: dict[int, Host] = {}  # that have not ended, by their numbers
         self.seats: list[Host | None] = []  # those that serve several jobs

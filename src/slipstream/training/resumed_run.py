@@ -21,9 +21,10 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.time_limits import parse_duration
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
+from slipstream.envs.controllers import name_controller
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, explain_read_errors, quote_shell_word
-from slipstream.examination.planning import describe_machine, find_access, name_opponent
+from slipstream.examination.planning import describe_machine, find_access, name_base, name_opponent
 from slipstream.processes.simulator_pool import SimulatorPool
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
@@ -57,6 +58,8 @@ def repeat_request(
             return result
     if objects.against.value is not None:  # its name may not find it
         changes["against"] = objects.against.value
+    if objects.base is not None:
+        changes["base"] = objects.base
     return reopen_run(directory, env, objects.torso, changes, segments)
 
 
@@ -73,10 +76,12 @@ def reopen_run(
     given = UserObjects()
     if "against" in settings:
         settings["against"] = name_opponent(settings["against"], given)
+    base = settings.pop("base", None)
     ledger = read_ledger(directory)
     asks_for_time = set(settings) == {"time_budget"} and parse_duration(settings["time_budget"])
     if ledger is not None and (not ledger.finished or (asks_for_time and _can_go_on(directory, ledger))):
         objects = replace(load_user_objects(run, env, torso), against=given.against)
+        _restore_base(base, objects, ledger.restore_inputs()[0].stated.get("base", ""))
         return Pending(_reopen_budget(directory, ledger, objects, settings, segments))
 
     if not (directory / "population.json").exists():
@@ -86,12 +91,24 @@ def reopen_run(
     objects = _load_objects(run, env, torso, old, settings)
     if "against" in settings:
         objects.against = given.against
+    _restore_base(base, objects, old.base)
     _merge_unstored_arguments(old, settings)
     if old.population > 1:
         return Pending(_reopen_population(directory, old, objects, settings, segments))
     segments.resume(directory, objects, settings)
     _open_pool(segments.session.context.run, objects, segments)
     return Pending(segments)
+
+
+def _restore_base(base: object, objects: UserObjects, stored: str) -> None:
+    """Take the controller that the run cannot import. Its correction would not suit another one."""
+    if base is None or base == stored:
+        return
+    name = name_base(base, objects)
+    if name_controller(name) != name_controller(stored):
+        was = f"corrects {name_controller(stored)}" if stored else "has none"
+        raise ConfigError(f"base: {name_controller(name)} cannot be given now, as the run {was}; start a new run")
+    objects.base = objects.base or name
 
 
 def _open_pool(run: Run, objects: UserObjects, segments: Segments) -> None:

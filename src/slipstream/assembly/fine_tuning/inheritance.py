@@ -8,6 +8,7 @@ from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.request import find_foreign_options
 from slipstream.config.search_defaults import list_gradient_options
 from slipstream.config.values import Json, flatten_options
+from slipstream.errors import ConfigError
 from slipstream.nets.policy_file import PolicyFile
 
 NOT_INHERITED = (
@@ -47,7 +48,12 @@ def inherit_options(source: PolicyFile, asked: Json, needs_learner: bool = False
     """
     theirs = flatten_options(source.options)
     name = asked.get("algorithm") or _choose_algorithm(source, asked, needs_learner)
-    if _can_be_cloned(source) and not _can_take_weights(source, name, asked):
+    if asked.get("base") and not (theirs.get("base") and _can_take_weights(source, name, asked)):
+        raise ConfigError(
+            "init: with base, it must be a run that has corrected a controller by the same kind of policy"
+        )
+    is_distilled = theirs.get("base") and not asked.get("base")
+    if is_distilled or (_can_be_cloned(source) and not _can_take_weights(source, name, asked)):
         options = _list_cloning_options(theirs, find_algorithm(name), asked)
     else:
         options = _list_weight_options(theirs, name, asked)
@@ -57,6 +63,8 @@ def inherit_options(source: PolicyFile, asked: Json, needs_learner: bool = False
 def _choose_algorithm(source: PolicyFile, asked: Json, needs_learner: bool) -> str:
     """Keep the source's algorithm, unless only another one has the user's options."""
     own: str = source.options["algorithm"]
+    if source.options.get("base") and not asked.get("base"):  # its network has other spaces
+        return "ppo"
     actions = source.description["head"]["kind"] if source.description else ""
     for name in (own, *PREFERRED_ALGORITHMS, *list_built_in_names("algorithm")):
         algorithm = find_algorithm(name)
@@ -121,6 +129,8 @@ def _list_weight_options(theirs: Json, name: str, asked: Json) -> Json:
     """List the options that keep the meaning of the source's weights."""
     is_search = find_algorithm(name).Search is not None
     kept = {key: value for key, value in theirs.items() if not key.startswith("algo.") and key not in NOT_INHERITED}
+    if not theirs.get("base"):
+        kept = {key: value for key, value in kept.items() if key != "base" and not key.startswith("residual.")}
     switches = "net.parts", "net.background", "revised_traffic"
     kept |= {key: False for key in switches if key in kept and kept[key] is None}
     if name == theirs["algorithm"]:

@@ -25,3 +25,10 @@ class Delegate:
     def unwrapped(self) -> Any:
         """The innermost environment."""
         return unwrap_environment(self.env)
+
+
+def strip_wrappers(env: Any) -> Any:
+    """Return the user's own object inside of the `Delegate` wrappers around it."""
+    while isinstance(env, Delegate):
+        env = env.env
+    return env

@@ -46,11 +46,15 @@ class ExpectedColumns:
         """Count the expected columns among the names."""
         return len({self._spellings.get(normalize_name(name)) for name in names} - {None})
 
+    def _continues_numbering(self, name: str, stems: set[str]) -> bool:
+        stem, _, index = name.rpartition("_")
+        return index.isdigit() and stem in map(normalize_name, stems) and name not in self._spellings
+
     def locate(self, names: Sequence[str]) -> dict[str, int]:
         """Return the index of each expected column that is present.
 
         Raises:
-            ConfigError: a required one is missing, or several names stand for one.
+            ConfigError: a required one is missing, a numbered one is in excess, or several names stand for one.
         """
         places: dict[str, list[int]] = {}
         for index, name in enumerate(names):
@@ -61,6 +65,10 @@ class ExpectedColumns:
         ]
         if missing := [name for name in self.required if name not in places]:
             problems.append(f"it lacks {format_one_line(', '.join(missing), 150)}")
+        numbered = {name.rpartition("_")[0] for name in self.required if name.endswith("_0")}
+        extra = [name for name in names if self._continues_numbering(normalize_name(name), numbered)]
+        if extra:  # the log is of another observation or action, whose columns may mean something else
+            problems.append(f"it has {format_one_line(', '.join(extra), 150)}, which the environment lacks")
         if problems:
             found = format_one_line(", ".join(filter(None, names))) or "no header"
             expected = f"{format_one_line(', '.join(self.required))}; optional: {', '.join(self.optional)}"

@@ -48,6 +48,8 @@ class LearningBackend:
         run, init = self.arguments.get("run"), self.arguments.get("init")
         if run and requeue.can_continue(Path(run)):
             env = (policy := load(run)).description
+            if policy.needs_base:
+                raise ConfigError(f"{run}: its policy needs the controller of base; `train --init` distils it first")
             self.agent = _ServingAgent(env.observation_space, env.action_space, policy, **self.arguments)
             return
         if run:

@@ -29,7 +29,7 @@ from slipstream.evaluation.episodes import (
     require_completed,
 )
 from slipstream.evaluation.estimate import describe_seed
-from slipstream.evaluation.players import PolicyPlayer
+from slipstream.evaluation.players import make_policy_player
 from slipstream.policies.loading import load
 from slipstream.policies.policy import get_artifact_path
 from slipstream.system.desktop import has_display
@@ -117,7 +117,7 @@ def record_video(
     rows, asked = render.build(policy, "human" if live else "rgb_array", sequence)
     file = None if live else Path(out) if out else get_artifact_path(Path(run), policy, "videos", ".mp4")
     fps = fps or float(asked or 30)
-    player = PolicyPlayer(policy, deterministic)
+    player = make_policy_player(policy, deterministic, rows)
     with ExitStack() as cleanup:
         cleanup.callback(rows.close)
         stopped = cleanup.enter_context(catch_stop_signals(_exit_on_second_signal))

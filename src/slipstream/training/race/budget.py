@@ -228,7 +228,8 @@ class TimeBudget:
         summary["work_seconds"] = self._account_for_time()
         parent = ledger.trials[best.parent - 1] if best.parent else None
         summary["policy"] = self._describe_policy(best, parent)
-        state.view.say(f"{best}, is delivered after {summary['policy_steps']:,} steps: {summary['policy']}")
+        outcome = "challenges the controller" if self.plan.run.base else "is delivered"
+        state.view.say(f"{best}, {outcome} after {summary['policy_steps']:,} steps: {summary['policy']}")
         state.view.say(f"This trains it again:\n  {command}")
         if parent is not None:
             summary["start_command"] = self._format_command(parent, state.locate(parent.number), parent.steps)

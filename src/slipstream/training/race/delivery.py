@@ -91,11 +91,13 @@ def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects,
     options = options if plain else {"config": str(trial / "config.yaml")}
     if trained.is_search:  # its deadline has ended it
         options["total_steps"] = min(steps, trained.total_steps)
-    if objects.env is not None or objects.torso is not None or objects.controller is not None:
+    if objects.env is not None or objects.torso is not None or objects.controller or objects.base:
+        options.pop("base", None)
         keywords = [f"{name}={value!r}" for name, value in nest_options(options).items()] + ["torso=..."] * bool(
             objects.torso
         )
         keywords += [f"init={name_controller(objects.controller)}"] if objects.controller else []
+        keywords += [f"base={name_controller(trained.base)}"] if trained.base else []
         return f"ss.train({', '.join([request.env if objects.env else repr(request.env), *keywords])})"
     words = [
         "slipstream",

@@ -27,7 +27,7 @@ def describe_reach(plan: Plan, seconds: float) -> str:
     text = f"a step takes {1e3 * facts.step_seconds:.3g} ms, so this budget allows at most about {steps:,} steps"
     if facts.length:
         text += f", or {steps / length:,.0f} episodes of {facts.episode_seconds:.2g} s"
-    if steps >= enough or plan.run.init:
+    if steps >= enough or plan.run.has_start:
         return text
     return f"{text}; that is too few to learn from scratch, so give {_round_time(enough / speed)}, or your controller"
 

@@ -30,7 +30,13 @@ def is_worth_a_round(state: BudgetState, candidates: dict[str, Json], bracket_se
     ledger = state.ledger
     if not any(options.get("algorithm") == ALGORITHM for options in candidates.values()):
         return False
-    if plan.run.cluster or plan.facts is None or plan.facts.actions != "gaussian" or not ledger.episode_steps:
+    if (
+        plan.run.cluster
+        or plan.run.base
+        or plan.facts is None
+        or plan.facts.actions != "gaussian"
+        or not ledger.episode_steps
+    ):
         return False
     steps = schedule.FRACTIONS_WITH_REFINEMENT[-1] * bracket_seconds / ledger.step_seconds
     return classify_learner(plan.run).name in REFINED_LEARNERS and steps >= MIN_EPISODES * ledger.episode_steps

@@ -25,7 +25,7 @@ def reserve_verdict_seconds(state: BudgetState) -> float:
     episode = SAFETY * state.ledger.episode_steps * state.ledger.step_seconds
     if episode > MAX_WHOLE_FRACTION * rest:  # training would have nothing left
         return usual
-    players = 1 + bool(run.against) + bool(run.teacher)
+    players = 1 + bool(run.against) + bool(run.teacher or run.base)
     processes = run.worker_count if run.waits else min(state.plan.machine.cores, PAIRED_EPISODES)
     paired = players * max(1.0, PAIRED_EPISODES / processes) * episode
     most = MAX_FRACTION if players == 1 else MAX_PAIRED_FRACTION

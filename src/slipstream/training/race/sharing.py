@@ -32,7 +32,7 @@ def can_share_steps(state: BudgetState) -> bool:
     is_single = facts.agents == 1 and not (facts.game or facts.vector_size)
     is_wrappable = registry.find_family(state.objects.env or run.env).wraps
     is_off_policy = facts.actions == "categorical" or (facts.actions == "gaussian" and facts.bounded)
-    return is_plain and is_single and is_wrappable and is_off_policy and not (run.cluster or run.max_rows)
+    return is_plain and is_single and is_wrappable and is_off_policy and not (run.cluster or run.max_rows or run.base)
 
 
 def add_step_log(state: BudgetState, source: int = 0) -> UserObjects:

@@ -50,6 +50,8 @@ def add_verdict(result: Result, limits: VerdictLimits, show: str, random_returns
     with catch_stop_signals() as signals:
         verdict = pass_verdict(finished, replace(limits, should_stop=lambda: bool(signals)))
     summary = result.summary | {"verdict": verdict.to_dict()}
+    if verdict.delivers_base:
+        summary["policy"] = f"{verdict.base}, unchanged"
     with suppress(OSError):
         write_file(result.directory / "summary.json", json.dumps(summary, indent=1).encode())
     if shown:

@@ -21,6 +21,7 @@ from slipstream.envs.random_actions import Act
 from slipstream.envs.sampled_steps import Samples
 from slipstream.errors import ConfigError
 from slipstream.evaluation.players import ConstantPlayer, ControllerPlayer
+from slipstream.examination.controlled_play import ask_controller, sample_controlled_steps
 from slipstream.experience.logs.observation_check import check_observations
 from slipstream.exploration.action_noise import ActionNoise, EpsilonGreedy
 from slipstream.rollout import Array, Environment
@@ -29,7 +30,7 @@ from slipstream.training.features.cloning import shared_clone
 from slipstream.training.features.cloning.fidelity import describe_poor_clone
 from slipstream.training.features.cloning.options import Q_TEMPERATURE, choose_cloning_options
 from slipstream.training.features.cloning.peak import PeakPolicy
-from slipstream.training.features.cloning.teacher_steps import sample_controlled_steps, sample_logged_steps
+from slipstream.training.features.cloning.teacher_steps import sample_logged_steps
 from slipstream.training.features.cloning.teachers import clone_teacher, get_controller, read_logged_actions
 from slipstream.training.session.conclusion import CLOSE_SECONDS, SHORT_RUN_SECONDS
 from slipstream.workers.entry_points import use_heartbeat_file
@@ -76,7 +77,7 @@ class Hooks(Feature):
     def make_probe_actor(self, objects: UserObjects, env: Environment) -> Act:
         rng = np.random.default_rng(0)
         if self.run.teacher == "controller":
-            return partial(_ask_controller, ControllerPlayer(get_controller(self.run, objects), env, rng), env)
+            return partial(ask_controller, ControllerPlayer(get_controller(self.run, objects), env, rng), env)
         if env not in _first_actions:
             _, actions, _ = read_logged_actions(self.run, describe(env))
             _first_actions[env] = np.asarray(actions[0])
@@ -85,7 +86,7 @@ class Hooks(Feature):
 
     def sample_steps(self, objects: UserObjects, env: Environment) -> Samples:
         if self.run.teacher == "controller":
-            return sample_controlled_steps(self.run, objects, env)
+            return sample_controlled_steps(self.run, get_controller(self.run, objects), env)
         return sample_logged_steps(self.run, env)
 
     def may_step_exclusive_environment(self) -> bool:
@@ -122,12 +123,6 @@ class Hooks(Feature):
         from slipstream.training.features.cloning.imitation import Imitation
 
         return Imitation(context, policy, env)
-
-
-def _ask_controller(player: ControllerPlayer, env: Environment, obs: Array, mask: Array | None, rng: object) -> Array:
-    if (ended := vars(env).get("ended", np.zeros(1, bool)))[0]:
-        player.reset()
-    return player.choose(obs, mask, ~ended)
 
 
 def _write_clone(run: Run, objects: UserObjects, directory: Path) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from slipstream.config.values import Json
+from slipstream.policies.corrected import CorrectedEpisode
 from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
 
@@ -12,16 +14,20 @@ class PolicyTeacher:
     def __init__(self, policy: Policy) -> None:
         self.policy = policy
         self.state: Array | None = None
+        self.corrected_episode: CorrectedEpisode | None = None
 
     def __deepcopy__(self, memo: dict[int, object]) -> PolicyTeacher:
         return PolicyTeacher(self.policy)
 
-    def __call__(self, obs: object, action_mask: Array | None = None) -> object:
+    def __call__(
+        self, obs: object, action_mask: Array | None = None, info: Json | None = None, env: object = None
+    ) -> object:
         """Return the policy's action."""
         policy = self.policy
         policy.reset()
         policy.state = self.state
-        action = policy.act(obs, action_mask=action_mask, batched=False)
-        assert policy.state is not None
-        self.state = policy.state.copy()
+        policy.corrected_episode = self.corrected_episode
+        action = policy.act(obs, action_mask=action_mask, batched=False, info=info, env=env)
+        self.state = None if policy.state is None else policy.state.copy()
+        self.corrected_episode = policy.corrected_episode
         return action

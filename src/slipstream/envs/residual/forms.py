@@ -1,0 +1,247 @@
+"""The two forms of a correction: what the network sees, and how its action changes the controller's."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.config.options import Residual
+from slipstream.envs.columns import name_columns, split_leaves
+from slipstream.envs.controllers import ControlledEpisode, Situation
+from slipstream.envs.core.infos import MASK
+from slipstream.envs.core.spaces import (
+    Space,
+    count_features,
+    find_bounded_components,
+    is_image,
+    is_integer_box,
+    list_leaf_paths,
+    make_action_decoder,
+    make_observation_encoder,
+    nest_values,
+)
+from slipstream.envs.tables.layout import WHOLE, list_entries, locate_cells
+from slipstream.errors import ConfigError, format_one_line
+from slipstream.rollout import Array
+
+BASE_ACTION, BASE_MASK = "base_action", "base_mask"  # entries of the network's observation
+FOLLOW = 0  # the choice that keeps the controller's; choice k + 1 is the environment's choice k
+MAX_SHIFTED_FEATURES = 2_000
+
+
+class Form:
+    """No correction: the network acts alone. An instance serves one episode at a time.
+
+    Attributes:
+        observation_space, action_space: of the network.
+        correction: the last one, in the environment's units.
+    """
+
+    def __init__(self, observation_space: Space, action_space: Space) -> None:
+        self.observation_space = observation_space
+        self.action_space = action_space
+        self.correction: Array | None = None
+
+    def name_corrections(self) -> list[str]:
+        """Name the numbers of `correction`."""
+        return []
+
+    def observe(self, controller: ControlledEpisode, situation: Situation, is_final: bool = False) -> Any:
+        """Return the network's observation; `is_final`: no action follows."""
+        return situation.obs
+
+    def extend_mask(self, mask: Array | None) -> Array | None:
+        """Return the network's action mask for the environment's."""
+        return mask
+
+    def correct(self, controller: ControlledEpisode, situation: Situation, action: Any) -> Any:
+        """Return the environment's action for the network's, which has answered the last `observe`."""
+        return action
+
+
+class OutputForm(Form):
+    """The network also sees the controller's action. It adds to a continuous one, and follows or overrules a choice."""
+
+    def __init__(self, observations: Space, actions: Space, options: Residual) -> None:
+        self.actions: Any = actions
+        self.decoder = make_action_decoder(actions)
+        head = self.decoder.head
+        if self.decoder.parts:
+            raise ConfigError(
+                f"residual.form: output needs actions without parts, and these are {format_one_line(actions)}; "
+                "use residual.form input"
+            )
+        self.starts = np.cumsum([0, *head.sizes[:-1]])
+        self.advice: Any = None
+        self.encoded = np.zeros(head.outputs, np.float32)
+        self.is_flat = isinstance(observations, spaces.Box) and len(observations.shape) == 1
+        self.is_dict = isinstance(observations, spaces.Dict)
+        self.encoder = make_observation_encoder(observations)
+        self.cells = locate_cells(options.table, observations) if options.table and head.kind != "categorical" else None
+        super().__init__(self._extend_observations(observations), self._make_action_space(options))
+
+    def _extend_observations(self, observations: Any) -> Space:
+        extra = spaces.Box(-np.inf, np.inf, self.encoded.shape, np.float32)
+        if self.is_flat:
+            return spaces.Box(-np.inf, np.inf, (observations.shape[0] + len(self.encoded),), np.float32)
+        entries = observations.spaces.items() if self.is_dict else [(WHOLE, observations)]
+        return spaces.Dict([*((_rename(name), entry) for name, entry in entries), (BASE_ACTION, extra)])
+
+    def _make_action_space(self, options: Residual) -> Space:
+        head = self.decoder.head
+        if head.kind == "categorical":
+            return spaces.Discrete(head.choices + 1)
+        if head.choices:
+            return spaces.MultiDiscrete(np.add(head.sizes, 1))
+        units = np.array(options.units or np.ones(head.outputs)).reshape(self.actions.shape)
+        bound = np.asarray(options.span * units, np.float32)
+        return spaces.Box(-bound, bound, self.actions.shape, np.float32)
+
+    def name_corrections(self) -> list[str]:
+        """See `Form.name_corrections`."""
+        return name_columns("action", self.actions)
+
+    def observe(self, controller: ControlledEpisode, situation: Situation, is_final: bool = False) -> Any:
+        """See `Form.observe`. A controller need not have an answer after the end, or once the plant has diverged."""
+        obs = situation.obs
+        try:
+            self.advice = controller.ask(situation)
+            self._encode_advice(obs)
+        except ConfigError:
+            if self.advice is None or not (is_final or _has_diverged(self.encoder.space, obs)):
+                raise
+        if self.is_flat:
+            return np.concatenate([np.ravel(obs), self.encoded], dtype=np.float32)
+        entries = {_rename(name): value for name, value in obs.items()} if self.is_dict else {WHOLE: obs}
+        return entries | {BASE_ACTION: self.encoded.copy()}
+
+    def _encode_advice(self, obs: object) -> None:
+        if self.decoder.head.choices:
+            self.choices = np.ravel(self.decoder.encode(np.asarray(self.advice)[None])).astype(np.int64)
+            self.encoded[:] = 0
+            self.encoded[self.starts + self.choices] = 1
+        else:
+            self.encoded[:] = self.advice.ravel()
+        if self.cells is not None:  # padding must stay all zeros
+            is_present = np.ravel(self.encoder.encode(obs))[self.cells].any(1)
+            self.encoded.reshape(len(is_present), -1)[~is_present] = 0
+
+    def extend_mask(self, mask: Array | None) -> Array | None:
+        """See `Form.extend_mask`."""
+        return None if mask is None else np.insert(mask, self.starts, True)
+
+    def correct(self, controller: ControlledEpisode, situation: Situation, action: Any) -> Any:
+        """See `Form.correct`."""
+        head = self.decoder.head
+        if head.choices:
+            chosen = np.ravel(action)
+            self.correction = chosen != FOLLOW
+            if not self.correction.any():
+                return self.advice
+            raw = np.where(self.correction, chosen - 1, self.choices).reshape(1, *head.action_shape)
+            return self.decoder.decode(raw)[0]
+        total = self.advice + action
+        if is_integer_box(self.actions):
+            total = np.rint(total)
+        total = np.minimum(np.maximum(total, self.actions.low), self.actions.high)
+        self.correction = total - self.advice
+        return np.asarray(total, self.actions.dtype)
+
+
+class InputForm(Form):
+    """The network's action shifts the numbers that the controller observes, or those of a table."""
+
+    def __init__(self, observations: Space, options: Residual) -> None:
+        self.paths = list_shifted_paths(observations, options.table)
+        leaves = [leaf for path, leaf in list_leaf_paths(observations) if path in self.paths]
+        size = sum(map(count_features, leaves))
+        if not 0 < size <= MAX_SHIFTED_FEATURES:
+            raise ConfigError(
+                f"residual.form: input shifts up to {MAX_SHIFTED_FEATURES:,} real numbers of an observation, and "
+                f"{format_one_line(observations)} has {size:,}"
+            )
+        self.is_table = bool(options.table)
+        units = np.resize(options.units or 1.0, size).reshape(leaves[0].shape if self.is_table else size)  # type: ignore[arg-type]
+        bound = np.asarray(options.span * units, np.float32)
+        super().__init__(observations, spaces.Box(-bound, bound, dtype=np.float32))
+
+    def name_corrections(self) -> list[str]:
+        """See `Form.name_corrections`."""
+        names = []
+        for path, leaf in list_leaf_paths(self.observation_space):
+            if path in self.paths:
+                names += name_columns("_".join(map(str, ("obs", *path))), leaf)
+        return names
+
+    def extend_mask(self, mask: Array | None) -> Array | None:
+        """See `Form.extend_mask`."""
+        return None
+
+    def correct(self, controller: ControlledEpisode, situation: Situation, action: Any) -> Any:
+        """See `Form.correct`. The controller gets the true observation if it has no valid answer to the shifted one."""
+        try:
+            return controller.ask(situation._replace(obs=self._shift(situation.obs, np.ravel(action))))
+        except ConfigError:
+            self.correction = np.zeros(np.size(action))
+            return controller.ask(situation)
+
+    def _shift(self, obs: object, shifts: Array) -> object:
+        values = []
+        made = []
+        leaves: Any = split_leaves(self.observation_space, obs)
+        for (path, _), (leaf, value) in zip(list_leaf_paths(self.observation_space), leaves, strict=True):
+            if path in self.paths:
+                own = shifts[: math.prod(leaf.shape)].reshape(leaf.shape)
+                shifts = shifts[own.size :]
+                if self.is_table:
+                    own = own * np.any(value, 1, keepdims=True)  # padding stays
+                moved = np.minimum(np.maximum(value + own, np.minimum(leaf.low, value)), np.maximum(leaf.high, value))
+                made.append(np.ravel(moved - value))
+                value = np.asarray(moved, np.asarray(value).dtype)
+            values.append(value)
+        self.correction = np.concatenate(made)
+        return nest_values(self.observation_space, iter(values))
+
+
+def list_shifted_paths(observations: Space, table: str) -> list[tuple[object, ...]]:
+    """List the leaves that the input form shifts: the entry that is a `table`, or else all Boxes of real numbers."""
+    if table:
+        return [list_entries(observations)[table].path]
+    return [path for path, leaf in list_leaf_paths(observations) if _is_real(leaf)]
+
+
+def _is_real(leaf: Space) -> bool:
+    return type(leaf) is spaces.Box and not (is_integer_box(leaf) or is_image(leaf))
+
+
+def _rename(entry: str) -> str:
+    """The environment's mask is not one of the network's actions."""
+    return BASE_MASK if entry == MASK else entry
+
+
+def _has_diverged(space: Space, obs: object) -> bool:
+    return any(_is_real(leaf) and not (np.abs(value) < 1e30).all() for leaf, value in split_leaves(space, obs))
+
+
+def measure_action_units(actions: spaces.Box, played: Array) -> Array:
+    """Return half of each action's range, or where it has no bounds, twice the controller's deviation in it."""
+    is_bounded = find_bounded_components(actions)
+    half = np.subtract(actions.high.ravel(), actions.low.ravel(), np.zeros(len(is_bounded)), where=is_bounded) / 2
+    usual = np.where(played.std(0) > 0, 2 * played.std(0), np.maximum(np.abs(played).max(0), 1.0))
+    return np.where(is_bounded, half, usual)
+
+
+def make_form(observations: Space, actions: Space, options: Residual) -> Form:
+    """Make the form that the options name, for an environment's spaces.
+
+    Raises:
+        ConfigError: it does not suit them.
+    """
+    if options.form == "output":
+        return OutputForm(observations, actions, options)
+    if options.form == "input":
+        return InputForm(observations, options)
+    return Form(observations, actions)

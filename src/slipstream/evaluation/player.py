@@ -1,0 +1,30 @@
+"""The interface of whatever chooses the actions of an evaluation."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from slipstream.envs.random_actions import sample_random_actions
+from slipstream.rollout import Array, Environment
+
+Ranges = dict[str, tuple[float, float, float, int]]  # the minimum, maximum, sum and count of each named number
+
+
+class Player:
+    """Chooses raw actions for a batch of environments. This base class plays uniformly at random."""
+
+    has_clipped = False  # it is a controller whose actions have exceeded the bounds
+
+    def __init__(self, env: Environment, rng: np.random.Generator) -> None:
+        self.head, self.rng = env.head, rng
+
+    def reset(self, row: int | None = None) -> None:
+        """Forget the episode of one row, or of all."""
+
+    def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
+        """Choose the actions of all rows; a row that is not `acting` has ended, and ignores its action."""
+        return sample_random_actions(self.head, len(obs), self.rng, mask)
+
+    def get_corrections(self, row: int) -> Ranges:
+        """Return by how much it has corrected a controller in the present episode of a row."""
+        return {}

@@ -1,0 +1,97 @@
+"""The hooks of residual RL."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from slipstream.assembly.features import Feature, Setup
+from slipstream.config.facts import Facts
+from slipstream.config.run import UserObjects
+from slipstream.config.values import Json
+from slipstream.envs.controllers import is_copyable, name_controller
+from slipstream.envs.random_actions import Act
+from slipstream.envs.registry import BatchRequest
+from slipstream.envs.residual.wrapper import Corrected
+from slipstream.envs.sampled_steps import Samples
+from slipstream.errors import ConfigError
+from slipstream.evaluation.players import ControllerPlayer
+from slipstream.examination.controlled_play import ask_controller, sample_controlled_steps
+from slipstream.policies.corrected import find_base
+from slipstream.rollout import Environment
+from slipstream.training.features.residual import options
+from slipstream.training.features.residual.calibration import calibrate
+from slipstream.training.features.residual.start import start_at_base
+from slipstream.training.session.conclusion import CLOSE_SECONDS
+
+SAFETY_NOTE = (
+    "the controller will see observations that have not occurred, which can defeat a safety check in it; "
+    "residual.form output rules that out"
+)
+
+
+class Hooks(Feature):
+    """Trains in an environment that contains the controller. See `Feature` for each hook."""
+
+    REASON = "to explore around the controller"
+
+    def check_options(self) -> None:
+        run = self.run
+        if run.teacher:
+            raise ConfigError("base: keeps the controller, and init clones one; give only one of them")
+        if run.replay.demonstrations and run.residual.form != "none":
+            raise ConfigError("replay.demonstrations: they have the environment's actions, and base learns corrections")
+
+    def adapt_facts(self, facts: Facts) -> Facts:
+        return options.describe_corrected_environment(facts, self.run.residual)
+
+    def choose_options(self, facts: Facts | None, own_torso: bool) -> Json:
+        return {} if facts is None else options.choose_residual_options(self.run, facts)
+
+    def adapt_portfolio(self, portfolio: Json, facts: Facts | None) -> Json:
+        return portfolio if facts is None or facts.base is None else options.list_base_candidates(portfolio, facts)
+
+    def get_least_verdict_seconds(self) -> float:
+        return CLOSE_SECONDS
+
+    def make_probe_actor(self, objects: UserObjects, env: Environment) -> Act:
+        player = ControllerPlayer(find_base(self.run, objects), env, np.random.default_rng(0))
+        return partial(ask_controller, player, env)
+
+    def sample_steps(self, objects: UserObjects, env: Environment) -> Samples:
+        return sample_controlled_steps(self.run, find_base(self.run, objects), env)
+
+    def add_facts(self, objects: UserObjects, env: Environment, facts: Facts) -> Facts:
+        return calibrate(self.run, objects, env, facts)
+
+    def may_step_exclusive_environment(self) -> bool:
+        return True
+
+    def adapt_request(self, request: BatchRequest) -> BatchRequest:
+        return replace(request, single=True)
+
+    def list_training_wrappers(self, objects: UserObjects) -> dict[str, Callable[[Any], Any]]:
+        if self.run.residual.form == "none":
+            return {}
+        return {"base": partial(Corrected, controller=find_base(self.run, objects), options=self.run.residual)}
+
+    def set_up(self, setup: Setup) -> None:
+        run = self.run
+        form = run.residual.form
+        name = name_controller(run.base)
+        if form == "none":
+            setup.messages.append(f"the network learns from scratch, and must beat {name} to be delivered")
+            return
+        if run.copies > 1 and not is_copyable(find_base(run, setup.objects)):
+            raise ConfigError(f"base: {name} cannot be copied for parallel episodes; give its class, or copies=1")
+        if run.residual.limit and setup.env.head.choices:
+            raise ConfigError(f"residual.limit: {run.residual.limit} is for continuous actions")
+        setup.messages.append(f"the network corrects the {form} of {name}, with noise {run.residual.noise:g}")
+        if form == "input":
+            setup.warnings.append(SAFETY_NOTE)
+        if not run.init:
+            start_at_base(run, setup)

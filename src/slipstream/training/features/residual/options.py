@@ -1,0 +1,126 @@
+"""The options of a run that corrects a controller, and the facts of the environment that its network acts in."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+
+from slipstream.config.facts import BaseFacts, Facts, TableFacts
+from slipstream.config.options import Residual
+from slipstream.config.run import Run
+from slipstream.config.values import Json
+from slipstream.envs.tables.layout import MAX_FURTHER_ACTIONS
+
+NOISES_IN_SPAN = 6  # the largest correction, in standard deviations of the initial noise
+NOISES_IN_SQUASHED_SPAN = 2  # the first actions of SAC and its relatives fill their whole range
+MAX_SPAN = 2.0  # half ranges, which reach every action from every other
+MIN_SEARCH_SPAN = 1.0  # a search calibrates its own step size
+INPUT_NOISE, INPUT_SPAN = 0.1, 2.0  # in standard deviations of a feature
+MAX_RAW_NOISE = 0.5
+FINAL_EPSILON_FRACTION = 0.2
+
+
+def _find_corrected_table(facts: Facts) -> int | None:
+    """Return the index of the table whose rows have the actions, and so get the controller's as a column."""
+    assert facts.base is not None
+    tables = facts.tables
+    if not tables.has_row_actions or tables.padding:
+        return None
+    outputs = (facts.base.choices or facts.dimensions) - tables.further_actions
+    is_single = facts.actions == "categorical"
+    fits = [rows == outputs if is_single else outputs % rows == 0 for rows in tables.rows]
+    return fits.index(True) if any(fits) else None
+
+
+def describe_corrected_environment(facts: Facts, options: Residual) -> Facts:
+    """Return the facts of the environment that contains the controller."""
+    base = facts.base
+    if base is None or options.form == "none":
+        return facts
+    facts = replace(facts, ordered=False, goals=False, offset=(), scale=(), bounded=True)
+    if options.form == "input":
+        tables = TableFacts()
+        if base.shifted_table:
+            tables = TableFacts((base.shifted_table,), (base.shifted_rows,), is_certain=True, has_row_actions=True)
+        dimensions = len(base.observation_units) * max(1, base.shifted_rows)
+        return replace(facts, actions="gaussian", dimensions=dimensions, tables=tables)
+    added = base.choices or facts.dimensions
+    return replace(facts, features=facts.features + added, tables=_add_column(facts, base, added))
+
+
+def _add_column(facts: Facts, base: BaseFacts, added: int) -> TableFacts:
+    tables = facts.tables
+    if base.is_tuple or tables.further_actions >= MAX_FURTHER_ACTIONS:
+        return TableFacts()
+    names = list(tables.names)
+    if (index := _find_corrected_table(facts)) is not None:
+        rows = tables.rows[index]
+        width = (added - tables.further_actions) // rows
+        names[index] += f"+{rows}x{width}@{facts.features + tables.first_row_action}"
+    if tables.has_row_actions and facts.actions == "categorical":  # following the controller is the first choice
+        further = tables.further_actions + 1
+        tables = replace(tables, further_actions=further, first_row_action=tables.first_row_action + 1)
+        tables = replace(tables, is_order_tested=tables.is_order_tested or further == 1)
+    return replace(tables, names=tuple(names))
+
+
+def choose_residual_options(run: Run, facts: Facts) -> Json:
+    """Return the units of the correction, and the options with which a learner explores around the controller."""
+    base = facts.base
+    options = run.residual
+    if base is None or options.form == "none":
+        return {}
+    is_input = options.form == "input"
+    noise = options.noise or (INPUT_NOISE if is_input else base.noise)
+    chosen: Json = {"residual.noise": noise}
+    if is_input:
+        chosen |= {"residual.units": base.observation_units, "residual.table": base.shifted_table}
+    else:
+        index = _find_corrected_table(facts)
+        chosen["residual.units"] = base.action_units
+        chosen["residual.table"] = "" if index is None or base.is_tuple else facts.tables.names[index]
+    hyper: Json = {"random_steps": 0, "random_share": 0}
+    if base.choices and not is_input:
+        hyper |= {"explore_start": noise, "explore_end": FINAL_EPSILON_FRACTION * noise, "entropy": 0.01}
+    else:
+        span = chosen["residual.span"] = _choose_span(run, noise)
+        if not (run.traits.critics or run.is_search):
+            chosen["net.log_std"] = round(math.log(min(MAX_RAW_NOISE, noise / span)), 2)
+    if run.correlated_noise:  # with little noise its bias grows
+        chosen["correlated_noise"] = 0.0
+    return chosen | {f"algo.{name}": value for name, value in hyper.items() if name in vars(run.algo)}
+
+
+def _choose_span(run: Run, noise: float) -> float:
+    span = noise * (NOISES_IN_SQUASHED_SPAN if run.traits.critics else NOISES_IN_SPAN)
+    if run.is_search:
+        span = INPUT_SPAN if run.residual.form == "input" else max(span, MIN_SEARCH_SPAN)
+    return round(min(span, MAX_SPAN, 2 * run.residual.limit or math.inf), 6)
+
+
+def list_base_candidates(portfolio: Json, facts: Facts) -> Json:
+    """Put the forms, a second level of noise and a trial from scratch among the first candidates."""
+    assert facts.base is not None
+    noise = facts.base.noise
+    other = {"residual.noise": round(3 * noise if noise < 0.3 else noise / 3, 3)}
+    name = "more noise" if other["residual.noise"] > noise else "less noise"
+    scratch = {"residual.form": "none"}
+    if facts.has_dear_steps:
+        learner = portfolio["off-policy"]
+        first = {key: portfolio[key] for key in ("default", "off-policy", "no horizon", "LQR") if key in portfolio}
+        own = {
+            f"off-policy with {name}": learner | {"any": other},
+            "corrected input": {"any": {"residual.form": "input"} | learner["continuous"]},
+            "from scratch": learner | {"any": scratch},
+        }
+    else:
+        first = {key: portfolio[key] for key in ("default", "evolution strategy", "LQR") if key in portfolio}
+        own = {
+            "corrected input": {"any": {"residual.form": "input", "algorithm": "cmaes"}},
+            name: {"any": other},
+            "from scratch": {"any": scratch},
+        }
+    rest = {key: sections for key, sections in portfolio.items() if key not in first and key != "less noise"}
+    for sections in rest.values():  # the calibration has chosen the noise
+        sections.get("continuous", {}).pop("net.log_std", None)
+    return first | own | rest
