@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from slipstream.evaluation.verdict import Verdict
     from slipstream.examination.check import EnvCheck, check_env
     from slipstream.exporting.export import Export, export
+    from slipstream.policies.linear_model import LinearModel, linear_model
     from slipstream.policies.loading import load
     from slipstream.policies.policy import Policy
     from slipstream.tools.federate.client import client_app as client_app
@@ -42,6 +43,7 @@ _PLACES = {
     "Agent": "training.external.agent", "AgentEpisode": "training.external.episode",
     "Progress": "training.callbacks", "Episode": "training.callbacks",
     "load": "policies.loading", "Policy": "policies.policy",
+    "linear_model": "policies.linear_model", "LinearModel": "policies.linear_model",
     "evaluate": "evaluation.evaluate", "Evaluation": "evaluation.result",
     "Verdict": "evaluation.verdict", "Comparison": "evaluation.comparison",
     "check_env": "examination.check", "EnvCheck": "examination.check",
@@ -67,6 +69,7 @@ __all__ = [  # not client_app and server_app, which need Flower
     "Export",
     "Federated",
     "Interrupted",
+    "LinearModel",
     "LiveRun",
     "Policy",
     "Progress",
@@ -82,6 +85,7 @@ __all__ = [  # not client_app and server_app, which need Flower
     "evaluate",
     "export",
     "federate",
+    "linear_model",
     "load",
     "record_video",
     "replay",

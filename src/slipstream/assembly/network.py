@@ -15,7 +15,7 @@ import numpy as np
 from slipstream.assembly import compute_path
 from slipstream.assembly.architecture import make_relative_goals, resolve_architecture
 from slipstream.assembly.environment import Described, describe_critics
-from slipstream.assembly.search import lay_out_blocks
+from slipstream.assembly.search import lay_out_blocks, lay_out_feedback
 from slipstream.assembly.tables import locate_network_tables
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
@@ -74,11 +74,12 @@ def make_small_network(run: Run, objects: UserObjects, source: Described) -> Sma
     """Make the network of a search; its weights are 0."""
     env = describe(source)
     blocks = lay_out_blocks(run, env)
+    feedback = lay_out_feedback(run, env)
     if not run.net.base:
-        return SmallNetwork(blocks, None)
+        return SmallNetwork(blocks, None, feedback)
     flat = _make_differentiable_network(run, objects, env, on_device=False)
     act, _ = flat.make_acting_functions()
-    return SmallNetwork(blocks, Base(flat.weights, flat.pieces, flat.network.state_size, act))
+    return SmallNetwork(blocks, Base(flat.weights, flat.pieces, flat.network.state_size, act), feedback)
 
 
 def _make_differentiable_network(run: Run, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:

@@ -28,7 +28,7 @@ from slipstream.assembly.pipeline import (
     get_ring_shapes,
 )
 from slipstream.assembly.run_parts import RunParts
-from slipstream.assembly.search import MESSAGES, BoardShape, require_copies
+from slipstream.assembly.search import MESSAGES, BoardShape, count_state_floats, require_copies
 from slipstream.assembly.updates import (
     count_exchanged_sums,
     get_weight_decay,
@@ -228,10 +228,11 @@ def _plan_layout(run: Run, env: Environment, flat: FlatNetwork, traits: Traits) 
 
 
 def _plan_search_layout(run: Run, env: Environment, network: SmallNetwork) -> Layout:
-    shape = BoardShape.from_run(run, network.blocks)
+    described = description.describe(env)
+    shape = BoardShape.from_run(run, described)
     return Layout(
         weights=len(network.weights),
-        optimizer=((search_state.NAME, search_state.count_state_floats(run, network.blocks)),),
+        optimizer=((search_state.NAME, count_state_floats(run, described)),),
         moments=sum(get_moment_sizes(run, env)),
         workers=run.worker_count + 1,
         checksums=run.check_reads,

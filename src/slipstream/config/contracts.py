@@ -91,6 +91,7 @@ class Algorithm(Contract):
     )
     """Hyperparameters that every algorithm with a loss needs."""
     REQUIRED_BY_SEARCH: ClassVar[tuple[str, ...]] = ("population", "step_size", "max_episodes", "episode_steps")
+    REQUIRED_BY_DESIGN: ClassVar[tuple[str, ...]] = ("gamma", "noise", "rivals", "episode_steps")
 
     Hyperparameters: type
     """A frozen dataclass; every field has a default. A method `check()` may raise ConfigError."""
@@ -120,6 +121,8 @@ class Algorithm(Contract):
     """`critics(hyper)`: the Q-networks, for bounded continuous actions; `explore` then gives the random fraction."""
     Search: Callable[..., Any] | None = field(default=None, kw_only=True)
     """`Search(hyper, mean, step_size)`, in the place of `loss`: a search without gradients for a small policy."""
+    design_feedback: Callable[..., Any] | None = field(default=None, kw_only=True)
+    """`design_feedback(hyper, dynamics, cost, actions)`, in the place of `loss`: the gain for an identified plant."""
     SPLIT: bool = False
     """Workers are actors, and a separate learner computes the gradients."""
     REPLAY: bool = False
@@ -144,18 +147,30 @@ class Algorithm(Contract):
     @classmethod
     def list_missing_alternatives(cls, provided: set[str]) -> list[str]:
         """See `Contract.list_missing_alternatives`."""
-        if provided & {"loss", "Search"}:
+        if provided & {"loss", "Search", "design_feedback"}:
             return []
         return ["`loss(hyper, policy, rollout, steps, horizon)`"]
 
+    @property
+    def is_search(self) -> bool:
+        """Whether it has no gradients, and ranks small policies by whole episodes."""
+        return self.Search is not None or self.design_feedback is not None
+
+    @property
+    def has_loss(self) -> bool:
+        """Whether it learns by gradients."""
+        return not self.is_search
+
     def verify(self, where: str) -> None:
         """Raise ConfigError where the parts do not fit each other."""
-        if self.loss is not _lack_loss and self.Search is not None:
+        if self.loss is not _lack_loss and self.is_search:
             raise ConfigError(f"{where} has both `loss` and `Search`; an algorithm has one of them")
         if not is_dataclass(self.Hyperparameters):
             raise ConfigError(f"{where}: `Hyperparameters` is not a dataclass")
         there = {f.name: f for f in fields(self.Hyperparameters)}
         required = self.REQUIRED if self.Search is None else self.REQUIRED_BY_SEARCH
+        if self.design_feedback is not None:
+            required = self.REQUIRED_BY_DESIGN
         lacking = [n for n in required if n not in there]
         if lacking:
             raise ConfigError(f"{where}: `Hyperparameters` lacks {', '.join(lacking)}, which Slipstream reads")

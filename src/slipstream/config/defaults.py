@@ -100,7 +100,7 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
     if facts.most_copies is not None and options.get("copies", Run.copies) > facts.most_copies:
         options["copies"], reasons["copies"] = facts.most_copies, "a process can hold no more of this environment"
     notes = [note for _, lines in rules.values() for note in lines]
-    if find_algorithm(algorithm).Search is None:
+    if find_algorithm(algorithm).has_loss:
         notes += _list_open_questions(facts, asked, options)
     return Derivation(options, reasons, notes)
 
@@ -123,8 +123,8 @@ def _apply_rules(name: str, facts: Facts, asked: Options, own_torso: bool) -> di
     rules["the observation has a table"] = of_tables
     if uses_tables(of_tables[0] | asked):  # the other rules take that as given
         asked = {"net.torso": "table"} | asked | {"net.tables": facts.tables.names}
-    if algorithm.Search is not None:
-        rules["for a small policy"] = derive_small_policy(facts, asked)
+    if algorithm.is_search:
+        rules["for a small policy"] = derive_small_policy(facts, asked, algorithm.design_feedback is not None)
         if own_rule is not None:
             rules[f"for {algorithm.name}"] = own_rule(facts, asked)
         return rules

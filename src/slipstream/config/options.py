@@ -30,7 +30,7 @@ SUITS_TABLES = (
     excludes("run.explore", "is incompatible with explore: ucb", among=("ucb",)),
     excludes("run.observation_offset", "is incompatible with observation_offset, which would shift the padding"),
 )
-IS_SEARCH = requires("run.is_search", "is for the small policy of cmaes, not for {run.algorithm!r}", hides=True)
+IS_SEARCH = requires("run.is_search", "is for the small policy of cmaes or lqr, not for {run.algorithm!r}", hides=True)
 FLAT_AGENTS = "is incompatible with hierarchy.every, whose levels have a network each"
 IS_SERVED = requires("run.named_rule.served", "is an option of update: server, not of {run.update!r}", hides=True)
 IS_GOSSIP = requires("run.update_rule.replicated", "is an option of update: gossip, not of {run.update!r}", hides=True)
@@ -157,6 +157,9 @@ class Net:
         kw_only=True,
     )
     """The decay of each moving average of the observations that the small policy has as its memory."""
+    lags: int = option(0, Range(0, 256, "is not between 0 and 256"), needs=(IS_SEARCH,), kw_only=True)
+    """The most steps of observations and actions that the feedback of lqr reads; it must exceed the plant's dead time.
+    Default: up to 64."""
     base: bool = option(False, needs=(IS_SEARCH,), documented=False, kw_only=True)
     """The small policy corrects a frozen network of the other options, which `init` fills."""
 
@@ -167,8 +170,8 @@ class Net:
 
     @property
     def has_state(self) -> bool:
-        """Whether the policy has a memory: a recurrent core, or moving averages."""
-        return self.core != "none" or bool(self.averages)
+        """Whether the policy has a memory: a recurrent core, moving averages, or a window."""
+        return self.core != "none" or bool(self.averages or self.lags)
 
     @property
     def critic_widths(self) -> tuple[int, ...]:

@@ -14,6 +14,7 @@ from slipstream.config.plan import Plan
 from slipstream.config.request import find_foreign_options, list_algorithms_with
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run
+from slipstream.config.search_defaults import MAX_ACTIONS, MAX_FEATURES
 from slipstream.config.values import Json, nest_options
 from slipstream.config.yaml_files import read_yaml
 from slipstream.errors import ConfigError, format_one_line
@@ -38,6 +39,7 @@ class LearnerKind:
 
 POLICY_GRADIENT = LearnerKind("policy gradient", 0.0, 0)
 SEARCH = LearnerKind("search", 0.0, 150_000)
+MODEL_BASED = LearnerKind("model-based", 0.0, 0)
 OFF_POLICY = LearnerKind("off-policy", 3e-4, 20_000)
 RECURRENT = LearnerKind("recurrent", 1e-4, 50_000)
 TABLES = LearnerKind("tables", 1.5e-4, 50_000)
@@ -46,7 +48,7 @@ TABLES = LearnerKind("tables", 1.5e-4, 50_000)
 def classify_learner(run: Run) -> LearnerKind:
     """Return the kind of a run's learner."""
     if run.is_search:
-        return SEARCH
+        return MODEL_BASED if run.traits.design_feedback else SEARCH
     if run.has_replay:
         return OFF_POLICY
     if run.net.core != "none":
@@ -157,9 +159,12 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
     if intent.get("algorithm") == "dqn" and actions != "categorical":
         raise ConfigError("dqn needs a single discrete action")
     of_network = [name for name in ("net.hidden", "net.activation") if name in _get_fixed_options(plan)]
-    if intent.get("algorithm") == "cmaes" and (of_network or plan.access.own_torso):
+    is_search = intent.get("algorithm") in ("cmaes", "lqr")
+    if intent.get("algorithm") == "lqr" and facts and (facts.features > MAX_FEATURES or facts.dimensions > MAX_ACTIONS):
+        raise ConfigError("the spaces are too large for its model")
+    if is_search and (of_network or plan.access.own_torso):
         raise ConfigError(f"its small policy would ignore {next(iter(of_network), 'your torso')}")
-    if defining == "algo.group_size" or intent.get("algorithm") == "cmaes":
+    if defining == "algo.group_size" or is_search:
         if facts is None:
             raise ConfigError("it is for environments without a preset")
         if facts.agents > 1 or facts.vector_size or facts.images:

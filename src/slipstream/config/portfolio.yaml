@@ -2,6 +2,9 @@
 # The first option states the intent. An algorithm takes those further hyperparameters that it has.
 default:
   any: {}
+LQR:
+  continuous:
+    algorithm: lqr
 evolution strategy:
   any:
     algorithm: cmaes

@@ -1,18 +1,22 @@
 # The candidates that follow the default where steps are dear, before the others of portfolio.yaml.
 # They show their worth in a few thousand steps.
+LQR:
+  continuous:
+    algorithm: lqr
+no horizon:
+  discrete:
+    algorithm: dqn
+    algo.gamma: 0.0
+    algo.n_step: 1
+    replay.samples_per_insert: 64.0
 off-policy:
   discrete:
     algorithm: dqn
     replay.samples_per_insert: 64.0
-    algo.dueling: true
   continuous:
     algorithm: sac
     algo.n_step: 3
     replay.updates_per_step: 0.5
-no horizon:
-  discrete:
-    algo.gamma: 0.0
-    algo.entropy: 0.01
 short horizon:
   any:
     algo.gamma: 0.9

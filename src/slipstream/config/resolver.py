@@ -113,7 +113,7 @@ def _expand_shorthands(request: Request) -> Json:
     if request.base is None and stated.get("update") == "lock" and "algorithm" in stated:
         stated.setdefault("split.schedule", None)
     algorithm = (request.inherited | stated).get("algorithm")
-    if stated.get("net.core") == "none" and algorithm and find_algorithm(algorithm).Search is not None:
+    if stated.get("net.core") == "none" and algorithm and find_algorithm(algorithm).is_search:
         stated.setdefault("net.averages", ())  # its kind of memory
     return stated
 
@@ -304,7 +304,7 @@ def _get_preset_choices(request: Request, access: Access) -> Json:
 def _derive_plan(plan: Plan, facts: Facts, options: Json) -> Plan:
     """Lay the options over the derived configuration of the best algorithm that accepts them."""
     chosen = _get_preset_choices(plan.request, plan.access)
-    if options.get("algorithm") and find_algorithm(options["algorithm"]).Search is not None:
+    if options.get("algorithm") and find_algorithm(options["algorithm"]).is_search:
         chosen = {}  # a budget for gradients is far too small
     origins = dict.fromkeys(chosen, Origin(OptionSource.PRESET, f"from the preset of {plan.request.env}"))
     draft = draft_run(replace(plan.request, arguments=options, file={}), plan.access)

@@ -53,7 +53,8 @@ class Run(Compatibility):
     env_kwargs: dict[str, Any] = option({}, group="environment")
     """Keyword arguments of the environment's constructor."""
     algorithm: str = option("a3c", fixed=True, in_policy=True)
-    """The algorithm: ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, cmaes, or a file of your own."""
+    """The algorithm: ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, cmaes, lqr, or a
+    file of your own."""
     update: str = "lock"
     """The update rule, by which gradients become new weights: lock, sync, server, gossip or hogwild."""
     compress: str = option(
@@ -126,7 +127,7 @@ class Run(Compatibility):
         needs=(
             excludes("run.env", "cannot play an external environment", among=(EXTERNAL,)),
             excludes("run.hierarchy.every", "is incompatible with hierarchy.every"),
-            excludes("run.replay.hindsight", "is incompatible with HER", among=("auto", "future", "final", "episode")),
+            excludes("run.replay.hindsight", "is incompatible with HER", among=("future", "final", "episode")),
         ),
         fixed=True,
         in_policy=True,
@@ -376,7 +377,7 @@ class Run(Compatibility):
     @property
     def is_search(self) -> bool:
         """Whether the algorithm searches for a small policy, without gradients."""
-        return self.traits.Search is not None
+        return self.traits.is_search
 
     @property
     def clones_policy(self) -> bool:
@@ -437,7 +438,7 @@ class Run(Compatibility):
     def processes(self) -> ProcessLayout:
         """The layout of the run's processes. No other code infers it from the options."""
         algorithm = find_algorithm(self.algorithm)
-        if algorithm.Search is not None:
+        if algorithm.is_search:
             return ProcessLayout(Topology.SEARCH, ("learner",))
         if algorithm.SPLIT or self.split.schedule is not None:
             schedules = {None: Topology.QUEUE, "rounds": Topology.ROUNDS, "independent": Topology.INDEPENDENT}

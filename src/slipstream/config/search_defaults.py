@@ -12,6 +12,7 @@ from slipstream.errors import ConfigError
 
 AVERAGES = (0.5, 0.85, 0.97)  # about 2, 7 and 30 steps
 COPIES = 48  # over which one call of the policy is spread
+MAX_FEATURES, MAX_ACTIONS = 128, 8  # of lqr, whose cost has a term for each pair
 MIN_SIMULATORS = 8  # as for gradients
 ONLY_FOR_GRADIENTS = (
     "split.",
@@ -33,20 +34,22 @@ ONLY_FOR_A_BASE = ("net.log_std", "net.row_hidden", "net.critic", "net.orthogona
 NEED_GRADIENTS = (*ONLY_FOR_GRADIENTS, "replay.", "update", "compress", "net.log_std", "net.critic")
 
 
-def derive_small_policy(facts: Facts, asked: Options) -> Derived:
+def derive_small_policy(facts: Facts, asked: Options, has_model: bool = False) -> Derived:
     """Choose the form of the policy. A start keeps its own normalization, and a clone gets one."""
     options: Options = {"copies": COPIES}
-    lines = []
+    lines: list[str] = []
     if asked.get("init") and not starts_from_weights(asked):
         options |= {"normalize_observations": not facts.bytes, "unit_invariant": True}
+    if facts.offset and not (facts.tables.names or facts.scale):
+        options["observation_offset"] = facts.offset
+    if has_model:
+        return options, lines
     if facts.ordered and not facts.tables.has_row_actions:
         options["net.ordered"] = True
         lines.append("a discrete action is a quantity, as neighbouring ones have similar effects (net.ordered)")
     if facts.hidden and not asked.get("init") and "net.averages" not in asked:
         options["net.averages"] = AVERAGES
         lines.append(f"moving averages, as {facts.hidden} in random play; policy.reset() starts an episode")
-    if facts.offset and not (facts.tables.names or facts.scale):
-        options["observation_offset"] = facts.offset
     if facts.expensive or facts.waits:
         lines.append(
             f"a search needs thousands of episodes, and a step takes {1000 * facts.step_seconds:.2g} ms; without "
@@ -63,6 +66,8 @@ def lay_out_search(run: Run, given: frozenset[str], cores: int) -> tuple[Run, li
     copies = run.copies
     if run.has_slow_steps and "copies" not in given:
         copies = 1
+    if run.traits.design_feedback is not None:
+        return replace(run, workers=workers, copies=copies), [f"{workers} x {copies} environments identify the plant"]
     algo = run.algo
     if "algo.population" not in given:
         algo = replace(algo, population=max(algo.population, workers))
@@ -88,5 +93,9 @@ def check_search(run: Run, changed: dict[str, object]) -> None:
             raise ConfigError(f"{name}: {value} {lacks}, whose policy has only net.units")
         if name == "net.torso" and value not in ("mlp", "table") and not run.net.base:
             raise ConfigError(f"{name}: {value} {lacks}, whose policy has only net.units")
+    if run.traits.design_feedback is not None and not run.net.lags:
+        raise ConfigError(f"net.lags: 0 leaves {run.algorithm!r} no feedback; the minimum is 1")
+    if run.traits.design_feedback is not None and (run.net.averages or (run.net.has_tables and not run.net.base)):
+        raise ConfigError(f"net: {run.algorithm!r} has feedback on a window (net.lags), and no averages or tables")
     if run.env == EXTERNAL:
         raise ConfigError(f"algorithm: {run.algorithm!r} seeds its episodes, which an external environment cannot do")

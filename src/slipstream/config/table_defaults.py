@@ -28,7 +28,7 @@ def derive_tables(algorithm: Algorithm, facts: Facts, asked: Options, own_torso:
             return {}, [f"{subject} is flattened, as nothing has shown it to be a table; {advice}"]
 
     options: Options = {"net.torso": "table", "net.tables": tables.names}
-    if algorithm.Search is None or asked.get("init"):  # a small policy alone has no such layers
+    if algorithm.has_loss or asked.get("init"):  # a small policy alone has no such layers
         options["net.activation"] = "relu"
         options["net.hidden"] = (64,)
         if not tables.has_row_actions:  # one layer before the pooling cannot even tell whether a row is near a point
@@ -45,7 +45,7 @@ def derive_tables(algorithm: Algorithm, facts: Facts, asked: Options, own_torso:
 
 
 def _find_obstacle(algorithm: Algorithm, facts: Facts, asked: Options) -> str:
-    if algorithm.critics:
+    if algorithm.critics or algorithm.design_feedback:
         return f"{algorithm.name} has no network for tables"
     if facts.tables.has_row_actions and asked.get("net.core", "none") != "none":
         return "a recurrent core would not reach the actions of its rows"

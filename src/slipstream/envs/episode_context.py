@@ -148,9 +148,9 @@ def _bind(value: Any, stand_ins: dict[int, object], memo: dict[int, Any]) -> Any
     if not _refers_to(value, stand_ins):
         return value
     if isinstance(value, functools.partial):
-        arguments = [_bind(each, stand_ins, memo) for each in (value.func, *value.args)]
+        function, *arguments = [_bind(each, stand_ins, memo) for each in (value.func, *value.args)]
         keywords = {name: _bind(each, stand_ins, memo) for name, each in value.keywords.items()}
-        return functools.partial(*arguments, **keywords)
+        return functools.partial(function, *arguments, **keywords)
     if not inspect.isfunction(value):
         return copy.deepcopy(value, memo)
     namespace = dict(value.__globals__)

@@ -35,11 +35,20 @@ def _warn(finished: FinishedRun, verdict: Verdict) -> str:
         )
     if verdict.delivers_clone:
         return f"RL has not improved on the clone. {_suggest_budget(finished)}."
+    if finished.run.traits.design_feedback and _has_model_failed(finished, verdict):
+        cause = "the plant may be far from linear, or its cost from quadratic"
+        return f"LQR has failed here: {cause}. {_suggest_budget(finished)}."
     if verdict.is_unchanged and finished.run.is_search and "race_seconds" not in finished.summary:
         return f"No candidate has won its test against the initial policy. {_suggest_steps(finished)}."
     if any(other.outcome == "worse" for other in verdict.comparisons):
         return f"Do not use this policy yet. {_suggest_improvement(finished, verdict)}."
     return ""
+
+
+def _has_model_failed(finished: FinishedRun, verdict: Verdict) -> bool:
+    """A regulator that works beats random play and every constant action."""
+    baselines = [other for other in verdict.comparisons if other.name not in finished.rules and not other.withheld]
+    return verdict.is_unchanged or any(other.outcome != "better" for other in baselines)
 
 
 def _judge_target(finished: FinishedRun, verdict: Verdict) -> str:

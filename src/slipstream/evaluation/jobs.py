@@ -61,7 +61,9 @@ def run_jobs(
 def borrow_simulators(run: Run, objects: UserObjects, jobs: int, copies: int) -> Callable[[Path], ProcessPool] | None:
     """Return the `make_pool` of jobs that are to use the open environments of the call, if it has any."""
     pool = find_open_pool(run, objects)
-    return pool and partial(PooledJobs, pool=pool, run=run, objects=objects, workers=jobs, copies=copies)
+    if pool is None:
+        return None
+    return partial(PooledJobs, pool=pool, run=run, objects=objects, workers=jobs, copies=copies)
 
 
 def _write_items(job: Callable[[], Generator[object, None, None]], room: Path, index: int) -> None:

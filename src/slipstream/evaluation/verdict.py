@@ -169,9 +169,13 @@ def _describe_delivered_base(verdict: Verdict) -> str:
         second = f"The learned policy was not compared with it{', as' if verdict.reason else ':'} {reason}."
     else:
         other = next(other for other in verdict.comparisons if other.name == verdict.base)
+        difference = ", ".join(
+            filter(None, [format_figure(other.difference), describe_interval(other.low, other.high)])
+        )
         second = (
-            f"It returns {_describe_mean(verdict, verdict.base_mean)}. The learned policy returns "
-            f"{format_figure(verdict.learned_mean or 0.0)}, which is {other}."
+            f"It returns {_describe_mean(verdict, verdict.base_mean)}, and the learned policy "
+            f"{format_figure(verdict.learned_mean or 0.0)}. The difference in {_count_episodes(other.episodes)} is "
+            f"{difference}."
         )
     lines = [first, _join_sentences(second, _describe_clipping(verdict)), verdict.advice]
     return "\n".join(filter(None, lines))

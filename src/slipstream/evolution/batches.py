@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
 
 import numpy as np
@@ -19,6 +19,8 @@ class Purpose(IntEnum):
     GENERATION = 3
     TEST = 4  # the mean of the search against the incumbent
     AUDIT = 5  # the incumbent on new seeds, by a worker that would be idle
+    EXCITATION = 6  # of a plant that is being identified
+    EXCITATION_AHEAD = 7  # the same during a fit
 
 
 PURPOSES = 8  # room for them in a batch's identity
@@ -53,7 +55,8 @@ class BatchEpisode:
         batch: `EpisodeBatch.identity`.
         total: its return; NaN if the environment raised.
         is_cut: it has not ended by itself.
-        moments: those of the policy's inputs, if the batch is for the units; see `space.count_moment_rows`.
+        moments: those of the policy's inputs, if the batch is for the units; see `space.count_moment_rows`. In an
+            identification, the rows of its `Recording`.
     """
 
     batch: int
@@ -62,6 +65,16 @@ class BatchEpisode:
     length: int
     is_cut: bool = False
     moments: Array | None = None
+
+
+@dataclass
+class News:
+    """What a completed batch tells the user: metrics, a line for the log, and episodes of the incumbent."""
+
+    metrics: dict[str, float] = field(default_factory=dict)
+    line: str = ""
+    returns: Array = field(default_factory=lambda: np.zeros(0))
+    lengths: Array = field(default_factory=lambda: np.zeros(0))
 
 
 class Results:

@@ -11,7 +11,7 @@ import numpy as np
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.evolution import calibration
-from slipstream.evolution.batches import EpisodeBatch, Purpose, Results
+from slipstream.evolution.batches import EpisodeBatch, News, Purpose, Results
 from slipstream.evolution.failures import MAX_KEPT, Failures
 from slipstream.evolution.incumbent import Incumbent
 from slipstream.evolution.noise import Effort
@@ -52,18 +52,10 @@ class SearchProgress:
     average: Array = field(default_factory=lambda: np.zeros(0))
 
 
-@dataclass
-class News:
-    """What a completed batch tells the user: metrics, a line for the log, and episodes of the incumbent."""
-
-    metrics: dict[str, float] = field(default_factory=dict)
-    line: str = ""
-    returns: Array = field(default_factory=lambda: np.zeros(0))
-    lengths: Array = field(default_factory=lambda: np.zeros(0))
-
-
 class Director:
     """`main` is the batch that the search waits for, and `test` one that is played beside it."""
+
+    PARTS = ("progress", "incumbent", "failures", "effort", "space", "search", "main", "test")  # of its state
 
     def __init__(self, run: Run, blocks: Blocks, weights: Array) -> None:
         """`weights` are the first ones of the small policy."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Protocol
 
 import numpy as np
 import safetensors.numpy
@@ -10,17 +10,41 @@ import safetensors.numpy
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 from slipstream.evolution import calibration
-from slipstream.evolution.batches import EpisodeBatch
-from slipstream.evolution.director import Director
+from slipstream.evolution.batches import EpisodeBatch, News, Results
 from slipstream.evolution.failures import MAX_KEPT
-from slipstream.evolution.incumbent import MAX_SEEDS
+from slipstream.evolution.incumbent import MAX_SEEDS, Incumbent
 from slipstream.evolution.space import count_moment_rows
 from slipstream.nets.small.blocks import Blocks
 from slipstream.rollout import Array
 
 NAME = "search"  # among the optimizer's state
-PARTS = ("progress", "incumbent", "failures", "effort", "space", "search", "main", "test")
 HEADER_BYTES = 16_384  # for the names, shapes and scalars
+
+
+class Directing(Protocol):
+    """What decides the batches of a search: a `Director`, or an identification. Its `PARTS` hold plain arrays."""
+
+    run: Run
+    main: EpisodeBatch
+    test: EpisodeBatch | None
+    incumbent: Incumbent
+
+    @property
+    def PARTS(self) -> tuple[str, ...]:
+        """The names of the attributes that are its state."""
+
+    @property
+    def progress(self) -> Any:  # each has a dataclass of its own
+        """Its position, with the `steps` so far."""
+
+    def list_batches(self) -> list[EpisodeBatch]:
+        """List the open batches, the most urgent first."""
+
+    def make_audit(self, number: int, episodes: int) -> EpisodeBatch | None:
+        """Make a batch for an idle worker, if there is any use in one."""
+
+    def complete(self, results: Results) -> News:
+        """Take the results of an open batch or of an audit, and open what follows from them."""
 
 
 def count_main_policies(run: Run) -> int:
@@ -41,14 +65,14 @@ def count_state_floats(run: Run, blocks: Blocks) -> int:
     return int(HEADER_BYTES + largest + weights + seeds + 8 * count_moment_rows(blocks.inputs) * blocks.inputs) // 4
 
 
-def save_state(director: Director, room: Array) -> None:
+def save_state(director: Directing, room: Array) -> None:
     """Write the state into float32 `room`, after its length.
 
     Raises:
         ConfigError: the algorithm's `Search` has grown.
     """
     arrays: dict[str, Array] = {}
-    for part in PARTS:
+    for part in director.PARTS:
         holder = vars(director)[part]
         if holder is not None:
             arrays |= {f"{part}.{name}": np.asarray(value, order="C") for name, value in vars(holder).items()}
@@ -59,21 +83,26 @@ def save_state(director: Director, room: Array) -> None:
     memory[: 8 + len(encoded)] = np.frombuffer(len(encoded).to_bytes(8, "little") + encoded, np.uint8)
 
 
-def restore_state(director: Director, room: Array) -> None:
-    """Give a new director the state in `room`, if there is one."""
+def read_parts(room: Array) -> dict[str, dict[str, Any]]:
+    """Return the attributes of each part of the state in `room`; nothing if it has none."""
     memory = room.tobytes()
     length = int.from_bytes(memory[:8], "little")
-    if not length:
-        return
     parts: dict[str, dict[str, Any]] = {}
-    for key, array in safetensors.numpy.load(memory[8 : 8 + length]).items():
+    for key, array in safetensors.numpy.load(memory[8 : 8 + length]).items() if length else ():
         part, name = key.split(".", 1)
         parts.setdefault(part, {})[name] = array.copy() if array.ndim else array.item()
+    return parts
+
+
+def restore_state(director: Directing, room: Array) -> None:
+    """Give a new director the state in `room`, if there is one."""
+    parts = read_parts(room)
+    if not parts:
+        return
     director.main = EpisodeBatch(**parts.pop("main"))
-    if "test" in parts:
-        director.test = EpisodeBatch(**parts.pop("test"))
+    director.test = EpisodeBatch(**parts.pop("test")) if "test" in parts else None
     if "search" in parts:
         assert director.run.traits.Search is not None
-        director.search = director.run.traits.Search(director.run.algo, parts["search"]["mean"], 1.0)
+        vars(director)["search"] = director.run.traits.Search(director.run.algo, parts["search"]["mean"], 1.0)
     for part, values in parts.items():
         vars(vars(director)[part]).update(values)

@@ -20,7 +20,7 @@ from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.relative_goals import GAIN
 from slipstream.nets.small.blocks import LOG_STD
-from slipstream.nets.small.module import BlockModule, SmallPolicy
+from slipstream.nets.small.module import BlockModule, FeedbackModule, SmallPolicy
 from slipstream.nets.tables import Table, Tables
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.nets.torsos.table.module import LOWEST, RowHead, RowLayer, TableTorso
@@ -76,6 +76,8 @@ class Translation:
         program.outputs = {"value": program.add_constant(0.0), "state_after": self.state}
         if not isinstance(network, SmallPolicy):
             parameters = self._run_network(x)
+        elif network.feedback is not None:
+            parameters = self._run_with_feedback(network.feedback, x)
         elif network.net.base:
             correction = program.join(self._run_small_policy(x), self._fill_deviations(0.0))
             parameters = program.apply("add", self._run_network(x), correction)
@@ -355,6 +357,40 @@ class Translation:
             shared = program.take(context, np.tile(np.arange(context.columns), (rows.rows, 1)))
             outputs.append(program.reshape(self._run_block(block, program.join(rows, shared)), 1))
         return program.take(program.join(*outputs), network.order.numpy())
+
+    def _run_with_feedback(self, feedback: FeedbackModule, x: Value) -> Value:
+        """Only the part of the window that has gains is spelled out, and a block without weights is left out."""
+        program = self.program
+        network = self.network
+        sizes = feedback.sizes
+        state = program.take_columns(self.state, network.inner_state_size, sizes.state_size)
+        self.state = program.outputs["state_after"] = program.take_columns(self.state, 0, network.inner_state_size)
+        outputs = program.apply_linear(x, feedback.projection.numpy().T, feedback.offset.numpy())
+        window = program.join(outputs, program.take_columns(state, 0, sizes.state_size - 1))
+        age = program.take_columns(state, sizes.state_size - 1, 1)
+        order = 1 + int(np.flatnonzero(feedback.gains.numpy().any((0, 1))).max(initial=0)) // sizes.row
+        gains = feedback.gains.numpy()[: order + 1, :, : order * sizes.row].reshape(-1, order * sizes.row)
+        used = program.take_columns(window, 0, order * sizes.row)
+        by_age = program.apply_linear(used, gains.T, feedback.constants.numpy()[: order + 1].ravel())
+        is_chosen = program.apply("equal", program.apply("minimum", age, order), np.arange(order + 1)[:, None])
+        total = program.reduce_rows("sum", program.apply("where", is_chosen, program.reshape(by_age, order + 1), 0.0))
+        if any(parameter.any() for parameter in network.small.parameters()):
+            total = program.apply("add", total, self._run_small_policy(x))
+        parameters = program.join(total, self._fill_deviations(0.0 if network.net.base else LOG_STD))
+        base = program.add_constant(np.zeros(sizes.actions))
+        if network.net.base:
+            of_base = self._run_network(x)
+            base = program.take_columns(of_base, 0, sizes.actions)
+            parameters = program.apply("add", of_base, parameters)
+        bound = 1 + feedback.slack.numpy()
+        action = program.take_columns(parameters, 0, sizes.actions)
+        executed = program.apply(
+            "subtract", program.apply("minimum", program.apply("maximum", action, -bound), bound), base
+        )
+        kept = program.take_columns(window, 0, sizes.window - sizes.row)
+        next_age = program.apply("minimum", program.apply("add", age, 1.0), sizes.lags)
+        program.outputs["state_after"] = program.join(program.outputs["state_after"], executed, kept, next_age)
+        return parameters
 
     def _update_averages(self, plain: Value, decays: Array) -> Value:
         """Return m - x for each moving average m."""

@@ -14,6 +14,7 @@ from slipstream.config import arguments
 from slipstream.config.values import Json
 from slipstream.errors import abbreviate_value
 from slipstream.nets.images import choose_default_torso
+from slipstream.nets.small.feedback import MAX_OUTPUTS
 from slipstream.nets.torsos.kind import StatedSize, check_counts, list_torsos
 from slipstream.store.checkpoint import Arrays
 
@@ -105,7 +106,9 @@ def _estimate_weight_count(options: Json, features: int, images: list[list[int]]
     core, window = check_counts([net.get("core_size", 64), net.get("window", 16)])
     critics, *atoms = check_counts([algo.get(name, 0) for name in ("critics", "quantiles", "atoms")])
     widths = [features, *hidden, *([512] if total else [])]
-    if options.get("algorithm") == "cmaes":
+    if options.get("algorithm") in ("cmaes", "lqr"):
+        (lags,) = check_counts([net.get("lags", 0)])
+        total += (lags + 1) * outputs * lags * (min(features, MAX_OUTPUTS) + outputs)
         units, averages = check_counts([net.get("units", 8), len(net.get("averages", []))])
         total += features * (1 + averages) * (1 + units) + outputs * units
     total += size.layers * LAYER_OVERHEAD

@@ -22,7 +22,11 @@ def describe_policy(run: Run, env: Description | None, has_own_torso: bool = Fal
 
 def _describe_network(run: Run, env: Description | None, has_own_torso: bool, parent: Run | None) -> str:
     net = run.net
+    if run.traits.design_feedback is not None and not net.base:
+        return f"{_name_algorithm(run)}, linear feedback on up to {net.lags} steps"
     if run.is_search and not net.base:
+        if net.lags and parent is not None:
+            return f"{_describe_network(parent, env, False, None)}, fine-tuned by {_name_algorithm(run)}"
         return f"{_name_algorithm(run)}, {_describe_small_policy(net)}"
     parts = ["custom network" if has_own_torso else _describe_torso(net, env)]
     if net.core != "none":
@@ -60,6 +64,8 @@ def _describe_torso(net: Net, env: Description | None) -> str:
 
 def _describe_small_policy(net: Net) -> str:
     text = "linear policy"
+    if net.lags:
+        text = f"linear feedback on up to {net.lags} steps"
     if net.units:
         text += f" with up to {net.units} tanh units"
     if net.has_tables:

@@ -49,8 +49,8 @@ def list_linear_weights(policy: Policy) -> list[LinearWeights]:
     """List the linear weights of each block of a policy that a search has found."""
     blocks = lay_out_blocks(policy.run, policy.description)
     own = policy.weights[-blocks.size :]
-    features = _list_features(policy)
-    actions = _list_actions(policy.description.action_space, policy.run.net.base)
+    features = list_feature_quantities(policy)
+    actions = list_action_quantities(policy.description.action_space, policy.run.net.base)
     listed = []
     for block in blocks.each:
         inputs = _list_inputs(blocks, block, features)
@@ -82,7 +82,7 @@ def _name_elements(prefix: str, path: tuple[object, ...], leaf: Space, count: in
     return [f"{name}[{i}]" for i in range(count)]
 
 
-def _list_features(policy: Policy) -> list[Quantity]:
+def list_feature_quantities(policy: Policy) -> list[Quantity]:
     names = []
     for path, leaf in list_leaf_paths(policy.description.observation_space):
         names += _name_elements("observation", path, leaf, count_features(leaf))
@@ -93,7 +93,7 @@ def _list_features(policy: Policy) -> list[Quantity]:
     return [Quantity(*each) for each in zip(names, offsets.tolist(), factors.tolist(), strict=True)]
 
 
-def _list_actions(space: Space, is_correction: bool) -> list[Quantity]:
+def list_action_quantities(space: Space, is_correction: bool) -> list[Quantity]:
     """List the policy's outputs: logits, and then the means of continuous actions."""
     logits = []
     means = []

@@ -37,7 +37,7 @@ OF_ALGORITHM = (
     "atoms",
     "support",
 )
-OF_SMALL_POLICY = ("net.base", "net.units", "net.ordered", "net.averages")
+OF_SMALL_POLICY = ("net.base", "net.units", "net.ordered", "net.averages", "net.lags")
 PREFERRED_ALGORITHMS = ("ppo", "a3c", "dqn", "sac")
 
 
@@ -83,7 +83,7 @@ def _suits_actions(algorithm: Algorithm, actions: str) -> bool:
 
 def _has_options(name: str, asked: Json) -> bool:
     algorithm = find_algorithm(name)
-    if algorithm.Search is not None and list_gradient_options(asked):
+    if algorithm.is_search and list_gradient_options(asked):
         return False
     if not algorithm.REPLAY and list_gradient_options(asked, ("replay.",)):
         return False
@@ -101,7 +101,11 @@ def _can_take_weights(source: PolicyFile, name: str, asked: Json) -> bool:
     new = find_algorithm(name)
     if asked.get("net.core") == "none" and _has_state(theirs):
         return False
-    if old.Search is not None and new.Search is None and not theirs.get("net.base"):
+    if old.is_search and new.has_loss and not theirs.get("net.base"):
+        return False
+    if old.Search is not None and new.design_feedback is not None:  # its correction is no part of a linear model
+        return False
+    if theirs.get("net.lags") and new.has_loss:  # a network that it has corrected would lose too much
         return False
     return _name_distribution(old) == _name_distribution(new)
 
@@ -114,7 +118,7 @@ def _name_distribution(algorithm: Algorithm) -> str:
 
 
 def _has_state(options: Json) -> bool:
-    return options.get("net.core", "none") != "none" or bool(options.get("net.averages"))
+    return options.get("net.core", "none") != "none" or bool(options.get("net.averages") or options.get("net.lags"))
 
 
 def _list_cloning_options(theirs: Json, algorithm: Algorithm, asked: Json) -> Json:
@@ -127,7 +131,7 @@ def _list_cloning_options(theirs: Json, algorithm: Algorithm, asked: Json) -> Js
 
 def _list_weight_options(theirs: Json, name: str, asked: Json) -> Json:
     """List the options that keep the meaning of the source's weights."""
-    is_search = find_algorithm(name).Search is not None
+    is_search = find_algorithm(name).is_search
     kept = {key: value for key, value in theirs.items() if not key.startswith("algo.") and key not in NOT_INHERITED}
     if not theirs.get("base"):
         kept = {key: value for key, value in kept.items() if key != "base" and not key.startswith("residual.")}
@@ -140,10 +144,12 @@ def _list_weight_options(theirs: Json, name: str, asked: Json) -> Json:
             kept.pop(key, None)
     if not is_search:  # it takes the network that a small policy has corrected
         kept = {key: value for key, value in kept.items() if key not in OF_SMALL_POLICY}
-    elif find_algorithm(theirs["algorithm"]).Search is None:
+    elif find_algorithm(theirs["algorithm"]).has_loss:
         kept["net.base"] = True
         if theirs.get("net.critic", "auto") != "auto":
             kept["net.critic"] = theirs["net.critic"]
+    if not theirs.get("net.lags"):  # lqr derives its own
+        kept.pop("net.lags", None)
     hyper = vars(find_algorithm(name).Hyperparameters())
     if "random_steps" in hyper:  # a trained policy explores better than random actions do
         kept["algo.random_steps"] = 0

@@ -37,6 +37,7 @@ GROUPS = {  # by the first part of a parameter's name; a group is taken whole or
     "ensemble": "the ensemble",
     "novelty": "RND",
     "small": SMALL,
+    "feedback": "the feedback",
 }
 # With other values of these, the same weights would compute another policy.
 SAME = (
@@ -51,6 +52,7 @@ SAME = (
     "net.padding",
     "net.ordered",
     "net.averages",
+    "net.lags",
     "net.first_row_action",
     "agent_id",
     "hierarchy.reach",
@@ -122,7 +124,8 @@ def _check(
                 f"be the same{torso}"
             )
     theirs, ours = flatten_options(source.options), flatten_options(run_to_dict(run))
-    for name in (*SAME, *(["unit_invariant"] if run.normalize_observations else [])):
+    same = [name for name in SAME if name != "net.lags" or theirs.get(name)]  # lqr may add feedback to a network
+    for name in (*same, *(["unit_invariant"] if run.normalize_observations else [])):
         if theirs.get(name, ours[name]) != ours[name]:
             raise ConfigError(f"init: {name} is {theirs[name]} in {run.init}, and {ours[name]} in this run")
     if source.description is not None and (kind := source.description["head"]["kind"]) != env.head.kind:

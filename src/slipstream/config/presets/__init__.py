@@ -38,7 +38,7 @@ def find_preset(env: str, algorithm: str | None = None, explore: str | None = No
 
 def has_preset(env: str, algorithm: str | None = None) -> bool:
     """Whether a preset says how to train an environment. With `derived: true` only for the algorithms it names."""
-    if algorithm and find_algorithm(algorithm).Search is not None:  # the presets are for gradients
+    if algorithm and find_algorithm(algorithm).is_search:  # the presets are for gradients
         return False
     options = _match_env_id(_load_presets(), env)
     return options is not None and (
@@ -79,7 +79,7 @@ def _build_preset(env: str, algorithm: str | None) -> Json:
             "algorithm": algorithm,
         }
     options = _match_env_id(_load_presets(), env)
-    if algorithm and find_algorithm(algorithm).Search is not None:
+    if algorithm and find_algorithm(algorithm).is_search:
         options = None
     if options is None or (options.pop("derived", False) and algorithm not in options):
         return {} if algorithm is None else {**_find_algorithm_preset(algorithm, env), "algorithm": algorithm}

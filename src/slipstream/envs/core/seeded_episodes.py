@@ -17,6 +17,7 @@ class SeededEpisodes:
     def __init__(self, copies: Copies) -> None:
         self.copies = copies
         self.count = 0
+        self.terminated: list[int] = []  # the rows that the last step has terminated
         self.none_ended = [False] * copies.copies
 
     @property
@@ -53,6 +54,7 @@ class SeededEpisodes:
         kernels = copies.kernels if copies.encoder.as_is and copies.mask is None else None
         rewards: list[float] = []  # its length is the index of the next environment
         ended = []
+        self.terminated = []
         while len(rewards) < self.count:
             heartbeat()
             try:
@@ -70,6 +72,7 @@ class SeededEpisodes:
                 reward, terminated, truncated = math.nan, True, False
             if terminated or truncated:
                 ended.append(len(rewards))
+                self.terminated += [len(rewards)] * terminated
             rewards.append(reward)
         copies.recent.steps += self.count
         if ended:

@@ -127,7 +127,7 @@ class OutputForm(Form):
             self.encoded[:] = self.advice.ravel()
         if self.cells is not None:  # padding must stay all zeros
             is_present = np.ravel(self.encoder.encode(obs))[self.cells].any(1)
-            self.encoded.reshape(len(is_present), -1)[~is_present] = 0
+            self.encoded.reshape(len(self.cells), -1)[~is_present] = 0
 
     def extend_mask(self, mask: Array | None) -> Array | None:
         """See `Form.extend_mask`."""
@@ -231,7 +231,7 @@ def measure_action_units(actions: spaces.Box, played: Array) -> Array:
     is_bounded = find_bounded_components(actions)
     half = np.subtract(actions.high.ravel(), actions.low.ravel(), np.zeros(len(is_bounded)), where=is_bounded) / 2
     usual = np.where(played.std(0) > 0, 2 * played.std(0), np.maximum(np.abs(played).max(0), 1.0))
-    return np.where(is_bounded, half, usual)
+    return np.asarray(np.where(is_bounded, half, usual))
 
 
 def make_form(observations: Space, actions: Space, options: Residual) -> Form:

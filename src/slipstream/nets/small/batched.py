@@ -9,6 +9,7 @@ import numpy as np
 
 from slipstream.nets.pieces import Piece, lay_out_parameters
 from slipstream.nets.small.blocks import LOG_STD, Blocks
+from slipstream.nets.small.feedback import Feedback, FeedbackViews, clip_actions
 from slipstream.rollout import Array, allocate_aligned
 
 Views = list[tuple[Array, Array, Array]]
@@ -25,12 +26,15 @@ class Base:
 
 
 class SmallNetwork:
-    """`weights` are those of the base, if there is one, and then `own`. A row's result depends on no other row."""
+    """`weights` are those of the base and of the feedback, if there are any, and then the blocks' `own`.
+
+    A row's result depends on no other row. The hidden state is the base's or the averages, and then the feedback's.
+    """
 
     resting: tuple[tuple[int, int], ...] = ()
     beginnings = (0,)
 
-    def __init__(self, blocks: Blocks, base: Base | None) -> None:
+    def __init__(self, blocks: Blocks, base: Base | None, feedback: Feedback | None = None) -> None:
         self.blocks = blocks
         self.base = base
         self.head = blocks.head
@@ -41,10 +45,18 @@ class SmallNetwork:
             self.state_size += base.state_size  # they exclude each other
             self.pieces += base.pieces
             start = len(base.weights)
+        self.feedback = feedback
+        feedback_start = start
+        self.inner_state_size = self.state_size
+        if feedback is not None:
+            self.state_size += feedback.state_size
+            self.pieces += [replace(piece, offset=start + piece.offset) for piece in feedback.pieces]
+            start += feedback.size
         self.pieces += [replace(piece, offset=start + piece.offset) for piece in lay_out_parameters(blocks.shapes)[0]]
         self.weights = allocate_aligned((start + blocks.size,), np.dtype(np.float32))
         self.own = self.weights[start:]
         self.views = self.view_weights(self.own[None])
+        self.feedback_views = None if feedback is None else feedback.view_weights(self.weights[None, feedback_start:])
 
     def view_weights(self, weights: Array) -> Views:
         """View the weights `[B, size]` of a batch, or `[1, size]` for all of it, as `compute_outputs` takes them."""
@@ -131,8 +143,23 @@ class SmallNetwork:
         self.update_base()
         if self.state_size:
             state = np.where(starts[:, None], np.float32(0), state)
-        inputs, state = self.compute_inputs(obs, state)
-        return self.add_base(self.compute_outputs(inputs, self.views), obs, state)
+        inputs, inner = self.compute_inputs(obs, state[:, : self.inner_state_size])
+        outputs = self.compute_outputs(inputs, self.views)
+        if self.feedback_views is None:
+            return self.add_base(outputs, obs, inner)
+        return self.add_feedback(outputs, obs, inner, state[:, self.inner_state_size :], self.feedback_views)
+
+    def add_feedback(
+        self, outputs: Array, obs: Array, inner: Array, state: Array, views: FeedbackViews
+    ) -> tuple[Array, Array]:
+        """As `add_base`, with the feedback and its `state`. Its window gets the executed action, less the base's."""
+        assert self.feedback is not None
+        own, window = self.feedback.compute_outputs(obs.reshape(len(obs), -1), state, views)
+        own += outputs
+        params, inner = self.add_base(own, obs, inner)
+        total = params[:, : self.head.outputs]
+        executed = clip_actions(total, views.slack) - (0 if self.base is None else total - own)
+        return params, np.concatenate([inner, self.feedback.advance(window, state, executed)], 1)
 
     def value(self, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
         """Return zeros, as a search learns no value function."""

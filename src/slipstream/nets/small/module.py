@@ -14,6 +14,7 @@ from slipstream.config.options import Net
 from slipstream.nets.distributions import Head
 from slipstream.nets.policy import Policy
 from slipstream.nets.small.blocks import LOG_STD, Block, Blocks
+from slipstream.nets.small.feedback import Feedback
 from slipstream.nets.tables import Tables
 
 
@@ -37,6 +38,38 @@ class BlockModule(nn.Module):
         return y + torch.tanh(sums[..., self.outputs :]) @ self.second.T
 
 
+class FeedbackModule(nn.Module):
+    """Feedback on a window, whose weights begin at 0 and get no gradient; see `feedback.py`."""
+
+    projection: Tensor
+    offset: Tensor
+    gains: Tensor
+    constants: Tensor
+    slack: Tensor
+
+    def __init__(self, sizes: Feedback) -> None:
+        super().__init__()
+        self.sizes = sizes
+        for name, shape in sizes.shapes:
+            self.register_parameter(name.partition(".")[2], nn.Parameter(torch.zeros(shape), requires_grad=False))
+
+    def forward(self, x: Tensor, others: Tensor, base: Tensor, state: Tensor, starts: Tensor) -> tuple[Tensor, Tensor]:
+        """Return its own outputs `[T, B, actions]`, given those of the blocks and of the base, and the next state."""
+        sizes = self.sizes
+        outputs = []
+        for t in range(x.shape[0]):
+            state = torch.where(starts[t].unsqueeze(1), 0.0, state)
+            age = state[:, -1:]
+            window = torch.cat([x[t] @ self.projection.T + self.offset, state[:, :-1]], -1)
+            by_age = window @ self.gains.flatten(0, 1).T + self.constants.flatten()
+            is_chosen = (age == torch.arange(sizes.lags + 1)).unsqueeze(2)
+            outputs.append(torch.where(is_chosen, by_age.reshape(-1, sizes.lags + 1, sizes.actions), 0.0).sum(1))
+            total = torch.minimum(torch.maximum(outputs[t] + others[t] + base[t], -1 - self.slack), 1 + self.slack)
+            kept = window[:, : sizes.window - sizes.row]
+            state = torch.cat([total - base[t], kept, (age + 1).clamp(max=sizes.lags)], -1)
+        return torch.stack(outputs), state
+
+
 class SmallPolicy(Policy):
     """The inherited network is the base. Without `net.base` it has no weights."""
 
@@ -55,6 +88,7 @@ class SmallPolicy(Policy):
             self.net = net
             self.log_std = None
         self.blocks = blocks = Blocks(math.prod(shape), head, net, tables)
+        self.feedback = FeedbackModule(Feedback(math.prod(shape), head.outputs, net.lags)) if net.lags else None
         self.small: Any = nn.ModuleList(BlockModule(block) for block in blocks.each)
         places = np.concatenate([blocks.others, *(table.outputs.ravel() for table in blocks.tables.with_actions)])
         constants = {"plain": blocks.plain, "decays": blocks.decays, "order": np.argsort(places)}
@@ -67,6 +101,11 @@ class SmallPolicy(Policy):
     @property
     def state_size(self) -> int:
         """See `Policy.state_size`."""
+        return self.inner_state_size + (self.feedback.sizes.state_size if self.feedback else 0)
+
+    @property
+    def inner_state_size(self) -> int:
+        """The part of the hidden state that is the base's, or the moving averages."""
         return super().state_size + self.blocks.state_size
 
     @property
@@ -82,16 +121,21 @@ class SmallPolicy(Policy):
         """See `Policy.forward`; the values are the base's, or 0."""
         x = obs.flatten(2)
         memory = x[..., :0]
-        after = state
+        after = inner = state if self.feedback is None else state[:, : self.inner_state_size]
         if self.blocks.state_size:
-            memory, after = self._update_averages(x.index_select(2, self.plain), state, starts)
+            memory, after = self._update_averages(x.index_select(2, self.plain), inner, starts)
         outputs = self._compute_outputs(x, memory)
         log_std = torch.zeros_like(outputs[..., : self.head.deviations])
-        if not self.net.base:
-            return (torch.cat([outputs, log_std + LOG_STD], -1), torch.zeros_like(outputs[..., 0])), after
-        (params, value), of_base = super().forward(obs, state, starts, carry)
-        if self.core is not None:
-            after = of_base
+        params = torch.cat([torch.zeros_like(outputs), log_std + LOG_STD], -1)
+        value = torch.zeros_like(outputs[..., 0])
+        if self.net.base:
+            (params, value), of_base = super().forward(obs, inner, starts, carry)
+            after = after if self.core is None else of_base
+        if self.feedback is not None:
+            own_state = state[:, self.inner_state_size :]
+            own, own_state = self.feedback(x, outputs, params[..., : self.head.outputs], own_state, starts)
+            outputs = outputs + own
+            after = torch.cat([after, own_state], -1) if self.inner_state_size else own_state
         return (params + torch.cat([outputs, log_std], -1), value), after
 
     def _update_averages(self, plain: Tensor, state: Tensor, starts: Tensor) -> tuple[Tensor, Tensor]:

@@ -10,10 +10,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.assembly import store_contents
+from slipstream.assembly.search import make_director
 from slipstream.config.run import Run, UserObjects
+from slipstream.envs.description import describe
 from slipstream.evolution import state
 from slipstream.evolution.batches import PURPOSES, EpisodeBatch, Purpose, Results
-from slipstream.evolution.director import Director
 from slipstream.store import checkpoint
 from slipstream.store.layout import compute_checksum
 from slipstream.tools.replay.result import ENVIRONMENT, Differs, Replay
@@ -98,7 +99,7 @@ class SearchReplayer:
         moments = store_contents.make_initial_moments(run, parts, self.directory)
         self.player = PopulationPlayer(run, objects, 0, weights, moments)
         self.network = self.player.network
-        self.director = Director(run, self.network.blocks, self.network.own)
+        self.director = make_director(run, describe(self.player.env), weights)
         if room is not None:
             state.restore_state(self.director, room)
         self.room = np.zeros(dict(layout.optimizer)[state.NAME], np.float32)
@@ -108,7 +109,7 @@ class SearchReplayer:
         number, purpose = divmod(int(entry["rollout"]), PURPOSES)
         batches = self.director.list_batches()
         if purpose == Purpose.AUDIT:
-            batches = [self.director.make_audit(number, int(entry["norm"]))]
+            batches = list(filter(None, [self.director.make_audit(number, int(entry["norm"]))]))
         batch = next((each for each in batches if each.identity == entry["rollout"]), None)
         if batch is None:
             raise self._describe_difference(entry, "batch", number, batches[0].number)
@@ -122,7 +123,8 @@ class SearchReplayer:
             self.checksums += 1
 
     def _compute_checksum(self) -> int:
-        self.network.own[:] = self.director.incumbent.weights
+        own = self.director.incumbent.weights
+        self.network.weights[-len(own) :] = own
         return compute_checksum(self.network.weights)
 
     def _compare_weights(self, recorded: int, entry: np.void) -> None:

@@ -13,6 +13,7 @@ import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from slipstream.config.source_files import hide_folders
 from slipstream.config.values import Json
@@ -21,6 +22,7 @@ from slipstream.tools.report import charts
 from slipstream.tools.report.charts import Chart, Groups
 from slipstream.tools.report.family import draw_family_tree
 from slipstream.tools.report.race import make_race_chart
+from slipstream.tools.report.regulator import list_model_tables, make_step_chart
 from slipstream.tools.report.run_files import RunFiles, group_runs, list_commands
 from slipstream.watch.reader import read_json
 
@@ -29,6 +31,17 @@ VIDEO_BYTES = 1_500_000  # a larger video is named, not embedded
 LOG_LINES = 20
 DASH, MINUS = "\N{EN DASH}", "\N{MINUS SIGN}"
 e = html.escape
+WORK = {
+    "examination": "opening and examining the environment",
+    "steps": "the environments' steps in training",
+    "acting": "choosing actions",
+    "updates": "updates",
+    "validation": "validation episodes",
+    "waiting": "starting, stopping and waiting",
+}
+
+if TYPE_CHECKING:
+    from slipstream.policies.linear_model import LinearModel
 
 
 @dataclass
@@ -190,7 +203,10 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
     if len(runs) == 1 and (tree := draw_family_tree(first.directory)):
         add("population", "Population", render_part("family", tree))
     if len(runs) == 1:
+        add_chart_section("core-seconds", "Where the time went", [], _render_work(first.summary))
         add_chart_section("weights", "Linear weights", [], _render_linear_weights(first))
+        if (model := first.read_linear_model()) is not None:
+            add_chart_section("regulator", "Linear model", [make_step_chart(model)], _render_model_tables(model))
         add_chart_section("episode", "One episode", charts.plot_episode(first))
     add_chart_section("environment", "Means of the environment's info", make_line_charts(said_in_info))
     add_chart_section("evaluation", "Evaluation", [charts.make_evaluation_chart(by_group)], _render_evaluation(runs))
@@ -265,6 +281,25 @@ def _list_trials(state: Json) -> str:
     if not rows:
         return ""
     return render_part("tried", render_table(["trial", "steps", "time", "last validation return"], rows, "Trials"))
+
+
+def _render_model_tables(model: LinearModel) -> str:
+    parts = []
+    for text, head, rows in list_model_tables(model):
+        cells = [[name, *map(format_number, values)] for name, values in rows]
+        parts.append(f"<p>{e(text)}</p>{render_table(head, cells, head[0])}")
+    return render_part("model", "".join(parts))
+
+
+def _render_work(summary: Json) -> str:
+    """Tabulate where the core-seconds of a time budget went before its verdict."""
+    work = summary.get("work_seconds", {}) if "attempts" in summary else {}
+    total = sum(work.values())
+    rows = [
+        [WORK.get(kind, kind), format_number(seconds), format_percent(seconds / total)]
+        for kind, seconds in work.items()
+    ]
+    return render_part("work", render_table(["work", "core-seconds", "share"], rows, "Core-seconds")) if rows else ""
 
 
 def _render_linear_weights(left: RunFiles) -> str:

@@ -23,6 +23,7 @@ from slipstream.system.desktop import join_command
 from slipstream.watch.reader import Metrics, read_json
 
 if TYPE_CHECKING:
+    from slipstream.policies.linear_model import LinearModel
     from slipstream.policies.linear_weights import LinearWeights
 
 LOG_END = 2**18  # bytes of the log that are read
@@ -71,6 +72,17 @@ class RunFiles:
             return linear_weights.list_linear_weights(loading.load(self.directory))
         except ConfigError:  # there is no checkpoint yet
             return []
+
+    def read_linear_model(self) -> LinearModel | None:
+        """Read the model of a run of lqr, unless loading it would run a custom torso."""
+        if self.options.get("algorithm") != "lqr" or not str(self.options.get("net.torso", "auto")).isalnum():
+            return None
+        from slipstream.policies.linear_model import linear_model
+
+        try:
+            return linear_model(self.directory)
+        except ConfigError:  # no design has won yet
+            return None
 
     def format_option(self, name: str) -> str:
         """An option as text, empty where unknown."""

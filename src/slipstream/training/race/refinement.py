@@ -12,7 +12,7 @@ from dataclasses import replace
 from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.config.plan import Plan
-from slipstream.config.portfolio import POLICY_GRADIENT, SEARCH, TABLES, classify_learner
+from slipstream.config.portfolio import MODEL_BASED, POLICY_GRADIENT, SEARCH, TABLES, classify_learner
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.training.race import schedule, standings
@@ -20,7 +20,7 @@ from slipstream.training.race.ledger import Bracket, TrialRecord
 from slipstream.training.race.state import BudgetState
 
 ALGORITHM = "cmaes"
-REFINED_LEARNERS = (POLICY_GRADIENT.name, TABLES.name)
+REFINED_LEARNERS = (POLICY_GRADIENT.name, TABLES.name, MODEL_BASED.name)
 MIN_EPISODES = 500  # of one refinement, which are about 20 generations with their tests
 
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from slipstream.config import long_runs
 from slipstream.config.files import load_config
-from slipstream.config.portfolio import POLICY_GRADIENT, SEARCH
+from slipstream.config.portfolio import MODEL_BASED, POLICY_GRADIENT, SEARCH
 from slipstream.config.run import Run
 from slipstream.config.time_limits import estimate_speed
 from slipstream.store import checkpoint
@@ -27,6 +27,7 @@ from slipstream.watch.digits import format_figure
 LONG_RUN_SPEED_UP = 2  # of the options of a long run, which has fewer epochs
 LONG_RUN_PREFERENCE = 2  # of a variant, beside a default that has a shorter run's options; and again with groups
 SEARCH_ALLOWANCE = 3  # times the estimated steps; a search has no schedule, so the deadline may end it
+SEARCHES = (SEARCH.name, MODEL_BASED.name)
 SAFETY = 0.97  # of the steps that the time allows, so that a schedule ends before the deadline
 MIN_MEASURED_SECONDS, MEASURED_FRACTION = 2.0, 0.1  # of a time slice, before its speed corrects its schedules
 MAX_MISS = 0.15  # of its steps, by which a schedule may miss the deadline
@@ -164,7 +165,7 @@ class Trainer:
         place = state.locate(trial.number)
         stored = checkpoint.list_checkpoints(place)
         steps = self._find_first_step(trial)
-        allowance = SEARCH_ALLOWANCE if state.ledger.is_race and trial.learner == SEARCH.name else 1
+        allowance = SEARCH_ALLOWANCE if state.ledger.is_race and trial.learner in SEARCHES else 1
         total = steps + allowance * self.estimate_steps(trial, slices)
         if state.has_fixed_steps:  # one step more, if it was killed before its validation
             total = max(state.plan.run.total_steps, steps + bool(stored))

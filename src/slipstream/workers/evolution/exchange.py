@@ -92,7 +92,9 @@ class ResultRing:
         message[1 : 1 + len(fields) * RESULT_FIELDS] = np.ravel(fields)
         message[0] = len(fields)
         if episodes[-1].moments is not None:
-            message[self.moments] = episodes[-1].moments.ravel()
+            numbers = episodes[-1].moments.ravel()
+            message[self.moments][: len(numbers)] = numbers
+            message[self.moments][len(numbers) :] = np.nan
             message[0] = -len(fields)
         self.tally.publish(self.tally.next)
 

@@ -10,12 +10,11 @@ from zlib import crc32
 import numpy as np
 
 from slipstream.assembly.environment import get_description
-from slipstream.assembly.search import BoardShape, lay_out_blocks
+from slipstream.assembly.search import BoardShape, make_director
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.values import Json
 from slipstream.evolution import state
-from slipstream.evolution.batches import Purpose, Results
-from slipstream.evolution.director import Director, News
+from slipstream.evolution.batches import News, Purpose, Results
 from slipstream.rollout import Array, Saved
 from slipstream.store import episode_ring
 from slipstream.store.contribution import Contribution
@@ -26,6 +25,7 @@ from slipstream.workers.evolution.dispatcher import Dispatcher
 from slipstream.workers.evolution.exchange import JobBoard, ResultRing
 from slipstream.workers.lifecycle import pause
 
+BESIDE = (Purpose.TEST, Purpose.EXCITATION_AHEAD)  # the main batch
 IDLE_SECONDS = 0.01  # after which a worker gets an audit; the gap between two generations is usually shorter
 
 
@@ -42,10 +42,10 @@ class SearchLearner:
         run = context.run
         self.context = context
         self.store = store
-        blocks = lay_out_blocks(run, get_description(run, context.objects))
-        self.director = Director(run, blocks, store.current.weights[-blocks.size :])
+        env = get_description(run, context.objects)
+        self.director = make_director(run, env, store.current.weights)
         state.restore_state(self.director, store.current.optimizer[state.NAME])
-        self.shape = BoardShape.from_run(run, blocks)
+        self.shape = BoardShape.from_run(run, env)
         self.dispatcher = Dispatcher(self.shape, store.tick)
         self.rings = [ResultRing(store, self.shape, worker) for worker in range(run.worker_count)]
         self.busy_at = np.full(run.worker_count, perf_counter())
@@ -68,7 +68,7 @@ class SearchLearner:
         for worker, ring in enumerate(self.rings):
             for episode in ring.receive():
                 has_arrived = True
-                if episode.is_cut:
+                if episode.is_cut and episode.length >= self.context.run.algo.episode_steps:
                     self._warn_of_cuts()
                 results = self.dispatcher.accept(episode, worker)
                 if results is not None and self.store.current.steps < self.context.run.total_steps:
@@ -84,7 +84,7 @@ class SearchLearner:
 
     def _open_batches(self) -> None:
         for batch in self.director.list_batches():
-            self.dispatcher.open_batch(batch, self.shape.main_policies * (batch.purpose == Purpose.TEST))
+            self.dispatcher.open_batch(batch, self.shape.main_policies * (batch.purpose in BESIDE))
 
     def _measure_speeds(self) -> Array:
         """Return each worker's steps per second: 0 if it is absent, and the highest of any if it has made none."""
@@ -107,8 +107,9 @@ class SearchLearner:
                 self.busy_at[worker] = now
             elif now > self.busy_at[worker] + IDLE_SECONDS:
                 number = (self.store.tick + 1) * self.shape.workers + worker
-                dispatcher.give_audit(self.director.make_audit(number, max(1, self.context.run.copies // 8)), worker)
-                has_changed = True
+                if audit := self.director.make_audit(number, max(1, self.context.run.copies // 8)):
+                    dispatcher.give_audit(audit, worker)
+                    has_changed = True
         return has_changed
 
     def _wake_workers(self) -> None:

@@ -7,13 +7,15 @@ import numpy as np
 from slipstream.assembly.environment import make_environment, seed_worker
 from slipstream.assembly.network import make_small_network
 from slipstream.assembly.normalization import make_normalizer
-from slipstream.assembly.search import require_copies
+from slipstream.assembly.search import count_own_weights, require_copies
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.core.seeded_episodes import SeededEpisodes
+from slipstream.envs.description import describe
 from slipstream.envs.random_actions import sample_random_actions
 from slipstream.evolution.batches import PURPOSES, BatchEpisode, Purpose
 from slipstream.evolution.measurement import Measurement
+from slipstream.identification.recording import Recording
 from slipstream.nets.distributions import compute_mode
 from slipstream.nets.small.batched import Views
 from slipstream.rollout import Array
@@ -40,7 +42,9 @@ class PopulationPlayer:
 
         self.jobs: list[EpisodeJob] = []
         self.measurements: list[Measurement | None] = []
-        self.weights = np.zeros((run.copies, self.network.blocks.size), np.float32)
+        self.noise = run.algo.noise if run.traits.design_feedback else 0.0  # only an identification records episodes
+        self.recordings: list[Recording] = []
+        self.weights = np.zeros((run.copies, count_own_weights(run, describe(self.env))), np.float32)
         self.views: dict[int, Views] = {}  # by the number of open episodes
         self.state = np.zeros((run.copies, self.network.state_size), np.float32)
         self.totals = np.zeros(run.copies)
@@ -70,6 +74,10 @@ class PopulationPlayer:
                 measurement.rng = np.random.default_rng([job.seed, 1])  # the environment has the seed's own stream
             self.measured += 1
         self.measurements.append(measurement)
+        if self.noise:
+            is_excited = job.batch % PURPOSES in (Purpose.EXCITATION, Purpose.EXCITATION_AHEAD)
+            obs = self._normalize_observations()[row]
+            self.recordings.append(Recording(obs, self.network.head.outputs, job.seed, self.noise * is_excited))
 
     def step(self) -> list[BatchEpisode]:
         """Step every open episode, and return those that have ended."""
@@ -84,21 +92,53 @@ class PopulationPlayer:
             ages = self.steps - self.first_steps[:count]
             cut = [row for row in np.flatnonzero(ages >= self.limit).tolist() if row not in ended]
             self.next_cut = self.steps + self.limit - ages[ages < self.limit].max(initial=0)
+        if self.noise:
+            cut = self._record_steps(rewards, ended, cut)
         if not (ended or cut):
             return []
         return [self._finish(row, row in cut) for row in sorted(ended + cut, reverse=True)]
 
-    def _choose_actions(self, count: int) -> Array:
-        network = self.network
+    def _record_steps(self, rewards: list[float], ended: list[int], cut: list[int]) -> list[int]:
+        """Add the last step to each recording, and return the rows to cut, with excited episodes at their limits."""
+        obs = self._normalize_observations()
+        first = self.network.inner_state_size
+        actions = self.state[:, first : first + self.network.head.outputs]
+        for row, recording in enumerate(self.recordings):
+            if row not in self.episodes.terminated:
+                recording.add(obs[row], actions[row], rewards[row])
+            if 0 < recording.limit <= self.steps - self.first_steps[row] and row not in ended + cut:
+                cut.append(row)
+        return cut
+
+    def _normalize_observations(self) -> Array:
         obs = self.episodes.obs
         if self.normalizer.obs:
             obs = np.empty_like(obs)
             self.normalizer.observations(self.episodes.obs, obs)
+        return obs
+
+    def _add_feedback(self, raw: Array, obs: Array, inner: Array) -> tuple[Array, Array]:
+        """An identification has other feedback in each row, and adds noise. A refinement has the frozen one."""
+        network = self.network
+        assert network.feedback is not None
+        assert network.feedback_views is not None
+        views = network.feedback.view_weights(self.weights[: len(raw)]) if self.noise else network.feedback_views
+        for row, recording in enumerate(self.recordings):
+            if recording.limit:
+                raw[row] += recording.get_noise()
+        params, state = network.add_feedback(raw, obs, inner, self.state[: len(raw), network.inner_state_size :], views)
+        return compute_mode(network.head, params, None), state
+
+    def _choose_actions(self, count: int) -> Array:
+        network = self.network
+        obs = self._normalize_observations()
         if count not in self.views:
-            self.views[count] = network.view_weights(self.weights[:count])
-        inputs, state = network.compute_inputs(obs, self.state[:count])
+            self.views[count] = network.view_weights(self.weights[:count, -network.blocks.size :])
+        inputs, state = network.compute_inputs(obs, self.state[:count, : network.inner_state_size])
         raw = network.compute_outputs(inputs, self.views[count])
-        if network.base is not None or network.head.choices:
+        if network.feedback is not None:
+            raw, state = self._add_feedback(raw, obs, state)
+        elif network.base is not None or network.head.choices:
             params, state = network.add_base(raw, obs, state)
             raw = compute_mode(network.head, params, self.episodes.mask)
         if network.state_size:
@@ -125,6 +165,10 @@ class PopulationPlayer:
         if (measurement := self.measurements[row]) is not None:
             moments = measurement.get_moments()
             self.measured -= 1
+        if self.noise:
+            moments = np.array(self.recordings[row].rows)
+            self.recordings[row] = self.recordings[-1]
+            del self.recordings[-1]
         length = int(self.steps - self.first_steps[row])
         episode = BatchEpisode(job.batch, job.index, float(self.totals[row]), length, is_cut, moments)
         last = len(self.jobs) - 1

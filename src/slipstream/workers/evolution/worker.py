@@ -9,6 +9,7 @@ from time import perf_counter
 from slipstream.assembly.search import MESSAGE_EPISODES, BoardShape
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.values import Json
+from slipstream.envs.description import describe
 from slipstream.evolution.batches import BatchEpisode
 from slipstream.rollout import Array, Saved
 from slipstream.store.counters import Counter, Phase
@@ -29,7 +30,7 @@ class SearchWorker:
         self.store = store
         slot = store.current  # a base and its statistics are the same in every version
         self.player = PopulationPlayer(context.run, context.objects, context.index, slot.weights, slot.moments)
-        shape = BoardShape.from_run(context.run, self.player.network.blocks)
+        shape = BoardShape.from_run(context.run, describe(self.player.env))
         self.reader = JobReader(store, shape, context.index)
         self.ring = ResultRing(store, shape, context.index)
         self.waiting: deque[EpisodeJob] = deque()

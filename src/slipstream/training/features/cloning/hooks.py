@@ -20,8 +20,8 @@ from slipstream.envs.description import Description, describe
 from slipstream.envs.random_actions import Act
 from slipstream.envs.sampled_steps import Samples
 from slipstream.errors import ConfigError
+from slipstream.evaluation.controlled_play import ask_controller, sample_controlled_steps
 from slipstream.evaluation.players import ConstantPlayer, ControllerPlayer
-from slipstream.examination.controlled_play import ask_controller, sample_controlled_steps
 from slipstream.experience.logs.observation_check import check_observations
 from slipstream.exploration.action_noise import ActionNoise, EpsilonGreedy
 from slipstream.rollout import Array, Environment

@@ -141,7 +141,7 @@ def _choose_noise(
 def _guess_noise(base: BaseFacts, recording: Recording) -> float:
     if not base.action_units:
         return USUAL_PROBABILITY
-    actions = np.reshape(recording.actions, (len(recording.actions), -1))  # type: ignore[arg-type]
+    actions = np.array(recording.actions, np.float64).reshape(len(recording.actions), -1)
     own = float(np.mean(actions.std(0) / np.maximum(base.action_units, 1e-30))) / 2
     return float(f"{np.clip(own, *USUAL_NOISES):.1g}")
 
@@ -151,7 +151,7 @@ def _measure_units(
 ) -> BaseFacts:
     action_units: tuple[float, ...] = ()
     if isinstance(actions, spaces.Box):
-        played = np.reshape(recording.actions, (len(recording.actions), -1)).astype(np.float64)  # type: ignore[arg-type]
+        played = np.array(recording.actions, np.float64).reshape(len(recording.actions), -1)
         action_units = tuple(measure_action_units(actions, played).tolist())
     entries = list_entries(observations)
     table = next(

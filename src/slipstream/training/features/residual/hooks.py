@@ -19,8 +19,8 @@ from slipstream.envs.registry import BatchRequest
 from slipstream.envs.residual.wrapper import Corrected
 from slipstream.envs.sampled_steps import Samples
 from slipstream.errors import ConfigError
+from slipstream.evaluation.controlled_play import ask_controller, sample_controlled_steps
 from slipstream.evaluation.players import ControllerPlayer
-from slipstream.examination.controlled_play import ask_controller, sample_controlled_steps
 from slipstream.policies.corrected import find_base
 from slipstream.rollout import Environment
 from slipstream.training.features.residual import options
@@ -56,7 +56,7 @@ class Hooks(Feature):
         return portfolio if facts is None or facts.base is None else options.list_base_candidates(portfolio, facts)
 
     def get_least_verdict_seconds(self) -> float:
-        return CLOSE_SECONDS
+        return 2 * CLOSE_SECONDS  # its test decides what is delivered
 
     def make_probe_actor(self, objects: UserObjects, env: Environment) -> Act:
         player = ControllerPlayer(find_base(self.run, objects), env, np.random.default_rng(0))

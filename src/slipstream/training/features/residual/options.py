@@ -86,6 +86,8 @@ def choose_residual_options(run: Run, facts: Facts) -> Json:
         span = chosen["residual.span"] = _choose_span(run, noise)
         if not (run.traits.critics or run.is_search):
             chosen["net.log_std"] = round(math.log(min(MAX_RAW_NOISE, noise / span)), 2)
+    if run.has_replay:  # the controller's action is for the original goal
+        chosen["replay.hindsight"] = "none"
     if run.correlated_noise:  # with little noise its bias grows
         chosen["correlated_noise"] = 0.0
     return chosen | {f"algo.{name}": value for name, value in hyper.items() if name in vars(run.algo)}
@@ -107,19 +109,20 @@ def list_base_candidates(portfolio: Json, facts: Facts) -> Json:
     scratch = {"residual.form": "none"}
     if facts.has_dear_steps:
         learner = portfolio["off-policy"]
-        first = {key: portfolio[key] for key in ("default", "off-policy", "no horizon", "LQR") if key in portfolio}
+        leading = ["default", "LQR", "no horizon", "off-policy"]
         own = {
             f"off-policy with {name}": learner | {"any": other},
             "corrected input": {"any": {"residual.form": "input"} | learner["continuous"]},
             "from scratch": learner | {"any": scratch},
         }
     else:
-        first = {key: portfolio[key] for key in ("default", "evolution strategy", "LQR") if key in portfolio}
+        leading = ["default", "LQR", "evolution strategy"]
         own = {
             "corrected input": {"any": {"residual.form": "input", "algorithm": "cmaes"}},
             name: {"any": other},
             "from scratch": {"any": scratch},
         }
+    first = {key: portfolio[key] for key in leading}
     rest = {key: sections for key, sections in portfolio.items() if key not in first and key != "less noise"}
     for sections in rest.values():  # the calibration has chosen the noise
         sections.get("continuous", {}).pop("net.log_std", None)

@@ -10,6 +10,7 @@ from slipstream.assembly.features import Setup
 from slipstream.assembly.tables import locate_network_tables
 from slipstream.config.run import Run
 from slipstream.envs.description import describe
+from slipstream.rollout import Array
 
 SEARCH_LEAD = 0.5  # of following over the other choices, for weights of about 0.2
 VALUE_LEAD = 0.1  # the same for Q-values of normalized rewards
@@ -35,11 +36,11 @@ def start_at_base(run: Run, setup: Setup) -> None:
     biases[np.cumsum([0, *sizes[:-1]])] = lead
 
 
-def _choose_lead(run: Run, choices: np.ndarray) -> np.ndarray | float:
+def _choose_lead(run: Run, choices: Array) -> Array | float:
     """A stochastic policy follows with the probability 1 - noise."""
     if run.is_search:
         return SEARCH_LEAD
     if run.traits.by_value:
         return VALUE_LEAD
     noise = run.residual.noise
-    return np.maximum(MIN_LEAD, np.log(choices) + math.log(max(1 - noise, 1e-9) / noise))
+    return np.asarray(np.maximum(MIN_LEAD, np.log(choices) + math.log(max(1 - noise, 1e-9) / noise)))
