@@ -26,6 +26,7 @@ EXCITED_FRACTION, MAX_EXCITED_STEPS = 0.5, 10_000  # of a round
 AHEAD_FRACTION = 0.25  # of those steps, which are played during the fit
 MIN_RIVALS, MIN_TEST_SEEDS = 2, 2
 MIN_SAMPLES = 30
+PRIOR_EPISODES = 30  # as which the earlier mean length of excited episodes counts
 
 
 @dataclass
@@ -35,7 +36,7 @@ class Round:
     Attributes:
         end: the step at which this round is to end.
         fits: the rounds so far that have fitted models.
-        excited_length, longest: the mean steps of the last excited episodes, and the most of any other.
+        excited_length, longest: the mean steps of recent excited episodes, and the most of any other.
         leader, settings: the weights and the `Settings` of the last race's winner, which excites the plant.
     """
 
@@ -99,7 +100,8 @@ class Identification:
         if purpose == Purpose.GENERATION:
             self.progress.longest = float(lengths.max())
             return self._complete_stage(results, episodes)
-        self.progress.excited_length = float(lengths.mean())
+        share = lengths.size / (lengths.size + PRIOR_EPISODES)
+        self.progress.excited_length += share * (float(lengths.mean()) - self.progress.excited_length)
         if purpose == Purpose.EXCITATION_AHEAD:
             self.test = None
             return News()
@@ -149,14 +151,15 @@ class Identification:
         return News({"cost_model_error": min(fit.cost_error for fit in self.fits.values())})
 
     def _design_rivals(self, count: int) -> dict[Settings, Array]:
-        """Design by the leader's settings on the new data, and then by random changes of them."""
+        """Design by the leader's settings on the new data, every other time with a longer window, and then at random."""
         rng = self._make_rng(2, self.progress.fits)
         usual = Settings(*self.progress.settings.tolist())
         usual = usual._replace(order=min(usual.order, self.sizes.lags))
         designs: dict[Settings, Array] = {}
         tried = set()
-        for names in [(), *REDRAWN * self.run.algo.rivals]:
-            settings = usual.redraw(names, self.sizes.lags, rng)
+        longer = usual._replace(order=min(max(4, 2 * usual.order), self.sizes.lags), weighting=Weighting.ROBUST)
+        redrawn = [usual.redraw(names, self.sizes.lags, rng) for names in REDRAWN * self.run.algo.rivals]
+        for settings in [usual, *[longer] * (self.progress.fits % 2), *redrawn]:
             if len(designs) == count:
                 break
             if settings not in tried and (design := self._design(settings)):
@@ -202,7 +205,7 @@ class Identification:
         best = 1 + int(ranked[0])
         differences = contest.returns[best] - contest.returns[0]
         settings = Settings(*contest.settings[best - 1].tolist())
-        if differences.mean() > 0 or not self.incumbent.number:
+        if differences.mean() > 0:
             progress.leader = weights[best].copy()
             progress.settings = contest.settings[best - 1]
         else:

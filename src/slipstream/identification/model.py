@@ -19,7 +19,7 @@ PASSES = 3
 CURVED = 0.05  # of a feature's linear residual, which remains when squares explain it
 COST_ORDERS = (1, 4, 8, 16)
 MAX_HIDDEN_STATES, HORIZON = 8, 32
-HIDDEN_STATE_ADVANTAGE = 0.7  # of the error of a cost on one observation, below which one on hidden states replaces it
+HIDDEN_STATE_ADVANTAGE = 0.8  # of the error of a cost on one observation, below which one on hidden states replaces it
 
 
 class Weighting(IntEnum):

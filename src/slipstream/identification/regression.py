@@ -7,6 +7,8 @@ import numpy as np
 from slipstream.rollout import Array
 
 RIDGE = 1e-6
+FREE_HANDICAP = 2
+ADMM_ITERATIONS = 200
 
 
 def regress(x: Array, y: Array, weights: Array, passes: int) -> tuple[Array, Array]:
@@ -24,7 +26,10 @@ def regress(x: Array, y: Array, weights: Array, passes: int) -> tuple[Array, Arr
 
 
 def fit_quadratic(x: Array, target: Array, weights: Array, passes: int) -> tuple[float, Array]:
-    """Fit target = x' C x. Return the mean absolute error as a fraction of a constant's, and C."""
+    """Fit target = x' C x. Return the mean absolute error as a fraction of a constant's, and C.
+
+    C is positive semidefinite unless a free one fits much better, as where a reward is a product of two numbers.
+    """
     variances, axes = np.linalg.eigh((x.T * weights) @ x)
     white = axes[:, variances > 1e-9] / np.sqrt(variances[variances > 1e-9] + 1e-4)
     z = x @ white
@@ -32,8 +37,31 @@ def fit_quadratic(x: Array, target: Array, weights: Array, passes: int) -> tuple
     twice = np.where(first == second, 1, np.sqrt(2))
     terms = z[:, first] * z[:, second] * twice
     weights = weights / np.square(1 + np.square(z).mean(1))  # a large z would decide by its fourth power
-    coefficients = regress(terms, target[:, None], weights, passes)[0][:, 0]
-    error = weights @ np.abs(target - np.maximum(terms @ coefficients, 0))
+    free, moments = regress(terms, target[:, None], weights, passes)
+    fits = _make_convex(free[:, 0], moments, z.shape[1]), free[:, 0]
+    errors = [weights @ np.abs(target - np.maximum(terms @ fit, 0)) for fit in fits]
+    is_free = bool(FREE_HANDICAP * errors[1] < errors[0])
+    coefficients = fits[is_free]
+    error = errors[is_free]
     form = np.zeros((z.shape[1], z.shape[1]))
     form[first, second] = form[second, first] = coefficients / twice
     return float(error / (weights @ np.abs(target - np.median(target)) + 1e-300)), white @ form @ white.T
+
+
+def _make_convex(coefficients: Array, moments: Array, size: int) -> Array:
+    """Return the positive semidefinite form that is nearest in the regression's own metric, by ADMM."""
+    first, second = np.triu_indices(size)
+    twice = np.where(first == second, 1, np.sqrt(2))
+    penalty = 0.1 * np.trace(moments) / len(moments)
+    solver = np.linalg.inv(moments + penalty * np.eye(len(moments)))
+    pull = moments @ coefficients
+    projected = coefficients
+    dual = np.zeros_like(coefficients)
+    form = np.zeros((size, size))
+    for _ in range(ADMM_ITERATIONS):
+        fitted = solver @ (pull + penalty * (projected - dual))
+        form[second, first] = (fitted + dual) / twice
+        values, axes = np.linalg.eigh(form)
+        projected = (axes * np.maximum(values, 0) @ axes.T)[first, second] * twice
+        dual += fitted - projected
+    return projected
