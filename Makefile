@@ -10,7 +10,7 @@ TEST_EXTRAS := pettingzoo minigrid
 EXTRAS := export box2d atari mujoco openspiel pettingzoo minari minigrid federated sumo robotics mlflow wandb
 ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' TORCH='$(TORCH)' sh .ci/environment.sh
 
-.PHONY: demo test test-all guarantees test-first-tier test-quick kernels test-lowest test-jax test-windows evidence docs lint extras browser bench clean new-environment
+.PHONY: demo test test-all guarantees test-first-tier test-quick kernels test-lowest test-jax test-windows published evidence docs lint extras browser bench clean new-environment
 
 new-environment:
 	@$(ENVIRONMENT) create
@@ -123,6 +123,15 @@ test-jax: $(VENV)/.core
 	  -e '.[jax,video]' pytest pytest-timeout hypothesis lbforaging rware highway-env gym shimmy
 	$(JAX)/bin/python -m pytest tests/envs/test_jax_envs.py tests/envs/test_tuple_agents.py tests/envs/test_foreign_conventions.py
 
+# The environment of benchmarks/learning/published, whose packages pin other versions than the tests need.
+PUBLISHED := .venv-published
+PUBLISHED_INSTALL := UV_FIND_LINKS="$${UV_FIND_LINKS-$$PIP_FIND_LINKS}" $(BIN)/uv pip install -q --python $(PUBLISHED)/bin/python
+published: $(VENV)/.core
+	test -x $(PUBLISHED)/bin/python || $(PYTHON) -m venv $(PUBLISHED)
+	VENV='$(PUBLISHED)' TORCH='$(TORCH)' sh .ci/environment.sh torch
+	$(PUBLISHED_INSTALL) -e '.[bench,mujoco]' jax flax chex scipy pandas matplotlib h5py seaborn pygame tqdm
+	$(PUBLISHED_INSTALL) --no-deps -r benchmarks/learning/published/requirements.txt
+
 test-windows: $(VENV)/.core  # under Wine
 	sh .ci/wine.sh
 
@@ -131,4 +140,4 @@ bench: $(VENV)/.all
 	$(BIN)/python -m benchmarks.versus.cartpole
 
 clean:
-	rm -rf $(VENV) $(LOWEST) $(JAX) .venv-windows build *.egg-info src/*.egg-info
+	rm -rf $(VENV) $(LOWEST) $(JAX) $(PUBLISHED) .venv-windows build *.egg-info src/*.egg-info

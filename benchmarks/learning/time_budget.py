@@ -62,18 +62,21 @@ class Measurements:
         return [self.known[key] for key in keys.values()]
 
 
-def spend_budget(env: Any, seed: int, seconds: float, rate: Callable[[ss.Policy], float]) -> dict[str, Any]:
+def spend_budget(
+    env: Any, seed: int, seconds: float, rate: Callable[[ss.Policy], float], **options: Any
+) -> dict[str, Any]:
     """Train within a time budget, and rate the policy. A refusal or a failure has the value NaN."""
     with tempfile.TemporaryDirectory() as place:
         begun = time.perf_counter()
         try:
-            run = ss.train(env, time_budget=seconds, seed=seed, run=f"{place}/run", show="none")
+            run = ss.train(env, time_budget=seconds, seed=seed, run=f"{place}/run", show="none", **options)
         except ss.SlipstreamError as error:
             return {"seconds": 0.0, "value": math.nan, "winner": f"failed: {error}".splitlines()[0], "praised": False}
+        winner = next(a["name"] for a in run.summary["attempts"] if a["number"] == run.summary["best_attempt"])
         return {
             "seconds": time.perf_counter() - begun,
             "value": rate(ss.load(run)),
-            "winner": next(a["name"] for a in run.summary["attempts"] if a["number"] == run.summary["best_attempt"]),
+            "winner": "the controller" if run.verdict.delivers_base else winner,
             "praised": {other.outcome for other in run.verdict.comparisons} == {"better"},
             "verdict": str(run.verdict),
             "attempts": {a["name"]: [a["steps"], a["failure"] or a["history"]] for a in run.summary["attempts"]},

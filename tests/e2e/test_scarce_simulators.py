@@ -143,7 +143,7 @@ def test_nothing_opens_more_than_max_envs(options: dict[str, Any], tmp_path: Pat
 @pytest.mark.trains
 def test_a_copy_that_cannot_be_opened_names_the_option(tmp_path: Path) -> None:
     with pytest.raises(ss.RunFailed, match=r"no licence is free.*max_envs"):
-        ss.train(Licensed, env_kwargs={"folder": str(tmp_path)}, workers=1, run=tmp_path / "run", **CHEAP)
+        ss.train(Licensed, env_kwargs={"folder": str(tmp_path)}, workers=1, copies=64, run=tmp_path / "run", **CHEAP)
 
 
 class Clocked(Tank):

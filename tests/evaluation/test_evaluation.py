@@ -58,7 +58,8 @@ def test_a_controller_acts_in_the_environment_s_own_spaces(env: type, controller
         (Match, lambda obs: 1 // 0, "raised ZeroDivisionError"),
         (Match, lambda obs: 0.5, "returned 0.5"),
         (Match, lambda obs: None, "returned None"),
-        (Valve, lambda obs: 101, "returned 101"),
+        (Valve, lambda obs: [1, 2], r"returned \[1, 2\]"),
+        (Valve, lambda obs: float("nan"), "returned nan"),
         (Masked, lambda obs: 0, "mask forbids"),
     ],
 )

@@ -268,7 +268,7 @@ def test_what_does_not_suit_it_is_refused(env: Any, options: dict[str, Any], sai
 
 
 def test_a_slow_worker_gets_only_tests_and_a_dead_ones_episodes_are_played_again() -> None:
-    dispatcher = Dispatcher(BoardShape(workers=3, jobs=2, main_policies=4, weights=16, inputs=1), tick=0)
+    dispatcher = Dispatcher(BoardShape(workers=3, jobs=2, main_policies=4, weights=16, inputs=1, rows=0), tick=0)
     generation = EpisodeBatch(Purpose.GENERATION, 1, np.zeros((4, 16)), np.array([7]))
     test = EpisodeBatch(Purpose.TEST, 2, np.zeros((2, 16)), np.array([8]))
     dispatcher.open_batch(test, 4)

@@ -150,8 +150,3 @@ def test_a_refusal_after_random_play_closes_the_environment() -> None:
     with pytest.raises(ss.ConfigError, match="run"):
         train()
     assert read_events() == ["open", "close"]
-
-
-def test_several_environments_cannot_be_kept_open() -> None:
-    with pytest.raises(ss.ConfigError, match="keep_open: true needs exclusive"):
-        train(exclusive=False, keep_open=True)

@@ -138,6 +138,7 @@ WINNERS = {  # what else a time budget can deliver, and a network of the user's
     "cmaes with ordered actions": Kind(actions=CHOICE, options=SEARCH | {"net.ordered": True}),
     "cmaes on a table": Kind(TABLE, ROW_VALVES, SEARCH | {"net.torso": "table"}),
     "refinement": Kind(options=SEARCH, parent={}),
+    "refinement of lqr": Kind(options=SEARCH, parent={"algorithm": "lqr"}),
     "refinement of a table": Kind(TABLE, ROW_VALVES, SEARCH, parent={"net.torso": "table"}),
     "refinement of an LSTM": Kind(options=SEARCH, parent={"net.core": "lstm"}),
 }

@@ -28,7 +28,7 @@ from slipstream.tools.report.race import make_race_chart
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.race import budget, race, refinement, schedule, standings, state
 from slipstream.training.race.ledger import Ledger, TrialRecord, read_ledger
-from slipstream.training.race.pilot import SLOWNESS, START_SECONDS
+from slipstream.training.race.validation_set import SLOWNESS, START_SECONDS
 
 TWO = {"default": {}, "other": {"algo.gamma": 0.9}}
 RACES_ON_ANY_CPU = (
@@ -218,7 +218,7 @@ class Weather(gym.Env):
 def two_candidates(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget, "list_candidates", lambda *_: TWO)
     monkeypatch.setattr(budget, "PILOT_FRACTION", 0.0)
-    monkeypatch.setattr("slipstream.training.race.pilot.BRACKET_FRACTION", 0.0)
+    monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
     monkeypatch.setattr(budget.TimeBudget, "_allot_verdict_seconds", lambda _: 0.5)
 
 

@@ -7,7 +7,6 @@ import os
 import shlex
 import signal
 import time
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -18,16 +17,13 @@ import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.config.files import load_config
 from slipstream.config.portfolio import load_portfolio
-from slipstream.config.run import UserObjects
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
 from slipstream.evaluation import rounds
-from slipstream.training.race import budget, schedule
+from slipstream.training.race import budget, reserve, schedule
 from slipstream.training.race import referee as best_checkpoint
 from slipstream.training.race.delivery import deliver
-from slipstream.training.race.pilot import fly_pilot
 from slipstream.training.race.trainer import Trainer
 from slipstream.training.trials.runner import TrialRunner
-from slipstream.training.trials.trial import Trial
 
 
 @pytest.mark.parametrize(("text", "seconds"), [(90, 90), ("90", 90), ("10m", 600), ("1h 30min", 5400), ("1.5 H", 5400)])
@@ -164,7 +160,7 @@ def test_a_budget_whose_policy_cannot_be_delivered_returns_its_trial(
 @pytest.mark.quiet
 def test_a_budget_that_is_late_still_has_a_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def start_slowly(*arguments: object, run_jobs=rounds.run_jobs) -> object:
-        time.sleep(1.5 * budget.MIN_VERDICT_SECONDS)
+        time.sleep(1.5 * reserve.MIN_SECONDS)
         return run_jobs(*arguments)
 
     def train_for_too_long(self: budget.TimeBudget, make_trials=budget.TimeBudget._make_trials) -> None:
@@ -182,18 +178,8 @@ def test_an_error_in_one_trial_stops_the_others() -> None:
         runner.map(lambda divisor: 1 / divisor and runner.stopping.wait(), [1, 0])
 
 
-@pytest.mark.trains
-def test_a_slow_start_is_not_taken_for_a_slow_environment() -> None:
-    def start_too_late(trial: Trial) -> ss.Result:
-        result = ss.train(Match, total_steps=10, run=trial.directory, show="none", backend="thread")
-        return replace(result, steps=0, seconds=9.0)
-
-    pilot = fly_pilot(start_too_late, ss.Run(), UserObjects(), 1.0, time.monotonic(), step_seconds=5e-4)
-    assert pilot.speed == pytest.approx(500)
-
-
 @pytest.mark.slow
-def test_an_trial_that_is_continued_reports_its_whole_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_trial_that_is_continued_reports_its_whole_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Trainer, "estimate_steps", lambda *_: 20_000)
     run = ss.train(Match, time_budget=15, verdict=False, run=tmp_path, show="none")
     assert run.steps > 25_000

@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import math
 import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +27,14 @@ SETS = {"development": scoring.DEVELOPMENT, "test": scoring.TEST}
 def measure_budget(name: str, seed: int, seconds: float) -> dict[str, Any]:
     """Measure the return after a time budget with no other option."""
     return spend_budget(scoring.TASKS[name], seed, seconds, lambda policy: scoring.play_policy(name, policy).mean())
+
+
+def measure_correction(name: str, seed: int, seconds: float) -> dict[str, Any]:
+    """Measure the same with the naive rule as `base`."""
+    base = partial(scoring.NaiveRule, name)
+    return spend_budget(
+        scoring.TASKS[name], seed, seconds, lambda policy: scoring.play_policy(name, policy).mean(), base=base
+    )
 
 
 def measure_peer(name: str, seed: int, seconds: float) -> dict[str, Any]:
@@ -50,14 +59,15 @@ def format_score(score: float) -> str:
 
 
 def print_table(
-    names: list[str], seeds: list[int], seconds: float, measurements: Measurements, peer: bool
+    names: list[str], seeds: list[int], seconds: float, measurements: Measurements, peer: bool, base: bool = False
 ) -> list[np.ndarray]:
     """Print each seed's score, the median over the tasks, and the number of tasks above the naive rule.
 
     Returns each side's median score of each task.
     """
     naive, reference = np.array(measurements.map(scoring.measure_rules, names, jobs=2)).T
-    runs = {"Slipstream": [measurements.map(measure_budget, names, seed, seconds) for seed in seeds]}
+    measure = measure_correction if base else measure_budget
+    runs = {"Slipstream": [measurements.map(measure, names, seed, seconds) for seed in seeds]}
     if peer:
         runs["SB3"] = [measurements.map(measure_peer, names, seed, seconds, jobs=2) for seed in seeds]
     sides = []
@@ -91,12 +101,13 @@ def main() -> None:
     parser.add_argument("--only", nargs="+", choices=list(scoring.TASKS), default=list(scoring.TASKS), metavar="NAME")
     parser.add_argument("--keep", type=Path, metavar="FILE", help="JSON of measurements that are not to be repeated")
     parser.add_argument("--no-peer", action="store_true", help="leave out Stable-Baselines3")
+    parser.add_argument("--base", action="store_true", help="give Slipstream the naive rule as its base")
     arguments = parser.parse_args()
     print(about()["machine"])
     measurements = Measurements(arguments.keep)
     for tasks in arguments.sets:
         if names := [name for name in SETS[tasks] if name in arguments.only]:
-            print_table(names, arguments.seeds, arguments.seconds, measurements, not arguments.no_peer)
+            print_table(names, arguments.seeds, arguments.seconds, measurements, not arguments.no_peer, arguments.base)
 
 
 if __name__ == "__main__":

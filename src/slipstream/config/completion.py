@@ -11,6 +11,8 @@ from slipstream.config.machine import count_usable_cores, detect_native_bfloat16
 from slipstream.config.registry import make_name_absolute, make_spec_absolute
 from slipstream.config.run import Run
 
+USUAL_LAGS = 8
+
 
 def complete_run(run: Run) -> Run:
     """Return the run with absolute file names, and with its workers, device, precision and learners decided.
@@ -32,6 +34,8 @@ def complete_run(run: Run) -> Run:
     if run.device == "auto":  # a plan or a stored run, which know the network's size, has decided it before
         run = replace(run, device=find_gpu())
     run = _decide_precision(run)
+    if run.traits.design_feedback is not None and not run.net.lags:  # no examination has derived it
+        run = replace(run, net=replace(run.net, lags=USUAL_LAGS))
     if run.split.schedule and vars(run.algo).get("decoupled", False) is None:
         run = replace(run, algo=replace(run.algo, decoupled=False))
     if run.population > 1 or run.device != "cpu":

@@ -93,8 +93,6 @@ def check_search(run: Run, changed: dict[str, object]) -> None:
             raise ConfigError(f"{name}: {value} {lacks}, whose policy has only net.units")
         if name == "net.torso" and value not in ("mlp", "table") and not run.net.base:
             raise ConfigError(f"{name}: {value} {lacks}, whose policy has only net.units")
-    if run.traits.design_feedback is not None and not run.net.lags:
-        raise ConfigError(f"net.lags: 0 leaves {run.algorithm!r} no feedback; the minimum is 1")
     if run.traits.design_feedback is not None and (run.net.averages or (run.net.has_tables and not run.net.base)):
         raise ConfigError(f"net: {run.algorithm!r} has feedback on a window (net.lags), and no averages or tables")
     if run.env == EXTERNAL:

@@ -338,7 +338,8 @@ def _judge_training_episodes(finished: FinishedRun, reason: str) -> Verdict:
             verdict = replace(_summarize_estimate(clone), delivers_clone=True, sampled_mean=verdict.mean)
     others: dict[str, list[float]] = {name: [] for name in finished.rules}
     if finished.clone is None:
-        others |= {players.RANDOM_PLAY: list(finished.random_returns), "constant actions": []}
+        is_cut = finished.run.divergence_limit  # in training, and not in random play
+        others |= {players.RANDOM_PLAY: [] if is_cut else list(finished.random_returns), "constant actions": []}
     else:
         others[finished.init_name if cloning else "the clone"] = cloning.get("controller", [])
     comparisons = [

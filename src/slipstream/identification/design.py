@@ -18,6 +18,11 @@ STAYS = (0.0, 0.01, 0.3, 10.0)
 REDRAWN = (("order", "weighting"), ("effort", "stay"), ("order",), ("effort",))
 
 
+def list_orders(lags: int) -> list[int]:
+    """List the orders that a policy with so many lags can hold."""
+    return sorted({min(order, lags) for order in ORDERS})
+
+
 class Settings(NamedTuple):
     """The choices of one design.
 
@@ -34,8 +39,7 @@ class Settings(NamedTuple):
 
     def redraw(self, names: tuple[str, ...], lags: int, rng: np.random.Generator) -> Settings:
         """Return them with random values for some."""
-        orders = sorted({min(order, lags) for order in ORDERS})
-        choices = {"order": orders, "weighting": list(Weighting), "effort": EFFORTS, "stay": STAYS}
+        choices = {"order": list_orders(lags), "weighting": list(Weighting), "effort": EFFORTS, "stay": STAYS}
         return self._replace(**{name: float(rng.choice(choices[name])) for name in names})  # type: ignore[call-overload]
 
 

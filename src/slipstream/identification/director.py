@@ -6,6 +6,7 @@ Each round is half as long as all before it. While the learner fits, the workers
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -15,7 +16,7 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.evolution.batches import EpisodeBatch, News, Purpose, Results
 from slipstream.evolution.incumbent import MAX_SEEDS, Incumbent
 from slipstream.identification.data import PlantData, count_kept_rows
-from slipstream.identification.design import REDRAWN, Settings, design_policy, write_policy
+from slipstream.identification.design import REDRAWN, Settings, design_policy, list_orders, write_policy
 from slipstream.identification.model import Fit, Model, Weighting
 from slipstream.identification.recording import MEAN_LENGTH, trim_rows
 from slipstream.nets.small.feedback import Feedback
@@ -151,15 +152,15 @@ class Identification:
         return News({"cost_model_error": min(fit.cost_error for fit in self.fits.values())})
 
     def _design_rivals(self, count: int) -> dict[Settings, Array]:
-        """Design by the leader's settings on the new data, every other time with a longer window, and then at random."""
+        """Design by the leader's settings, every other time with a longer window, and then at random."""
         rng = self._make_rng(2, self.progress.fits)
         usual = Settings(*self.progress.settings.tolist())
         usual = usual._replace(order=min(usual.order, self.sizes.lags))
         designs: dict[Settings, Array] = {}
         tried = set()
-        longer = usual._replace(order=min(max(4, 2 * usual.order), self.sizes.lags), weighting=Weighting.ROBUST)
+        longer = [self._lengthen_window(usual)] if self.progress.fits % 2 else []
         redrawn = [usual.redraw(names, self.sizes.lags, rng) for names in REDRAWN * self.run.algo.rivals]
-        for settings in [usual, *[longer] * (self.progress.fits % 2), *redrawn]:
+        for settings in [usual, *longer, *redrawn]:
             if len(designs) == count:
                 break
             if settings not in tried and (design := self._design(settings)):
@@ -168,12 +169,22 @@ class Identification:
             tried.add(settings)
         return designs
 
+    def _lengthen_window(self, settings: Settings) -> Settings:
+        """Double the window. A dead time shows in the data only once the window covers it, so that may need more."""
+        order = min(max(4, 2 * int(settings.order)), self.sizes.lags)
+        with suppress(np.linalg.LinAlgError):
+            order = max(order, self._fit(Weighting.ROBUST).estimate_order(list_orders(self.sizes.lags)))
+        return settings._replace(order=order, weighting=Weighting.ROBUST)
+
+    def _fit(self, weighting: Weighting) -> Fit:
+        if weighting not in self.fits:
+            rng = self._make_rng(3, self.progress.fits, int(weighting))
+            self.fits[weighting] = Fit(self.fitted, self.sizes, weighting, rng)
+        return self.fits[weighting]
+
     def _design(self, settings: Settings) -> tuple[Model, Array] | None:
         try:
-            if settings.weighting not in self.fits:
-                rng = self._make_rng(3, self.progress.fits, int(settings.weighting))
-                self.fits[settings.weighting] = Fit(self.fitted, self.sizes, Weighting(int(settings.weighting)), rng)
-            fit = self.fits[settings.weighting]
+            fit = self._fit(Weighting(int(settings.weighting)))
             if not fit.allows(int(settings.order)):
                 return None
             return design_policy(self.run, fit.make_model(int(settings.order)), settings)

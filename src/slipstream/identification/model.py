@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import IntEnum
 
 import numpy as np
 
 from slipstream.identification.data import PlantData
-from slipstream.identification.regression import fit_quadratic, regress
+from slipstream.identification.regression import RIDGE, fit_quadratic, regress
 from slipstream.nets.small.feedback import Feedback
 from slipstream.rollout import Array
 
@@ -124,6 +125,20 @@ class Fit:
         """Tell whether the data suffice for a window of so many rows."""
         samples = int((self.ages[self.at] >= order).sum())
         return order == 1 or (order <= self.sizes.lags and SAMPLES_PER_WEIGHT * order * self.sizes.row <= samples)
+
+    def estimate_order(self, orders: Iterable[int]) -> int:
+        """Choose the order by the Bayesian information criterion. One long regression contains all shorter ones."""
+        allowed = sorted(filter(self.allows, orders))
+        is_full, following, inputs = self._gather(allowed[-1])
+        rows = np.hstack([inputs, following]) * np.sqrt(self.weights[is_full] / self.weights[is_full].sum())[:, None]
+        factor = np.linalg.cholesky(rows.T @ rows + RIDGE * np.eye(rows.shape[1]))
+        explained = np.square(factor[inputs.shape[1] :])
+
+        def compute_criterion(order: int) -> float:
+            size = 1 + self.sizes.actions + order * self.sizes.row
+            return float(np.log(explained[:, size:].sum(1)).mean() + size * np.log(len(rows)) / len(rows))
+
+        return min(allowed, key=compute_criterion)
 
     def make_model(self, order: int) -> Model:
         """Fit the model with a window of so many rows."""

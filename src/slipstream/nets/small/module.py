@@ -71,7 +71,11 @@ class FeedbackModule(nn.Module):
 
 
 class SmallPolicy(Policy):
-    """The inherited network is the base. Without `net.base` it has no weights."""
+    """The inherited network is the base. Without `net.base` it has no weights.
+
+    Attributes:
+        uses_feedback: cloning turns it off, as the feedback is zero there and its loop over time is slow.
+    """
 
     plain: Tensor
     decays: Tensor
@@ -89,6 +93,7 @@ class SmallPolicy(Policy):
             self.log_std = None
         self.blocks = blocks = Blocks(math.prod(shape), head, net, tables)
         self.feedback = FeedbackModule(Feedback(math.prod(shape), head.outputs, net.lags)) if net.lags else None
+        self.uses_feedback = bool(net.lags)
         self.small: Any = nn.ModuleList(BlockModule(block) for block in blocks.each)
         places = np.concatenate([blocks.others, *(table.outputs.ravel() for table in blocks.tables.with_actions)])
         constants = {"plain": blocks.plain, "decays": blocks.decays, "order": np.argsort(places)}
@@ -101,7 +106,7 @@ class SmallPolicy(Policy):
     @property
     def state_size(self) -> int:
         """See `Policy.state_size`."""
-        return self.inner_state_size + (self.feedback.sizes.state_size if self.feedback else 0)
+        return self.inner_state_size + (self.feedback.sizes.state_size if self.feedback and self.uses_feedback else 0)
 
     @property
     def inner_state_size(self) -> int:
@@ -131,7 +136,7 @@ class SmallPolicy(Policy):
         if self.net.base:
             (params, value), of_base = super().forward(obs, inner, starts, carry)
             after = after if self.core is None else of_base
-        if self.feedback is not None:
+        if self.feedback is not None and self.uses_feedback:
             own_state = state[:, self.inner_state_size :]
             own, own_state = self.feedback(x, outputs, params[..., : self.head.outputs], own_state, starts)
             outputs = outputs + own

@@ -25,6 +25,7 @@ from slipstream.experience.normalizer import Normalizer
 from slipstream.nets.distributions import compute_mode
 from slipstream.nets.policy import Policy as Network
 from slipstream.nets.policy import flatten, locate_parameters
+from slipstream.nets.small.module import SmallPolicy
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
@@ -50,6 +51,8 @@ class Clone:
         network, normalizer = make_network(run, objects, env).eval(), make_normalizer(run, env)
         assert isinstance(network, Network)
         assert isinstance(normalizer, Normalizer)
+        if isinstance(network, SmallPolicy):
+            network.uses_feedback = False
         self.network, self.normalizer, self.moments = network, normalizer, np.zeros(sum(get_moment_sizes(run, env)))
         self.weights, self.gradient = flatten(network)
         self.rng, self.fitted = np.random.default_rng(derive_seeds(run, Role.CLONING, 0)), False

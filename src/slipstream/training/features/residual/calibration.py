@@ -26,6 +26,7 @@ from slipstream.rollout import Array, Environment
 
 NOISES = (1.0, 0.3, 0.1, 0.03, 0.01)  # a deviation in half ranges, or the probability of a random choice
 TOLERANCE = 0.5  # the return that exploration may cost, in standard deviations of the controller's returns
+MIN_LUCK = 1e-3  # of the mean return
 STEPS, EPISODES, MIN_EPISODES = 3_000, 10, 4  # of the controller, and again of each level of noise
 MAX_SECONDS, TIME_FRACTION = 6.0, 0.03  # the latter of a limit of time
 OWN_FRACTION = 0.4  # of that time, for the controller alone
@@ -122,7 +123,7 @@ def _choose_noise(
     """Return the largest level that costs little beside the luck of an episode; 0 if the time ends first."""
     returns = list_returns(own)
     longest = 2 * max(episode.length for episode in own)
-    if not np.std(returns):  # there is no luck to measure by
+    if np.std(returns) <= MIN_LUCK * abs(np.mean(returns)):  # there is no luck to measure by
         return 0.0
     for player.noise in NOISES:
         loss = 0.0

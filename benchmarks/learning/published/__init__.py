@@ -1,0 +1,1 @@
+"""Seven simulators that others have published, each with its authors' controller."""

@@ -1,0 +1,123 @@
+"""Where steps are dear, a budget says what it buys, shares its steps, and follows the clock."""
+
+from __future__ import annotations
+
+import json
+import time
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from linear_plants import Runaway
+from plants import Match, name_sign
+
+import slipstream as ss
+from slipstream.cli import main as cli
+from slipstream.config.facts import Facts
+from slipstream.config.portfolio import list_candidates
+from slipstream.examination.planning import make_plan, make_request
+from slipstream.tools.report.write import report
+from slipstream.training.race import budget
+from slipstream.training.race.reach import describe_reach
+from slipstream.training.race.speed_meter import SpeedMeter
+from slipstream.training.race.trainer import Trainer
+
+DEAR = Facts("categorical", features=2, step_seconds=3e-3, length=1_000)
+
+
+class Laborious(Match):
+    """Computes for 0.3 ms in each step."""
+
+    def step(self, action: Any) -> Any:
+        end = time.process_time() + 3e-4
+        while time.process_time() < end:
+            pass
+        return super().step(action)
+
+
+def plan_budget(facts: Facts, **options: Any) -> Any:
+    request, objects = make_request(partial(Match), None, {"time_budget": 60} | options)
+    plan = make_plan(request, objects, examine=lambda *_: facts)
+    return replace(plan, machine=replace(plan.machine, cores=2))
+
+
+@pytest.mark.heavy
+def test_the_start_says_what_the_time_buys() -> None:
+    line = describe_reach(plan_budget(DEAR, workers=2), 60)
+    assert line.startswith("a step takes 3 ms, so this budget allows at most about ")
+    assert line.endswith(
+        "episodes of 3 s; that is too few to learn from scratch, so give 5 minutes, or your controller"
+    )
+    assert "too few" not in describe_reach(plan_budget(DEAR, workers=2), 1_200)
+    assert describe_reach(plan_budget(replace(DEAR, step_seconds=1e-5), workers=2), 60) == ""
+
+
+@pytest.mark.heavy
+def test_learners_that_need_few_steps_come_first() -> None:
+    names = list(list_candidates(plan_budget(DEAR), "categorical"))
+    assert names[:4] == ["default", "no horizon", "off-policy", "short horizon"]
+    assert "no horizon" not in list_candidates(plan_budget(replace(DEAR, step_seconds=1e-5)), "categorical")
+
+
+def test_a_slow_start_is_not_taken_for_a_slow_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    meter = SpeedMeter(ss.Run(), 0)
+    for now, steps in [(0.0, 0), (9.0, 0), (10.0, 100), (11.0, 600), (12.0, 1_100), (14.0, 1_100)]:
+        monkeypatch.setattr(time, "monotonic", lambda now=now: now)
+        meter.note(steps)
+    assert meter.speed == 500
+
+
+@pytest.mark.trains
+def test_an_off_policy_trial_learns_from_the_steps_of_the_others_and_replays(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 0.5)
+    monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
+    candidates = {"default": {}, "other": {"algo.gamma": 0.9}, "off-policy": {"algorithm": "dqn"}}
+    monkeypatch.setattr(budget, "list_candidates", lambda *_: candidates)
+    run = ss.train(Laborious, time_budget="10m", total_steps=1_500, against=name_sign, run=tmp_path, show="none")
+    with np.load(next(tmp_path.glob("attempts/3/shared/*.npz"))) as shared:
+        assert len(shared["reward"]) >= 1_000
+        assert shared["reward"].mean() > 0.5  # the controller's episodes are among them
+    assert not (tmp_path / "attempts/.steps").exists()
+    assert ss.replay(tmp_path / "attempts/3").identical
+    work = run.summary["work_seconds"]
+    assert work["steps"] > 3e-4 * 3 * 1_500
+    assert "Where the time went" in report([tmp_path]).read_text(encoding="utf-8")
+
+
+@pytest.mark.slow
+@pytest.mark.quiet
+def test_a_schedule_that_would_miss_the_deadline_is_corrected_and_replayed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    estimates = []
+
+    def overestimate_at_first(*arguments: Any, estimate: Any = Trainer.estimate_steps, **options: Any) -> int:
+        estimates.append(estimate(*arguments, **options))
+        return estimates[-1] * (1 if arguments[1].steps else 20)
+
+    monkeypatch.setattr(Trainer, "estimate_steps", overestimate_at_first)
+    run = ss.train(Laborious, time_budget=20, verdict=False, run=tmp_path, show="none")
+    assert run.steps > 0.8 * ss.load(run).run.total_steps
+    assert len(json.loads((tmp_path / "parts.json").read_text())) > 1
+    assert ss.replay(run).identical
+
+
+@pytest.mark.heavy
+def test_check_names_a_plant_that_diverges(capsys: pytest.CaptureFixture[str]) -> None:
+    cli.run(["check", "linear_plants:Runaway"])
+    assert "divergence_limit" in capsys.readouterr().out
+
+
+@pytest.mark.trains
+def test_training_cuts_episodes_that_diverge_and_finds_the_scale_of_actions(tmp_path: Path) -> None:
+    run = ss.train(Runaway, total_steps=5_000, run=tmp_path, show="none")
+    assert -1e6 < run.mean_return < 0
+    assert run.summary["mean_length"] < Runaway.LENGTH / 2
+    assert np.exp(ss.load(run).run.net.log_std) < 0.2
+    assert ss.evaluate(run, 3).mean < -1e6  # it plays whole episodes
+    assert run.verdict.fresh or not run.verdict.comparisons
