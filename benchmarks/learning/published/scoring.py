@@ -35,13 +35,19 @@ def open_simulator(name: str) -> gym.Env:
     return WithoutOptions(env)
 
 
+def _seed_global_generators(seed: int) -> None:
+    """Several of the simulators draw from them."""
+    random.seed(seed)
+    np.random.seed(seed)  # noqa: NPY002
+
+
 def play_simulator(name: str, begin: Begin) -> list[float]:
     """Return the returns of the scoring episodes."""
+    _seed_global_generators(0)
     env = open_simulator(name)
     returns = []
     for seed in range(FIRST_SEED, FIRST_SEED + SIMULATORS[name].episodes):
-        random.seed(seed)  # several of them draw from the global generators
-        np.random.seed(seed)
+        _seed_global_generators(seed)
         obs, info = env.reset(seed=seed)
         act = begin(env, info)
         total = 0.0

@@ -163,8 +163,11 @@ def _classify_cost(facts: Facts, asked: Options) -> Derived:
 
 def _derive_reuse(facts: Facts, asked: Options) -> Derived:
     has_local_processes = asked.get("backend", Run.backend) == "process" and not asked.get("cluster")
-    if not (facts.is_reusable and has_local_processes) or asked.get("keep_open") is not None:
+    if not (facts.is_slow_to_open and has_local_processes) or asked.get("keep_open") is not None:
         return {}, []
+    if not facts.is_reusable:
+        note = "each run constructs its own environments, as a used copy does not repeat a new one (keep_open)"
+        return {"keep_workers": True}, [note]
     return {"keep_open": True}, [f"environments stay open, as the first takes {facts.open_seconds:.1f} s (keep_open)"]
 
 

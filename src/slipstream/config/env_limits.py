@@ -13,6 +13,7 @@ from slipstream.config.time_limits import get_time_limit
 
 WORKER_MIB = 12  # of its own, in a worker of the smallest run (measured)
 OPENING_FRACTION = 0.04  # of a limit of time, in which a worker opens its environments once
+RACE_OPENINGS = 8  # by the time slices and the validations of a trial
 WAVE_FRACTION = 0.02  # of a limit of time, in which each environment of a worker ends an episode
 USABLE_FRACTION = 0.8  # of the free memory; the rest is for the learner, the parent, and environments that grow
 
@@ -56,7 +57,8 @@ def _explain_excess(run: Run, division: BatchPlan, facts: Facts | None, free_mib
     if run.max_envs and run.workers != "auto" and count_open_envs(run) > run.max_envs:
         return f"max_envs is {run.max_envs}"
     if facts is not None and "copies" not in division.given and run.copies > 1:
-        if run.copies * facts.copy_seconds > OPENING_FRACTION * get_time_limit(run):
+        openings = RACE_OPENINGS if run.time_budget and not run.keep_open else 1
+        if openings * run.copies * facts.copy_seconds > OPENING_FRACTION * get_time_limit(run):
             return f"each takes {facts.copy_seconds:.2g} s to open"
         wave = run.copies * facts.episode_seconds
         if facts.has_dear_steps and not facts.waits and wave > WAVE_FRACTION * get_time_limit(run):

@@ -139,6 +139,7 @@ class Facts:
         copy_seconds: of opening and resetting a further copy in a process, if that is slow; else 0.
         takes_index: the environment has a parameter `env_index`.
         open_seconds: of a process's first environment, with its imports, its first reset and its first step.
+        is_slow_to_open: so that its processes are worth keeping, and its copies share no state that would forbid it.
         is_reusable: it is slow to open, and a used copy does what a new one would.
         masks: its actions are masked.
         has_plain_actions: its action space is a Discrete or a Box, and no Dict or Tuple of them.
@@ -187,6 +188,7 @@ class Facts:
     copy_seconds: float = 0.0
     takes_index: bool = False
     open_seconds: float = 0.0
+    is_slow_to_open: bool = False
     is_reusable: bool = False
     masks: bool = False
     has_plain_actions: bool = False

@@ -84,6 +84,8 @@ class Run(Compatibility):
     keep_open: bool | None = option(None, group="environment", kw_only=True)
     """Construct each environment once, for the examination, all trials, their validation and the verdict. Default: yes
     if `exclusive` is given as an argument, or if the environment is slow to open and a seed repeats its episodes."""
+    keep_workers: bool = option(False, documented=False, kw_only=True)
+    """The workers' processes serve all jobs of a call, and keep their imports, though each job constructs anew."""
     waits: bool | None = option(None, kw_only=True)
     """Whether the environment's steps wait off the CPU, as for a simulator in another program; each environment then
     gets a worker of its own. Default: measured, for an environment without a preset."""
@@ -587,7 +589,8 @@ class Run(Compatibility):
     @property
     def uses_pool(self) -> bool:
         """Whether processes keep the environments open for all jobs of a call."""
-        return bool(self.keep_open) and self.backend == "process" and not self.cluster and self.population == 1
+        keeps = self.keep_open or (self.keep_workers and self.keep_open is None)
+        return bool(keeps) and self.backend == "process" and not self.cluster and self.population == 1
 
     has_keeper = uses_pool  # its released name
 

@@ -303,6 +303,7 @@ class TrainOptions(TypedDict, total=False):
     whole_signal: bool | None
     revised_adapters: bool | None
     autograd: bool | None
+    keep_workers: bool
     processes_per_worker: int
     teacher: Literal["controller", "log"] | None
     cloning_steps: int

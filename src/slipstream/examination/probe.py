@@ -451,7 +451,8 @@ def _make_pool(room: Path, run: Run, objects: UserObjects, launcher: Launcher | 
         return ThreadPool(room)
     if objects.pool is None or not objects.pool.is_open:
         return ProcessPool(room, launcher)
-    return PooledJobs(room, objects.pool, replace(run, workers=1, copies=1, max_envs=0, waits=True), objects, 1, 1)
+    one_copy = replace(run, workers=1, copies=1, max_envs=0, waits=True, keep_open=True)
+    return PooledJobs(room, objects.pool, one_copy, objects, 1, 1)
 
 
 def run_in_worker(

@@ -28,6 +28,7 @@ def add_reuse(run: Run, objects: UserObjects, env: Environment, played: RandomPl
     is_single = isinstance(env, Copies) and not (run.exclusive or facts.conflict)
     if facts.open_seconds < SLOW_OPENING_SECONDS or not is_single or first_steps is None or played.failures:
         return facts
+    facts = replace(facts, is_slow_to_open=True)
     if facts.waits:
         return replace(facts, is_reusable=True)
     count = min(len(first_steps.steps), count_compared_steps(facts.step_seconds))

@@ -241,7 +241,8 @@ class PooledJobs(ProcessPool):
         self.hubs = range(workers, workers + len(run.processes.hubs))
         # Two hosts must never have the same `env_index`, as they might after a change of the layout.
         is_indexed = registry.takes_index(objects.env or run.env)
-        self.keeps_environments = not is_indexed or bool(run.exclusive) or (copies == 1 and bool(run.waits))
+        has_fixed_indices = not is_indexed or bool(run.exclusive) or (copies == 1 and bool(run.waits))
+        self.keeps_environments = bool(run.keep_open) and has_fixed_indices
         if run.max_envs:
             others = count_open_envs(run) - run.worker_count * run.copies
             pool.make_room(workers, copies, run.max_envs - others)

@@ -11,7 +11,7 @@ from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import MAX_EPISODE_STEPS
 from slipstream.evaluation.players import StoredPolicy
 from slipstream.evaluation.validation import Validation, ValidationSet
-from slipstream.training.race.ledger import TrialRecord
+from slipstream.training.race.ledger import Ledger, TrialRecord
 from slipstream.training.race.schedule import TimeSlice
 from slipstream.training.race.state import BudgetState, count_node_cores
 from slipstream.training.race.trainer import Trainer
@@ -45,6 +45,9 @@ def estimate_costs(state: BudgetState) -> None:
         return
     ledger.step_seconds = max(facts.step_seconds - PROBE_SECONDS, facts.step_seconds / 4)
     ledger.episode_steps = int(facts.length)
+    if not plan.run.keep_open:
+        opening = plan.run.copies * facts.copy_seconds + (0.0 if plan.run.uses_pool else facts.open_seconds)
+        ledger.overhead = Ledger.overhead + opening
     ledger.speed_cores = min(count_pilot_cores(state), plan.run.worker_count + len(plan.run.processes.hubs))
     learning = 0.0 if plan.run.has_slow_steps else LEARNING_SECONDS + classify_learner(plan.run).step_seconds
     ledger.speed = estimate_speed(plan.run, ledger.step_seconds + learning, ledger.speed_cores)

@@ -128,7 +128,7 @@ class Trainer:
         trial.speed = (meter.speed if is_measured else result.steps_per_second) or trial.speed
         if ledger.is_piloting and trial.speed:
             ledger.overhead = max(wall - result.seconds, wall - steps / trial.speed)
-            if self.state.plan.run.uses_pool:  # only the first time slice opens the environments
+            if self.state.plan.run.keep_open:  # only the first time slice opens the environments
                 ledger.overhead = min(ledger.overhead, Ledger.overhead)
         if not self.state.plan.run.time_limit and (ledger.is_piloting or self.state.has_dear_steps):
             ledger.episode_steps = max(ledger.episode_steps, int(result.summary["mean_length"]))
