@@ -103,3 +103,19 @@ def test_actions_beyond_the_bounds_are_clipped_with_one_sentence(tmp_path: Path)
     verdict = ss.train(Valve, against=lambda obs: 130.0, total_steps=300, run=tmp_path, show="none").verdict
     assert verdict.comparisons[0].mean == pytest.approx(0, abs=1)
     assert str(verdict).count("exceeded the bounds, and were clipped") == 1
+
+
+class Careless(Valve):
+    """Draws its observations from NumPy's global generator."""
+
+    def observe(self) -> np.ndarray:
+        self.obs = np.random.uniform(-1, 1, 2).astype(np.float32)  # noqa: NPY002
+        return self.obs
+
+
+@pytest.mark.trains
+def test_an_environment_that_draws_from_global_generators_has_paired_episodes(tmp_path: Path) -> None:
+    run = ss.train(Careless, against=lambda obs: 50.0, total_steps=300, run=tmp_path, show="none")
+    assert run.verdict.comparisons[0].paired
+    assert ss.evaluate(run, 8).returns == ss.evaluate(run, 8).returns
+    assert ss.replay(run).identical

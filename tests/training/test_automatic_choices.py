@@ -167,3 +167,10 @@ def test_the_configuration_of_a_run_trains_it_again_without_its_source(tmp_path:
     source.directory.rename(tmp_path / "elsewhere")
     again = ss.load(ss.train(config=tmp_path / "tuned/config.yaml", run=tmp_path / "again", show="none"))
     assert replace(again.run, init="") == replace(ss.load(tmp_path / "tuned").run, init="")
+
+
+def test_a_burden_does_not_lose_to_a_policy_that_diverges() -> None:
+    diverged = [-1e25, -1e9, -1e12, -1e4]
+    stable = [-1.0, -2.0, -1.5, -1.2]
+    assert standings.beats_best_checkpoint(stable, diverged, False, burden=1)
+    assert not standings.beats_best_checkpoint(diverged, stable, True, burden=-1)

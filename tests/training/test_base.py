@@ -260,3 +260,10 @@ def test_a_worse_policy_is_delivered_in_at_most_one_run_of_twenty(
         policy = estimate_episodes(draw_returns(luck), draw_returns(rng.normal(0, 3, 500)))
         delivered += beats_base(policy, estimate_episodes(luck, np.zeros(0)))
     assert delivered <= 10
+
+
+def test_an_episode_that_is_a_catastrophe_for_both_does_not_hide_a_gain() -> None:
+    usual = np.random.default_rng(0).normal(240, 10, 15)
+    base = estimate_episodes(np.append(usual, 2.0), np.zeros(0))
+    assert beats_base(estimate_episodes(np.append(usual + 25, 2.0), np.zeros(0)), base)
+    assert not beats_base(estimate_episodes(np.append(usual + 25, 2.0), np.append(np.tile(usual, 9), -900)), base)

@@ -30,6 +30,7 @@ from slipstream.envs.families.multi_agent.policy_mapping import join_action_spac
 from slipstream.envs.families.multi_agent.rows import Agents, InputOptions
 from slipstream.envs.wrappers.delegate import strip_wrappers
 from slipstream.envs.wrappers.divergence import DivergenceLimit
+from slipstream.envs.wrappers.global_seeds import GlobalSeeds
 from slipstream.errors import ConfigError
 from slipstream.experience.logs.step_log import StepLog
 from slipstream.nets.distributions import Head
@@ -151,6 +152,8 @@ def make_environment(
 
 def _list_wrappers(run: Run, objects: UserObjects, training: bool) -> dict[str, Callable[[Any], Any]]:
     wrappers: dict[str, Callable[[Any], Any]] = {}
+    if run.seed_globals:
+        wrappers["seed_globals"] = GlobalSeeds
     if training and run.divergence_limit:
         wrappers["divergence_limit"] = partial(DivergenceLimit, limit=run.divergence_limit)
     for feature in list_features(run) if training else ():

@@ -93,6 +93,9 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
         rules = _apply_rules(algorithm, facts, asked, own_torso)
     rules["assumed" if "step_seconds" in facts.unmeasured else "timed in random play"] = _classify_cost(facts, asked)
     rules["the environment is slow to open"] = _derive_reuse(facts, asked)
+    if facts.uses_global_generators and "seed_globals" not in asked and asked.get("backend") != "thread":
+        note = "it draws from the global random generators, so each episode seeds them (seed_globals)"
+        rules["seen in random play"] = {"seed_globals": True}, [note]
     if not asked.get("hierarchy.every"):
         rules["measured on the plant"] = _derive_plant_scales(algorithm, facts, asked, rules)
     options = {name: value for part, _ in rules.values() for name, value in part.items()}

@@ -143,6 +143,7 @@ class Facts:
         is_reusable: it is slow to open, and a used copy does what a new one would.
         masks: its actions are masked.
         has_plain_actions: its action space is a Discrete or a Box, and no Dict or Tuple of them.
+        uses_global_generators: a single-agent environment has drawn from `random` or `numpy.random`.
         divergence_limit: `Run.divergence_limit`.
         action_scale: the size of unbounded actions that the plant responds to.
     """
@@ -192,6 +193,7 @@ class Facts:
     is_reusable: bool = False
     masks: bool = False
     has_plain_actions: bool = False
+    uses_global_generators: bool = False
     divergence_limit: float = 0.0
     action_scale: float = 1.0
     base: BaseFacts | None = None

@@ -154,6 +154,8 @@ class Run(Compatibility):
         0, Range(0, math.inf, "is negative; 0 leaves episodes as they are"), group="environment", kw_only=True
     )
     """Truncate training episodes after this many steps; evaluation episodes stay whole. 0: no limit."""
+    seed_globals: bool = option(False, group="environment", kw_only=True)
+    """Seed `random` and `numpy.random` with each episode's seed. Default: yes if the environment draws from them."""
     divergence_limit: float = option(0.0, NOT_NEGATIVE, group="environment", kw_only=True)
     """Truncate a training episode once a component of its Box observation exceeds this size. Default: measured, for a
     plant that diverges under random actions. 0: no limit."""

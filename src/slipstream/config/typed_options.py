@@ -255,6 +255,7 @@ class TrainOptions(TypedDict, total=False):
     total_steps: int
     time_budget: float | str
     time_limit: int
+    seed_globals: bool
     divergence_limit: float
     max_rows: int
     stagger: int

@@ -11,6 +11,7 @@ import numpy as np
 
 from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.estimate import Estimate, describe_interval, keep_finite
+from slipstream.rollout import Array
 from slipstream.watch.digits import format_figure
 from slipstream.watch.intervals import Interval, estimate_mean, subtract_means
 
@@ -21,6 +22,7 @@ TOLERATED_FAILURES = 0.01  # more than the loser's, as a fraction of the episode
 MIN_REGRESSION_PAIRS = 8
 MIN_SEPARATED_EPISODES = 4  # of each player; chance separates so many once in 70 times
 MIN_SIGN_PAIRS = 6  # chance loses so many in a row once in 64 times
+SHARED_TOLERANCE = 0.05  # of the depth of a catastrophe
 ONE_EPISODE = "all episodes were the same one"
 
 
@@ -158,13 +160,26 @@ def _estimate_paired_difference(
     The unpaired interval has all episodes of both, so it limits the widening where the pairs are few.
     """
     differences = [_get_return(first, worst) - _get_return(second, worst) for first, second in pairs]
-    lowest = None if ours.catastrophe is None else ours.catastrophe - float(np.median(theirs.returns))
-    highest = None if theirs.catastrophe is None else float(np.median(ours.returns)) - theirs.catastrophe
+    returns = np.array([[_get_return(episode, worst) for episode in pair] for pair in pairs])
+    lowest = highest = None
+    if ours.catastrophe is not None and not _is_shared(ours, *returns.T):
+        lowest = ours.catastrophe - float(np.median(theirs.returns))
+    if theirs.catastrophe is not None and not _is_shared(theirs, *returns.T[::-1]):
+        highest = float(np.median(ours.returns)) - theirs.catastrophe
     plain = estimate_mean(differences)
     wide = estimate_mean(differences, lowest, highest)
     low = min(plain.low, max(wide.low, unpaired.low))
     high = max(plain.high, min(wide.high, unpaired.high))
     return Interval(plain.mean, low, high)
+
+
+def _is_shared(player: Estimate, own: Array, other: Array) -> bool:
+    """Tell whether a player's catastrophes have occurred, and only in episodes that were as bad for the other."""
+    assert player.catastrophe is not None
+    depth = float(np.median(player.returns)) - player.catastrophe
+    is_catastrophe = own <= player.catastrophe + depth / 2
+    is_deepest_seen = own.min() <= player.catastrophe + SHARED_TOLERANCE * depth
+    return bool(is_deepest_seen and (other - own)[is_catastrophe].max() <= SHARED_TOLERANCE * depth)
 
 
 def _adjust_to_all_episodes(pairs: list[Pair], ours: Estimate) -> float:

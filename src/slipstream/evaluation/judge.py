@@ -150,7 +150,11 @@ def _test_against_base(
     figures = {key: vars(of_base)[key] for key in ("mean", "margin", "low", "high", "catastrophe")}
     if verdict.is_one_episode:
         figures = {"mean": of_base.mean}
-    return replace(verdict, **figures, base_mean=of_base.mean, learned_mean=verdict.mean)
+    learned_mean = verdict.mean
+    for other in verdict.comparisons:
+        if other.name == name and other.paired and of_base.mean is not None:  # they may have played unequally many
+            learned_mean = of_base.mean + other.difference
+    return replace(verdict, **figures, base_mean=of_base.mean, learned_mean=learned_mean)
 
 
 def estimate_players(finished: FinishedRun, played: PlayedEpisodes) -> dict[str, Estimate]:

@@ -33,9 +33,11 @@ from slipstream.envs import registry
 from slipstream.envs.core.goals import find_outermost_method
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import describe
 from slipstream.envs.families.turn_based.game import MAX_MOVES
 from slipstream.envs.remote import Remote
+from slipstream.envs.seeding import get_global_generators
 from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed
 from slipstream.examination import copy_comparison, history, random_play
 from slipstream.examination.action_order import is_action_ordered
@@ -415,8 +417,11 @@ class Examination:
 
     def _play(self, follow: Callable[[RandomPlay], None] = lambda _: None) -> tuple[RandomPlay, Facts]:
         run = self.run
+        generators = get_global_generators()
         played = self.played = play(run, self.objects, self.env, follow)
         facts = add_copy_costs(run, self.objects, self.env, played, collect_facts(run, played, self.goals))
+        can_be_wrapped = isinstance(self.env, Copies) and registry.find_family(self.objects.env or run.env).wraps
+        facts = replace(facts, uses_global_generators=can_be_wrapped and get_global_generators() != generators)
         self.note(facts)
         asked = {"algorithm": self.algorithm, "total_steps": run.total_steps}
         if facts.waits and not has_kernels(find_algorithm(rank_algorithms(facts, asked)[0][0])):

@@ -70,11 +70,19 @@ def beats_best_checkpoint(challenger: Returns, best_checkpoint: Returns, is_pref
         other = _count_failures(best_checkpoint)
         if difference is None or fails_more_often(own, other) or fails_more_often(other, own):
             return own.fraction < other.fraction
-    if burden:
-        return difference.low > 0 if burden > 0 else difference.high >= 0
+    if burden > 0:
+        return difference.low > 0 or _wins_every_episode(challenger, best_checkpoint)
+    if burden < 0:
+        return difference.high >= 0 and not _wins_every_episode(best_checkpoint, challenger)
     if is_preferred:
         return difference.mean >= -BEST_CHECKPOINT_MARGIN * difference.margin
     return difference.mean > BEST_CHECKPOINT_MARGIN * difference.margin
+
+
+def _wins_every_episode(first: Returns, second: Returns) -> bool:
+    """Tell a wide lead that an interval misses, as few episodes or diverged ones make that wide."""
+    pairs = [(a, b) for a, b in zip(first, second, strict=False) if a is not None and b is not None]
+    return all(a - b > ASSUMED_MARGIN * abs(b) for a, b in pairs)
 
 
 def is_undecided(challenger: Returns, best_checkpoint: Returns) -> bool:

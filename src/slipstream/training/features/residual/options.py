@@ -113,7 +113,7 @@ def list_base_candidates(portfolio: Json, facts: Facts) -> Json:
         own = {
             f"off-policy with {name}": learner | {"any": other},
             "corrected input": {"any": {"residual.form": "input"} | learner["continuous"]},
-            "from scratch": learner | {"any": scratch},
+            "from scratch": (learner if facts.bounded else {}) | {"any": scratch},
         }
     else:
         leading = ["default", "LQR", "evolution strategy"]
