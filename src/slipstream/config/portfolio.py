@@ -158,6 +158,9 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
         raise ConfigError("algorithm is fixed")
     if intent.get("algorithm") == "dqn" and actions != "categorical":
         raise ConfigError("dqn needs a single discrete action")
+    is_corrected = bool(plan.run.base) and intent.get("residual.form", plan.run.residual.form) != "none"
+    if intent.get("algorithm") == "sac" and facts and not (facts.bounded or is_corrected):
+        raise ConfigError("sac needs actions with finite bounds")
     of_network = [name for name in ("net.hidden", "net.activation") if name in _get_fixed_options(plan)]
     is_search = intent.get("algorithm") in ("cmaes", "lqr")
     if intent.get("algorithm") == "lqr" and facts and (facts.features > MAX_FEATURES or facts.dimensions > MAX_ACTIONS):

@@ -32,6 +32,7 @@ SAFETY = 0.97  # of the steps that the time allows, so that a schedule ends befo
 MIN_MEASURED_SECONDS, MEASURED_FRACTION = 2.0, 0.1  # of a time slice, before its speed corrects its schedules
 MAX_MISS = 0.15  # of its steps, by which a schedule may miss the deadline
 MIN_CORRECTED_SECONDS = 10.0  # that must be left
+OPENING_SLOWNESS = 2  # times the opening of the examined simulator, which had the machine to itself
 SPEED_IS_KNOWN = "its speed is measured"
 INCOMPARABLE = (
     "cannot change within a time budget, whose trials must be validated in the same environment; give "
@@ -70,6 +71,8 @@ class Trainer:
         training = self._prepare_training(trial, cores, end, slices, show)
         meter = SpeedMeter(training.run, first_step)
         training = self._add_stop_rules(training, meter, end, measured_seconds)
+        if state.ledger.is_race and state.has_dear_steps and not trial.steps and not state.has_fixed_steps:
+            training = self._wait_for_simulators(training, first_step, end)
         last_step = first_step + self.estimate_steps(trial, slices[:1])
         share_steps(state, trial.number, training.run, first_step, last_step)
         training = replace(training, restarts_episodes=self._can_restart_episodes(training.run, last_step - first_step))
@@ -110,6 +113,23 @@ class Trainer:
             return SPEED_IS_KNOWN * (meter.seconds >= measured_seconds)
 
         return replace(training, should_stop=should_stop)
+
+    def _wait_for_simulators(self, training: Trial, first_step: int, end: float) -> Trial:
+        """Let a first time slice last until half of its time was spent in steps, as its worker may open simulators."""
+        state = self.state
+        assert state.plan.facts is not None
+        half = (end - state.now) / 2
+        latest = max(end, min(state.end_of_training, end + OPENING_SLOWNESS * state.plan.facts.open_seconds))
+        stepping_since = math.inf
+
+        def should_stop(steps: int, mean_return: float) -> str:
+            nonlocal stepping_since
+            if steps > first_step:
+                stepping_since = min(stepping_since, state.now)
+            is_over = state.now >= max(end, stepping_since + half)
+            return training.should_stop(steps, mean_return) or SPEED_IS_KNOWN * is_over
+
+        return replace(training, should_stop=should_stop, deadline=state.begun + latest)
 
     def _can_correct_schedules(self, run: Run) -> bool:
         """A restart must not lose a replay buffer of images, or interrupt the episode of a real machine."""
