@@ -92,6 +92,7 @@ nav:
       - algorithms/tqc.md
       - algorithms/xqc.md
       - algorithms/cmaes.md
+      - algorithms/lqr.md
   - Reference:
       - reference/commands.md
       - reference/options.md

@@ -30,7 +30,7 @@ from slipstream.cli import main as cli
 from slipstream.config.completion import complete_run
 from slipstream.config.contracts import Algorithm
 from slipstream.config.files import run_from_dict
-from slipstream.config.options import Hierarchy, Limits, Net, Replay, Rule, Split, Watch
+from slipstream.config.options import Hierarchy, Limits, Net, Replay, Residual, Rule, Split, Watch
 from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.values import ALIASES
@@ -76,6 +76,8 @@ LATER = {
     "population.json",
     "members/",
     "pool/",
+    "shared/",
+    "exports/",
     "checks/",
     "options.png",
     "trials/0007/",
@@ -236,8 +238,8 @@ def test_the_guide_to_controllers_runs(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.chdir(tmp_path)
     module, (wrapper,) = blocks("docs/tutorial.md", "python")[0], blocks(page, "python")
     Path("tank.py").write_text(module)
-    for command in commands(page):
-        assert cli.run(short(command, "thread")) == 0, command
+    for command in commands(page):  # time budgets have their own tests
+        assert cli.run(short(command.replace(" --time-budget 1m", ""), "thread")) == 0, command
     exec(module + wrapper, space := {})
     hottest = ss.evaluate(lambda obs: [10.0], 3, env=lambda: space["Interlock"](space["Tank"]()))
     assert 60 < hottest.info_ranges["temperature"]["max"] < 65
@@ -370,14 +372,14 @@ def test_options_named_exist(page: str) -> None:
     for option in re.findall(r"--[a-z][\w.-]*", " ".join(named(page))):
         assert option in every, f"{page}: {option}"
     for name in named(page):
-        if re.fullmatch(r"(limits|watch|net|algo|rule|split|replay|hierarchy)\.[a-z_]+", name):
+        if re.fullmatch(r"(limits|watch|net|algo|rule|split|replay|hierarchy|residual)\.[a-z_]+", name):
             assert name in options(), f"{page}: {name}"
 
 
 def options() -> set[str]:
     """Every option of a run, as `limits.max_restarts`."""
     groups = [("net", Net), ("limits", Limits), ("watch", Watch), ("rule", Rule)]
-    groups += [("split", Split), ("replay", Replay), ("hierarchy", Hierarchy)]
+    groups += [("split", Split), ("replay", Replay), ("hierarchy", Hierarchy), ("residual", Residual)]
     groups += [("algo", get_hyperparameter_class(name)) for name in list_built_in_names("algorithm")]
     return {f.name for f in fields(Run)} | {f"{g}.{f.name}" for g, cls in groups for f in fields(cls)}
 

@@ -29,3 +29,4 @@ def test_noise_and_small_gaps_are_not_far_below() -> None:
 def test_returns_keep_three_digits() -> None:
     values = [475.04, -12.345, 0.25, 0.00123, 3.1e-6, 0.0, float("nan")]
     assert [format_figure(v) for v in values] == ["475.0", "-12.3", "0.250", "0.00123", "3.10e-06", "0.0", "nan"]
+    assert format_figure(-1.2e26) == "-1.20e+26"

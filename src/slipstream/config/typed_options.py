@@ -31,6 +31,7 @@ class NetOptions(TypedDict, total=False):
     units: int
     ordered: bool
     averages: Sequence[float]
+    lags: int
     parts: bool | None
     standardize_rnd: bool | None
     fast_lstm: bool | None
@@ -203,6 +204,8 @@ class AlgoOptions(TypedDict, total=False):
     ladder_base: float
     ladder_alpha: float
     trace_lambda: float
+    noise: float
+    rivals: int
     sarsa: bool
     critics: int
     chosen: int
@@ -215,7 +218,6 @@ class AlgoOptions(TypedDict, total=False):
     lowest_reward: float | None
     highest_reward: float | None
     weight_decay: float
-    noise: float
     target_noise: float
     target_noise_clip: float
     policy_every: int

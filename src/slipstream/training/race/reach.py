@@ -8,7 +8,7 @@ from slipstream.config.plan import Plan
 from slipstream.config.time_limits import estimate_speed
 from slipstream.training.race.schedule import round_steps
 
-# A learner that starts from scratch has seldom reached a tuned controller with less; RESULTS.md has the evidence.
+# A rule of thumb for reaching a tuned controller from scratch. An easy problem needs a fifth of it.
 ENOUGH_STEPS, ENOUGH_EPISODES = 200_000, 200
 MINUTES = (2, 5, 10, 20, 30, 60)
 
