@@ -23,8 +23,8 @@ from slipstream.errors import ConfigError
 from slipstream.rollout import Batch
 
 ALGORITHMS = [
-    n for n in list_built_in_names("algorithm") if not (find_algorithm(n).critics or find_algorithm(n).Search)
-]  # of the others: test_critics.py and test_cmaes.py
+    n for n in list_built_in_names("algorithm") if not (find_algorithm(n).critics or find_algorithm(n).is_search)
+]  # of the others: test_critics.py, test_cmaes.py and test_lqr.py
 HORIZON = 1000
 NETS = [
     (head, core, masks)

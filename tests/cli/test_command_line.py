@@ -274,6 +274,7 @@ FLAGS = (
     "trace",
     "net.centre",
     "unit-invariant",
+    "seed-globals",
 )
 # one takes long, the others are for other algorithms or environments: they are only parsed
 PARSED = (
@@ -288,6 +289,7 @@ PARSED = (
     "net.orthogonal",
     "net.ordered",
     "net.base",
+    "keep-workers",
 )
 
 

@@ -94,8 +94,9 @@ def test_a_plan_keeps_to_max_envs(cores: int, most: int, options: dict[str, Any]
 
 def test_a_plan_opens_only_the_copies_that_its_time_allows() -> None:
     facts = Facts("gaussian", dimensions=1, step_seconds=1e-4, length=20, costly_copies=True, copy_seconds=1.0)
-    copies = [plan(facts, 2, time_budget=seconds).copies for seconds in (15, 60, 3_600)]
+    copies = [plan(facts, 2, time_budget=seconds, keep_open=True).copies for seconds in (15, 60, 3_600)]
     assert copies == [1, 2, plan(replace(facts, copy_seconds=0.0), 2, time_budget=3_600).copies]
+    assert plan(facts, 2, time_budget=60).copies == 1  # each time slice opens its own
 
 
 def test_a_budget_says_what_its_time_buys() -> None:

@@ -90,7 +90,7 @@ def test_an_exclusive_environment_gets_only_the_controllers_actions() -> None:
 
 
 @pytest.mark.parametrize(
-    ("env", "place", "torso"), [(NO_TABLES["map 4 x 6"], 1, "table"), (partial(Rooms, 4), 3, "mlp")]
+    ("env", "place", "torso"), [(NO_TABLES["map 4 x 6"], 1, "table"), (partial(Rooms, 4), 2, "mlp")]
 )
 @pytest.mark.heavy
 def test_a_race_soon_tries_the_other_network(env: Any, place: int, torso: str) -> None:

@@ -108,7 +108,7 @@ def test_a_worker_that_dies_with_its_copies_is_replaced() -> None:
 
 
 def test_a_copy_that_remembers_its_use_is_not_lent_again() -> None:
-    run = ss.train(Wearing, total_steps=1_000, workers=1, copies=1, run="run", show="none")
+    run = ss.train(Wearing, total_steps=1_000, workers=1, copies=2, run="run", show="none")
     assert not ss.load(run).run.keep_open
     assert ss.load(run).run.uses_pool  # its imports are kept
     assert ss.replay(run).identical

@@ -84,8 +84,12 @@ def test_the_core_names_no_optional_feature(feature: str) -> None:
     """The names are the feature's folder, and the options by which it is asked for."""
     asking = inspect.getsource(importlib.import_module(f"slipstream.training.features.{feature}").is_used)
     names = {feature, *re.findall(r"run\.(\w+)", asking)} - {"has_replay", "replay", "algo"}
+    outside = OUTSIDE_THE_CORE
+    if feature == "residual":  # both of its names are common words, and a run stores the name of its controller
+        names = {r"run\.residual", r"envs\.residual", r"run\.base", r"objects\.base"}
+        outside += ("assembly/policy_contents.py", "assembly/user_objects.py")
     for name, _ in trees():
-        if name.startswith(CORE) and not name.startswith(OUTSIDE_THE_CORE):
+        if name.startswith(CORE) and not name.startswith(outside):
             assert not re.findall("|".join(names), (PACKAGE / name).read_text(), re.I), name
 
 

@@ -146,8 +146,10 @@ def test_a_simulated_race_keeps_its_cores_busy(
 ) -> None:
     simulation = Simulation(cores, seconds, True, tmp_path, monkeypatch)
     trials = simulation.ledger.trials
-    assert seconds - schedule.MIN_SLICE_SECONDS < simulation.time <= seconds + 1
-    assert simulation.busy >= 0.9 * cores * seconds
+    end = simulation.state.end_of_training  # the rest is the verdict's
+    assert end >= 0.96 * seconds
+    assert end - schedule.MIN_SLICE_SECONDS < simulation.time <= end + 1
+    assert simulation.busy >= 0.9 * cores * end
     assert len({trial.name for trial in trials}) == len(trials) >= max(cores, 6)
     assert len({trial.learner for trial in trials}) >= 3
     is_large = cores == 64 or seconds > 120
@@ -217,9 +219,9 @@ class Weather(gym.Env):
 @pytest.fixture
 def two_candidates(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget, "list_candidates", lambda *_: TWO)
-    monkeypatch.setattr(budget, "PILOT_FRACTION", 0.0)
+    monkeypatch.setattr("slipstream.training.race.pilot.PILOT_FRACTION", 0.0)
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
-    monkeypatch.setattr(budget.TimeBudget, "_allot_verdict_seconds", lambda _: 0.5)
+    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 0.5)
 
 
 @pytest.mark.trains

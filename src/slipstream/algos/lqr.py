@@ -16,7 +16,7 @@ from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, POSITIVE, Range
 from slipstream.nets.small.feedback import MAX_OUTPUTS
 from slipstream.rollout import Array
 
-SEARCH = {"gamma": (0.98, 0.999), "noise": (0.1, 1.0), "rivals": [4, 8]}
+SEARCH = {"gamma": (0.98, 0.999), "noise": (0.1, 1.0), "rivals": [4, 8], "net.lags": [4, 16, 32]}
 MAX_LAGS, MAX_STATES = 64, 400  # of the default window
 MAX_ITERATIONS, TOLERANCE = 1_000, 1e-5
 COPIES = 8

@@ -138,9 +138,10 @@ def make_environment(
             name = "policies" if run.policies != "shared" else "agent_id" if run.agent_id else "net.critic"
             value = {"policies": run.policies, "agent_id": run.agent_id}.get(name, run.net.critic)
             raise ConfigError(f"{name}: {value} is for multi-agent environments (pettingzoo:...), not for {run.env}")
-        if training or not run.base or run.residual.form == "none":  # else the player adapts the spaces
+        changes_spaces = any(feature.changes_spaces() for feature in list_features(run))
+        if training or not changes_spaces:
             adapt_spaces(run, made)
-        if "base" in asked.wrappers:
+        if training and changes_spaces and objects.stand_in is None:
             vars(made)["plant"] = describe_spaces(strip_wrappers(list_single_environments(made)[0]))
     except ConfigError:
         made.close()

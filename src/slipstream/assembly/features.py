@@ -153,6 +153,10 @@ class Feature:
         """Return the `BatchRequest.wrappers` of training."""
         return {}
 
+    def changes_spaces(self) -> bool:
+        """Tell whether those wrappers give the network other spaces; in an evaluation its player does that."""
+        return False
+
     def make_stand_in(self, env: Description) -> Agents | None:
         """Make what encodes observations and decodes actions for a trained policy."""
         return None

@@ -14,10 +14,9 @@ COMMON = """usage: {usage} [options]
 Train a policy. ENV is a Gymnasium id, file.py:Class or module:Class; `slipstream envs` lists the ids.
 Options that you leave out come from the environment's preset, or are derived from the environment.
 
-  --algo NAME               ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, cmaes, or ./file.py
+  --algo NAME               ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, cmaes, lqr, or ./file.py
   --time-budget 10m         try several configurations in this time; or --total-steps N, over all workers
-  --workers N               worker processes; default: as many as help
-  --num-envs N              parallel environments in each worker
+  --workers N               worker processes; default: as many as help; each has --num-envs N environments
   --seed N                  the seed of the run
   --env-kwargs YAML         arguments of the environment, such as '{{gravity: 5.0}}'
   --algo.learning-rate X    a hyperparameter; nested options are written with a dot

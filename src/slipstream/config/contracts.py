@@ -71,7 +71,7 @@ class Critics:
 
 
 def _lack_loss(*arguments: object) -> None:
-    raise TypeError("an algorithm with a `Search` has no loss")
+    raise TypeError("an algorithm with a `Search` or `design_feedback` has no loss")
 
 
 @dataclass(frozen=True)

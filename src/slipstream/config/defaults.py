@@ -169,7 +169,7 @@ def _derive_reuse(facts: Facts, asked: Options) -> Derived:
     if not (facts.is_slow_to_open and has_local_processes) or asked.get("keep_open") is not None:
         return {}, []
     if not facts.is_reusable:
-        note = "each run constructs its own environments, as a used copy does not repeat a new one (keep_open)"
+        note = f"the workers' processes are kept, as the first environment takes {facts.open_seconds:.1f} s to open"
         return {"keep_workers": True}, [note]
     return {"keep_open": True}, [f"environments stay open, as the first takes {facts.open_seconds:.1f} s (keep_open)"]
 

@@ -158,6 +158,8 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
         raise ConfigError("algorithm is fixed")
     if intent.get("algorithm") == "dqn" and actions != "categorical":
         raise ConfigError("dqn needs a single discrete action")
+    if intent.get("algorithm") == "lqr" and _get_fixed_options(plan).get("net.core") == "none":
+        raise ConfigError("its window is a memory, which net.core rules out")
     is_corrected = bool(plan.run.base) and intent.get("residual.form", plan.run.residual.form) != "none"
     if intent.get("algorithm") == "sac" and facts and not (facts.bounded or is_corrected):
         raise ConfigError("sac needs actions with finite bounds")
@@ -175,12 +177,12 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
 
 
 def _add_other_network(portfolio: Json, plan: Plan) -> Json:
-    """Try a possible table as one, directly after the default. A recognized one is tried flat, one place later."""
+    """Try a possible table as one, directly after the default. A recognized one is tried flat, a little later."""
     if plan.facts is None or not plan.facts.tables.names:
         return portfolio
     candidates = list(portfolio.items())
     if plan.run.net.has_tables:
-        candidates.insert(2, ("flat observation", {"any": {"net.torso": "mlp"}}))
+        candidates.insert(3, ("flat observation", {"any": {"net.torso": "mlp"}}))
     else:
         candidates.insert(1, ("tables", {"any": {"net.torso": "table"}}))
     return dict(candidates)

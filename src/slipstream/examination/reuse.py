@@ -15,6 +15,7 @@ from slipstream.envs.core.sync_vector import Copies
 from slipstream.errors import RunFailed
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.shared_state import count_compared_steps
+from slipstream.processes.jobs import get_loading_seconds
 from slipstream.rollout import Environment
 
 
@@ -29,6 +30,8 @@ def add_reuse(run: Run, objects: UserObjects, env: Environment, played: RandomPl
     if facts.open_seconds < SLOW_OPENING_SECONDS or not is_single or first_steps is None or played.failures:
         return facts
     facts = replace(facts, is_slow_to_open=True)
+    if facts.open_seconds - get_loading_seconds() < SLOW_OPENING_SECONDS:  # only its module's import is slow
+        return facts
     if facts.waits:
         return replace(facts, is_reusable=True)
     count = min(len(first_steps.steps), count_compared_steps(facts.step_seconds))

@@ -83,6 +83,7 @@ def _name_elements(prefix: str, path: tuple[object, ...], leaf: Space, count: in
 
 
 def list_feature_quantities(policy: Policy) -> list[Quantity]:
+    """List the policy's inputs, with what converts them to the environment's units."""
     names = []
     for path, leaf in list_leaf_paths(policy.description.observation_space):
         names += _name_elements("observation", path, leaf, count_features(leaf))

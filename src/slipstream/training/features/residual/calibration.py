@@ -13,6 +13,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.time_limits import get_time_limit
 from slipstream.envs.columns import split_leaves
+from slipstream.envs.controllers import Controller
 from slipstream.envs.core.spaces import list_leaf_paths, make_action_decoder
 from slipstream.envs.description import describe
 from slipstream.envs.random_actions import sample_random_actions
@@ -20,6 +21,7 @@ from slipstream.envs.residual.forms import list_shifted_paths, measure_action_un
 from slipstream.envs.seeding import set_episode_seeds
 from slipstream.envs.tables.layout import list_entries, name_tables
 from slipstream.evaluation.episodes import ENDLESS, PlayedEpisode, list_returns, play_episodes, stop_at
+from slipstream.evaluation.player import Player
 from slipstream.evaluation.players import ControllerPlayer
 from slipstream.policies.corrected import find_base
 from slipstream.rollout import Array, Environment
@@ -42,20 +44,28 @@ class Recording:
     actions: list[object] = field(default_factory=list)
 
 
-class NoisyController(ControllerPlayer):
+class NoisyController(Player):
     """The controller with noise of this size, in `units`. Without noise it records its steps."""
 
-    noise = 0.0
-    units: Array = np.ones(1)
-    recording: Recording
+    def __init__(self, controller: Controller, env: Environment, rng: np.random.Generator) -> None:
+        super().__init__(env, rng)
+        self.plain = ControllerPlayer(controller, env, rng)
+        self.values = self.plain.values
+        self.noise = 0.0
+        self.units: Array = np.ones(1)
+        self.recording = Recording()
+
+    def reset(self, row: int | None = None) -> None:
+        """See `Player.reset`."""
+        self.plain.reset(row)
 
     def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
         """See `Player.choose`."""
-        raw = super().choose(obs, mask, acting)
+        raw = self.plain.choose(obs, mask, acting)
         if not acting[0]:
             return raw
         action = self.values.get_next_action(0)
-        space = self.decoder.space
+        space = self.plain.decoder.space
         if not self.noise:
             if len(self.recording.actions) < STEPS:
                 self.recording.observations.append(self.values.get_observation(0, obs))
@@ -80,7 +90,7 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     steps = min(STEPS, run.total_steps // 20) if run.exclusive else ENDLESS
     deadline = time.monotonic() + seconds
     player = NoisyController(find_base(run, objects), env, np.random.default_rng(derive_seeds(run, Role.CLONING, 4)))
-    player.recording = recording = Recording()
+    recording = player.recording
     own = _play_controller(player, env, run, seconds, steps)
     described = describe(env)
     base = _measure_units(described.observation_space, described.action_space, recording)
@@ -91,11 +101,12 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     lengths = [episode.length for episode in own if not (episode.error or episode.cut)]
     lockstep = max(lengths, default=len(recording.actions)) if len(set(lengths)) < 2 else 0
     base = replace(base, noise=noise, returns=tuple(list_returns(own)))
-    return replace(facts, base=base, length=float(np.mean(lengths or 0)), lockstep=lockstep, masks=player.has_masks)
+    length = float(np.mean(lengths or 0))
+    return replace(facts, base=base, length=length, lockstep=lockstep, masks=player.plain.has_masks)
 
 
 def _play_seed(
-    player: ControllerPlayer, env: Environment, run: Run, number: int, steps: int, deadline: float
+    player: Player, env: Environment, run: Run, number: int, steps: int, deadline: float
 ) -> list[PlayedEpisode]:
     set_episode_seeds(env, derive_seeds(run, Role.CLONING, 5, number))
     return list(play_episodes(player, env, np.ones(1, int), steps, should_stop=stop_at(deadline)))

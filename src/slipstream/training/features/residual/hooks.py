@@ -75,9 +75,12 @@ class Hooks(Feature):
         return replace(request, single=True)
 
     def list_training_wrappers(self, objects: UserObjects) -> dict[str, Callable[[Any], Any]]:
-        if self.run.residual.form == "none":
+        if not self.changes_spaces():
             return {}
         return {"base": partial(Corrected, controller=find_base(self.run, objects), options=self.run.residual)}
+
+    def changes_spaces(self) -> bool:
+        return self.run.residual.form != "none"
 
     def set_up(self, setup: Setup) -> None:
         run = self.run
