@@ -341,11 +341,11 @@ def test_a_refinement_is_resumed_elsewhere_and_delivered_as_an_ordinary_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupt_refinement(
-        self: budget.Trainer, trial: TrialRecord, *others: Any, train: Any = budget.Trainer.train
+        self: budget.Trainer, trial: TrialRecord, *others: Any, train: Any = budget.Trainer.train, **options: Any
     ) -> Any:
         if trial.parent and self.state.directory.name == "first":
             raise KeyboardInterrupt
-        return train(self, trial, *others)
+        return train(self, trial, *others, **options)
 
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"default": {}, "search": {"algorithm": "cmaes"}})
     monkeypatch.setattr(schedule, "MIN_SLICE_STEPS", 500)

@@ -155,7 +155,7 @@ def resolve_trial(state: BudgetState, options: Json, cores: int, plan: Plan | No
     """Make the plan of a trial from `plan`, by default the budget's."""
     plan = plan or state.plan
     if uses_node(state, cores):
-        options = options | {"cluster": ""}
+        options = options | {"cluster": "", "keep_open": False}  # no process outlives a time slice there
     if cores < plan.machine.cores:
         plan = replace(plan, machine=replace(plan.machine, free_mib=plan.machine.free_mib / state.ledger.slots))
     plan = decide_precision(resolve_again(plan, options, cores), state.objects, None)
