@@ -49,7 +49,7 @@ from slipstream.examination.reuse import add_reuse
 from slipstream.examination.shared_state import SeededCopy
 from slipstream.examination.step_cost import MIN_TIMED_STEPS
 from slipstream.examination.tables.evidence import AMPLE_STEPS, find_tables, needs_evidence
-from slipstream.processes.jobs import count_as_loading, get_loading_seconds
+from slipstream.processes.jobs import get_loading_seconds
 from slipstream.processes.launcher import Launcher, announce_torch
 from slipstream.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.processes.simulator_pool import PooledJobs
@@ -89,9 +89,6 @@ def open_environment(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
 
 def _make_one_copy(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
     before = measure_own_mib()
-    if objects.env is None and registry.find_family(run.env).name == "python":
-        with count_as_loading():
-            registry.find_factory(run.env)
     begun = time.perf_counter()
     env = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 3), training=True)
     _costs[env] = max(0.0, measure_own_mib() - before), time.perf_counter() - begun + get_loading_seconds()

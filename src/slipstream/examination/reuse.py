@@ -18,6 +18,8 @@ from slipstream.examination.shared_state import count_compared_steps
 from slipstream.processes.jobs import get_loading_seconds
 from slipstream.rollout import Environment
 
+CHEAP_COPY_SECONDS = 0.05
+
 
 def add_reuse(run: Run, objects: UserObjects, env: Environment, played: RandomPlay, facts: Facts) -> Facts:
     """Add `Facts.is_reusable`: a used copy repeats the steps that the first copy has made when it was new.
@@ -30,7 +32,7 @@ def add_reuse(run: Run, objects: UserObjects, env: Environment, played: RandomPl
     if facts.open_seconds < SLOW_OPENING_SECONDS or not is_single or first_steps is None or played.failures:
         return facts
     facts = replace(facts, is_slow_to_open=True)
-    if facts.open_seconds - get_loading_seconds() < SLOW_OPENING_SECONDS:  # only its module's import is slow
+    if _has_only_slow_imports(played, facts):
         return facts
     if facts.waits:
         return replace(facts, is_reusable=True)
@@ -43,3 +45,12 @@ def add_reuse(run: Run, objects: UserObjects, env: Environment, played: RandomPl
         repeated = len(list(islice(first_steps.repeat_steps(env), count)))
         return replace(facts, is_reusable=repeated == count > 0)
     return facts
+
+
+def _has_only_slow_imports(played: RandomPlay, facts: Facts) -> bool:
+    """Tell whether a new copy costs little in a process that has had one. A first step may compile for each copy."""
+    if played.cost.samples and sum(played.cost.samples[0]) > SLOW_OPENING_SECONDS:
+        return False
+    if KEPT.count_idle():  # the comparison has timed a second copy in this process
+        return facts.copy_seconds < CHEAP_COPY_SECONDS
+    return facts.open_seconds - get_loading_seconds() < SLOW_OPENING_SECONDS

@@ -9,8 +9,7 @@ import os
 import sys
 import time
 import traceback
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -24,14 +23,6 @@ _loading_seconds: list[float] = []
 def get_loading_seconds() -> float:
     """Return the time that this process has taken to unpickle its job, which imports the user's modules."""
     return sum(_loading_seconds)
-
-
-@contextmanager
-def count_as_loading() -> Iterator[None]:
-    """Add the time of further imports to `get_loading_seconds`."""
-    begun = time.perf_counter()
-    yield
-    _loading_seconds.append(time.perf_counter() - begun)
 
 
 def execute_job(job: dict[str, Any]) -> None:
