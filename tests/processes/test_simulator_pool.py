@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from plants import Match, name_sign
+from plants import Match, Valve, name_sign, open_valve
 
 import slipstream as ss
 from slipstream.training.race import budget
@@ -120,3 +120,14 @@ def test_a_run_goes_on_with_the_copies_that_can_be_opened(options: dict[str, Any
         run = ss.train(Licensed, total_steps=2_000, run="run", show="none", **options)
     assert run.steps >= 2_000
     assert ss.evaluate(run, 20).episodes == 20
+
+
+class SlowValve(Valve):
+    def __init__(self) -> None:
+        super().__init__()
+        time.sleep(0.3)
+
+
+def test_the_rounding_of_a_controllers_actions_is_not_taken_for_a_used_copy() -> None:
+    run = ss.train(SlowValve, base=open_valve, total_steps=200, copies=2, verdict=False, run="run", show="none")
+    assert ss.load(run).run.keep_open

@@ -10,6 +10,8 @@ from slipstream.evaluation.verdict import Verdict
 from slipstream.policies.policy import exists_once
 from slipstream.watch.digits import format_figure
 
+WIDE_LEAD = 0.9  # of a baseline's return; where that diverges, few episodes give no useful interval
+
 
 def advise(finished: FinishedRun, verdict: Verdict) -> str:
     """Return one or two sentences that follow from the figures of the verdict."""
@@ -48,7 +50,8 @@ def _warn(finished: FinishedRun, verdict: Verdict) -> str:
 def _has_model_failed(finished: FinishedRun, verdict: Verdict) -> bool:
     """A regulator that works beats random play and every constant action."""
     baselines = [other for other in verdict.comparisons if other.name not in finished.rules and not other.withheld]
-    return verdict.is_unchanged or any(other.outcome != "better" for other in baselines)
+    undecided = [other for other in baselines if other.outcome != "better"]
+    return verdict.is_unchanged or any(other.difference <= WIDE_LEAD * abs(other.mean) for other in undecided)
 
 
 def _judge_target(finished: FinishedRun, verdict: Verdict) -> str:

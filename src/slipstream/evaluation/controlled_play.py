@@ -25,7 +25,9 @@ def ask_controller(player: ControllerPlayer, env: Environment, obs: Array, mask:
     """Return the raw action of a batch of one environment."""
     if (ended := vars(env).get("ended", np.zeros(1, bool)))[0]:
         player.reset()
-    return player.choose(obs, mask, ~ended)
+    raw = player.choose(obs, mask, ~ended)
+    player.values.set_next_action(0, None)  # the examination repeats raw actions, with their rounding
+    return raw
 
 
 def sample_controlled_steps(run: Run, base: Controller, env: Environment) -> Samples:
