@@ -228,6 +228,17 @@ def test_hanging_construction(tmp_path: Path) -> None:
     assert "bad_envs.py" in str(run.error)
 
 
+@pytest.mark.quiet
+def test_a_long_import_is_not_a_hang(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for part in range(12):
+        (tmp_path / f"simulator_part{part}.py").write_text("import time\ntime.sleep(0.25)\n")
+    imports = "".join(f"import simulator_part{part}\n" for part in range(12))
+    (tmp_path / "large_simulator.py").write_text(f"{imports}def make():\n    raise RuntimeError('imported in full')\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    run = train(tmp_path / "r", env="large_simulator:make", total_steps=100, limits={"hang_seconds": 2.0})
+    assert "imported in full" in str(run.error)
+
+
 @pytest.mark.trains
 @pytest.mark.parametrize(
     ("fault", "words"),

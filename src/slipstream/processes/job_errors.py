@@ -9,6 +9,8 @@ from contextlib import suppress
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.processes.process_pool import Ended, ProcessPool, ThreadPool
 
+MAX_OUTPUT = 2000  # characters in a message
+
 
 def read_job_error(pool: ProcessPool | ThreadPool, ended: Ended, problem: str) -> SlipstreamError:
     """Return the job's own error; `problem` introduces an exception of another kind, or a crash."""
@@ -22,7 +24,18 @@ def read_job_error(pool: ProcessPool | ThreadPool, ended: Ended, problem: str) -
     with suppress(OSError):  # it could not even write its error
         if shutil.disk_usage(pool.room).free < 2**20:
             return RunFailed(f"{problem}, as the disk of {pool.room.parent} is full")
-    return RunFailed(f"{problem} (exit code {ended.code})\n{read_job_output(pool, ended.index)[-2000:]}")
+    return RunFailed(f"{problem} (exit code {ended.code})\n{shorten_output(read_job_output(pool, ended.index))}")
+
+
+def shorten_output(text: str) -> str:
+    """Return the start of a crash report or of a stack dump, which names the place, or else the last whole lines."""
+    text = "".join(line for line in text.splitlines(keepends=True) if not line.startswith('  File "<frozen '))
+    for heading in ("Fatal Python error", "Current thread"):
+        if heading in text:
+            return text[text.rindex(heading) :][:MAX_OUTPUT]
+    if len(text) <= MAX_OUTPUT:
+        return text
+    return text[-MAX_OUTPUT:].partition("\n")[2]
 
 
 def read_job_output(pool: ProcessPool | ThreadPool, index: int) -> str:

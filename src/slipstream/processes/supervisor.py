@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 
 from slipstream.config.options import Limits
 from slipstream.errors import ConfigError, RunFailed, TooManyCopies
+from slipstream.processes.job_errors import read_job_output, shorten_output
 from slipstream.processes.process_pool import Ended, ProcessPool, ThreadPool
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
@@ -193,13 +194,8 @@ class Supervisor:
         return "died", f"exit code {ended.code} without an exception", self._read_output_tail(ended.index)
 
     def _read_output_tail(self, index: int) -> str:
-        """Return the start of a crash report, which names the place, or else the last whole lines of output."""
         with suppress(OSError):
-            text = (self.pool.room / f"{index}.txt").read_text(encoding="utf-8", errors="replace")
-            crash = text.rfind("Fatal Python error")
-            if crash >= 0:
-                return text[crash : crash + 2000]
-            return text if len(text) <= 2000 else text[-2000:].partition("\n")[2]
+            return shorten_output(read_job_output(self.pool, index))
         return ""
 
     def _kill_if_hung(self, index: int) -> None:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 
 from slipstream.errors import Interrupted, RunFailed
-from slipstream.processes.job_errors import read_job_error, read_job_output
+from slipstream.processes.job_errors import read_job_error, read_job_output, shorten_output
 from slipstream.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.system.files import remove_file
 from slipstream.system.resources import is_asleep
@@ -34,7 +34,7 @@ def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[],
             time.sleep(0.1)  # for the dump
             raise RunFailed(
                 f"environment and network were not made in {seconds} s "
-                f"(limits.hang_seconds); where it hangs:\n{read_job_output(pool, 0)[-2000:]}"
+                f"(limits.hang_seconds); where it hangs:\n{shorten_output(read_job_output(pool, 0))}"
             )
     remove_file(pool.room / BEAT)
     if ended[0].code != 0:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
+import sys
+import threading
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -10,11 +12,21 @@ from pathlib import Path
 import numpy as np
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.envs.core.failures import HEARTBEAT
+from slipstream.envs.core.failures import HEARTBEAT, Stopped
 from slipstream.store import checkpoint
 from slipstream.workers.job import Job
 
 BEAT = "heartbeat"
+
+
+class ImportHeartbeat:
+    """A finder of no module. A package that imports for long, from a cold disk or a share, is not hanging."""
+
+    @staticmethod
+    def find_spec(name: str, path: object = None, target: object = None) -> None:
+        """Send a heartbeat."""
+        with suppress(Stopped):  # half an import would break the process for its next job
+            HEARTBEAT.get()()
 
 
 def use_heartbeat_file(room: Path) -> None:
@@ -29,6 +41,8 @@ def use_heartbeat_file(room: Path) -> None:
                 (room / BEAT).touch()
 
     HEARTBEAT.set(beat)
+    if threading.current_thread() is threading.main_thread() and ImportHeartbeat not in sys.meta_path:
+        sys.meta_path.insert(0, ImportHeartbeat)
 
 
 def describe(run: Run, objects: UserObjects, file: Path) -> None:
