@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from slipstream.config.declarations import option
+from slipstream.config.declarations import on_in_new_runs, option
 from slipstream.config.derivation import Derived, Options
 from slipstream.config.facts import Facts
 from slipstream.config.ranges import AT_LEAST_ONE, NOT_NEGATIVE, POSITIVE, at_least
@@ -44,6 +44,8 @@ class Hyperparameters:
     """Steps after which an episode of the search is cut."""
     full_covariance: int = option(300, NOT_NEGATIVE, fixed=True)
     """The most weights with a full covariance matrix; more get a diagonal one."""
+    active: bool | None = on_in_new_runs(documented=True)
+    """Also reduce the variance in the directions of the worst candidates (active CMA). On unless it is false."""
 
 
 def derive_defaults(facts: Facts, asked: Options) -> Derived:
@@ -62,6 +64,7 @@ class Search:
     def __init__(self, hyper: Hyperparameters, mean: Array, step_size: float) -> None:
         n = len(mean)
         self.population = hyper.population
+        self.is_active = bool(hyper.active)
         self.mean = mean
         self.step_size = step_size
         self.first_step_size = step_size
@@ -83,11 +86,12 @@ class Search:
     def tell(self, candidates: Array, returns: Array) -> None:
         """Update the distribution by the ranks of the candidates' returns (eqs. 41 to 47)."""
         n = len(self.mean)
-        weights = math.log((self.population + 1) / 2) - np.log(np.arange(1, self.population // 2 + 1))
-        weights /= weights.sum()
+        by_rank = math.log((self.population + 1) / 2) - np.log(np.arange(1, self.population + 1))
+        half = self.population // 2
+        weights = by_rank[:half] / by_rank[:half].sum()
         effective = 1 / float(weights @ weights)
-        best = np.argsort(-returns, kind="stable")[: len(weights)]
-        steps = (candidates[best] - self.mean) / self.step_size
+        ranked = (candidates[np.argsort(-returns, kind="stable")] - self.mean) / self.step_size
+        steps = ranked[:half]
         step = weights @ steps
         self.mean = self.mean + self.step_size * step
         self.generation += 1
@@ -101,7 +105,7 @@ class Search:
         length = float(np.linalg.norm(self.step_path)) / expected_length
         self.step_size *= math.exp(min(1.0, rate / damping * (length - 1)))
         is_stalled = length / math.sqrt(1 - (1 - rate) ** (2 * self.generation)) >= 1.4 + 2 / (n + 1)
-        self._adapt_covariance(steps, weights, effective, is_stalled)
+        self._adapt_covariance(ranked, weights, by_rank[half:], effective, is_stalled)
 
     def has_converged(self) -> bool:
         """Tell whether further generations would hardly move the mean."""
@@ -113,8 +117,12 @@ class Search:
             return np.asarray(step / self.deviations)
         return np.asarray(self.axes @ (step @ self.axes / self.deviations))
 
-    def _adapt_covariance(self, steps: Array, weights: Array, effective: float, is_stalled: bool) -> None:
+    def _adapt_covariance(
+        self, ranked: Array, weights: Array, worst: Array, effective: float, is_stalled: bool
+    ) -> None:
+        """`weights` are those of the best steps in `ranked`, and `worst` the unscaled ones of the others."""
         n = len(self.mean)
+        steps = ranked[: len(weights)]
         path_rate = (4 + effective / n) / (n + 4 + 2 * effective / n)
         speed = (n + 2) / 3 if self.is_diagonal else 1.0
         rank_one = min(1.0, speed * 2 / ((n + 1.3) ** 2 + effective))
@@ -126,6 +134,14 @@ class Search:
         else:
             path += math.sqrt(path_rate * (2 - path_rate) * effective) * (weights @ steps)
         self.covariance_path = path
+        if self.is_active and kept > 0:  # eqs. 46 and 50 to 53
+            effective_worst = worst.sum() ** 2 / (worst @ worst)
+            limits = 1 + rank_one / rank_mu, 1 + 2 * effective_worst / (effective + 2)
+            total = min(*limits, (1 - rank_one - rank_mu) / (n * rank_mu))
+            lengths = np.array([np.sum(self._whiten_step(step) ** 2) for step in ranked[len(weights) :]])
+            kept += rank_mu * total
+            weights = np.concatenate([weights, -total * worst / worst.sum() * n / np.maximum(lengths, 1e-12)])
+            steps = ranked
 
         if self.is_diagonal:
             self.covariance = kept * self.covariance + rank_one * path**2 + rank_mu * weights @ steps**2

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import cast
 
 import numpy as np
 
@@ -19,6 +20,7 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.description import describe
 from slipstream.experience import inference_client
 from slipstream.experience.collector import Collector, count_stacked_frames
+from slipstream.experience.compiled_steps import CompiledSteps
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.experience.replay_buffer.batches import Inserter, ReplayBatches
@@ -158,7 +160,7 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
     deferred = run.has_replay or needs_raw_observations(run)  # the learner normalizes
     sampler = make_sampler(run, network, env.head, envs)
     selector = policy.exploration.selector(sampler, run.algo.rollout_steps, envs, deferred)
-    return Collector(
+    collector = Collector(
         env,
         run.algo.rollout_steps,
         act=act,
@@ -177,3 +179,7 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         warn=lambda text: context.log("warning", text),
         log_prob=network.distribution.log_prob if isinstance(network, Compiled) else None,
     )
+    is_local = run.split.inference != "server" and run.explore != "ucb"
+    if is_local and not run.has_slow_steps and CompiledSteps.covers(collector, network):
+        collector.compiled = CompiledSteps(collector, cast(Compiled, network))
+    return collector

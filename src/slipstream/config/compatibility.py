@@ -26,5 +26,7 @@ class Compatibility:
     revised_adapters: bool | None = on_in_new_runs(in_policy=True)
     """Rewards of agents that have left count, and so do JaxMARL's legal moves and time limits, the seeds of OpenSpiel's
     sampled games, and SUMO's NEMA controllers and ramp meters. Duplicated generators are reseeded."""
+    revised_search: bool | None = on_in_new_runs()
+    """CMA-ES computes its candidates' actions by the kernels, and tests a policy that has met the target at once."""
     autograd: bool | None = on_in_new_runs(in_policy=True)
     """What the kernels do not cover is differentiated by autograd, not by the derivatives in NumPy."""

@@ -190,6 +190,7 @@ class AlgoOptions(TypedDict, total=False):
     max_episodes: int
     episode_steps: int
     full_covariance: int
+    active: bool | None
     n_step: int
     double: bool
     dueling: bool
@@ -305,6 +306,7 @@ class TrainOptions(TypedDict, total=False):
     whole_batch: bool | None
     whole_signal: bool | None
     revised_adapters: bool | None
+    revised_search: bool | None
     autograd: bool | None
     keep_workers: bool
     processes_per_worker: int

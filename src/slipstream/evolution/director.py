@@ -13,7 +13,7 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.evolution import calibration
 from slipstream.evolution.batches import EpisodeBatch, News, Purpose, Results
 from slipstream.evolution.failures import MAX_KEPT, Failures
-from slipstream.evolution.incumbent import Incumbent
+from slipstream.evolution.incumbent import MAX_SEEDS, Incumbent
 from slipstream.evolution.noise import Effort
 from slipstream.evolution.space import Space, count_used_units
 from slipstream.nets.small.blocks import Blocks
@@ -211,12 +211,24 @@ class Director:
         batch = results.batch
         returns = results.get_returns()
         new = len(batch.seeds) - batch.kept
-        weights = self.failures.weigh_seeds(len(batch.seeds), batch.kept)
-        winner = int(self.incumbent.judge(batch.weights[1], returns[1] - returns[0], weights, batch.kept))
+        winner = 0
+        metrics = {}
+        if len(returns) > 1:
+            weights = self.failures.weigh_seeds(len(batch.seeds), batch.kept)
+            winner = int(self.incumbent.judge(batch.weights[1], returns[1] - returns[0], weights, batch.kept))
+            metrics["challenger_wins"] = float(winner)
         self.failures.set_threshold(returns[winner, :new])
         self.failures.examine(batch.seeds[:new], returns[:, :new])
         if self.test is None:
             self._begin_next_stage()
         self.test = None
-        metrics = {"challenger_wins": float(winner)}
+        self._confirm_target(returns[winner, :new])
         return News(metrics, "", results.get_raw_returns()[winner, :new], results.get_lengths()[winner, :new])
+
+    def _confirm_target(self, returns: Array) -> None:
+        """Let an incumbent that has met the target on a few episodes play as many as stop the run."""
+        run = self.run
+        episodes = min(run.target_window, MAX_SEEDS)
+        has_met_target = run.target_return is not None and returns.mean() >= run.target_return
+        if run.revised_search and has_met_target and len(returns) < episodes:
+            self.test = self._make_batch(Purpose.TEST, self.incumbent.weights[None].copy(), episodes)

@@ -7,11 +7,12 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import zip_longest
 from time import perf_counter
-from typing import Any
+from typing import Any, Protocol
 
 import numpy as np
 
 from slipstream.config.values import Json
+from slipstream.envs.core.sync_vector import BegunStep
 from slipstream.envs.description import Description, describe
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.exploration.interface import ActionSelector
@@ -22,6 +23,13 @@ from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.timing import Spans
 
 ENVIRONMENT, BEAT = int(Counter.T_ENVIRONMENT), int(Counter.BEAT)
+
+
+class Accelerator(Protocol):
+    """Plays the common steps in C; see `compiled_steps.py`."""
+
+    def take_turn(self) -> bool: ...
+    def play(self, first: int) -> tuple[int, BegunStep | None]: ...
 
 
 class Collector:
@@ -93,6 +101,7 @@ class Collector:
         self.starts = np.ones(B, bool)
         self.returns, self.lengths = np.zeros(B), np.zeros(B, np.int64)
         self.discounted = np.zeros(B)
+        self.compiled: Accelerator | None = None
         self.obs, self.mask = env.reset()
 
     def collect(self, version: int, stopped: Callable[[], bool]) -> Rollout | None:
@@ -106,7 +115,7 @@ class Collector:
         """Fill the rollout; yields at every step: while it continues in the environment if `overlap`."""
         r, norm = self.rollout, self.normalizer
         env = self.env
-        extended: Any = env  # only asynchronous environments have `send` and `recv`, and only games a `side`
+        extended: Any = env  # only asynchronous environments have `send` and `recv`
         obs_out = r.obs if self.raw is None else self.raw
         r.version, r.episodes, r.failures = version, [], []
         r.last_infos, self.last_infos, self.raw_returns = {}, {}, {}
@@ -117,16 +126,18 @@ class Collector:
         r.terminated[:] = r.truncated[:] = r.starts[1:] = self.lost[:] = False
         r.valid[:] = True
         state, obs = self.state, self.obs
-        for t in range(len(r.action)):
-            seen = r.obs[t] if self.stack == 1 else obs
-            if self.raw is not None:
-                norm.observations(self.raw[t], out=seen)
-            params, state = self.act(seen, state, r.starts[t])
-            action = self.selector.select(t, params, obs_out[t + self.stack - 1], self.rng, self.mask)
-            if self.behaviour or self.mask is not None or r.mask is not None:
-                self._store_policy_outputs(t, params)
-            if r.flip is not None:
-                self.side[t], self.opponent[t] = extended.side, extended.opponent
+        t = 0
+        while t < len(r.action):
+            begun_step = None
+            if self.compiled is not None and not overlap and self.compiled.take_turn():
+                t, begun_step = self.compiled.play(t)
+                if begun_step is None:
+                    obs = obs_out[t]
+                    yield
+                    continue
+                action = r.action[t]
+            else:
+                action, state = self._choose_actions(t, obs, obs_out, state)
             if overlap:
                 extended.send(action)
                 yield
@@ -135,20 +146,37 @@ class Collector:
                 self.spans.add(ENVIRONMENT, begun)
             else:
                 begun = perf_counter()
-                step = env.step(action)
+                step = env.step(action) if begun_step is None else extended.step(action, begun_step)
                 self.spans.add(ENVIRONMENT, begun)
                 yield
             obs = step.obs
             obs_out[t + self.stack] = obs if self.stack == 1 else self._unstack_frames(obs)[:, -1]
-            r.action[t], self.raw_reward[t] = action, step.reward
+            self.raw_reward[t] = step.reward
             self.mask = step.mask
             if not step.uneventful:
                 self._store_events(t, step, state)
+            t += 1
         self.obs, self.starts, r.mask_after = obs.copy(), r.starts[-1].copy(), self.mask
         self.state = np.array(state)
         if self.raw is not None:
             norm.observations(self.raw[-1], out=r.obs[-1])
         self._finish(r)
+
+    def _choose_actions(self, t: int, obs: Array, obs_out: Array, state: Array) -> tuple[Array, Array]:
+        """Choose and store the actions of timestep t; return them, and the next recurrent state."""
+        r = self.rollout
+        seen = r.obs[t] if self.stack == 1 else obs
+        if self.raw is not None:
+            self.normalizer.observations(self.raw[t], out=seen)
+        params, state = self.act(seen, state, r.starts[t])
+        action = self.selector.select(t, params, obs_out[t + self.stack - 1], self.rng, self.mask)
+        r.action[t] = action
+        if self.behaviour or self.mask is not None or r.mask is not None:
+            self._store_policy_outputs(t, params)
+        if r.flip is not None:
+            game: Any = self.env
+            self.side[t], self.opponent[t] = game.side, game.opponent
+        return action, state
 
     def _store_events(self, t: int, step: Step, state: Array) -> None:
         """Store what a step returned besides observations and rewards."""

@@ -61,13 +61,17 @@ class CorrelatedNoise:
     def __init__(self, head: Head, fraction: float, steps: int, policy: Sample) -> None:
         """`fraction` is f, `steps` the length of a rollout, and `policy` samples with white noise."""
         self.n, self.fraction, self.steps, self.policy = head.deviations, fraction, steps, policy
-        self.shifts: list[Array] = []  # of the distribution's parameters, for the rest of the rollout
+        self.shifts: Array = np.zeros(0, np.float32)  # of the distribution's parameters, at each step of the rollout
+        self.steps_left = 0
 
     def __call__(self, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
         """Actions `[B, components]` from distribution parameters `[B, P]`, which end in means and log deviations."""
-        if not self.shifts:
-            self.shifts = list(self._sample_rollout_noise(params, rng)[::-1])
-        return self.policy(params + self.shifts.pop(), rng, mask)
+        if not self.steps_left:
+            self.shifts = self._sample_rollout_noise(params, rng)
+            self.steps_left = self.steps
+        shift = self.shifts[-self.steps_left]
+        self.steps_left -= 1
+        return self.policy(params + shift, rng, mask)
 
     def _sample_rollout_noise(self, params: Array, rng: np.random.Generator) -> Array:
         n, shifts = self.n, np.zeros((self.steps, *params.shape), np.float32)

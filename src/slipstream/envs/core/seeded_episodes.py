@@ -7,7 +7,7 @@ import math
 import numpy as np
 
 from slipstream.envs.core.failures import HEARTBEAT
-from slipstream.envs.core.sync_vector import Copies, replace_failed_environment
+from slipstream.envs.core.sync_vector import BegunStep, Copies, replace_failed_environment
 from slipstream.rollout import Array
 
 
@@ -46,19 +46,24 @@ class SeededEpisodes:
                 replace_failed_environment(copies, row, error)
         self.count += 1
 
-    def step(self, raw: Array) -> tuple[list[float], list[int]]:
+    def step(self, raw: Array, begun: BegunStep | None = None) -> tuple[list[float], list[int]]:
         """Step the open episodes; return their rewards, which are NaN after an error, and the rows that end."""
         copies = self.copies
         actions = copies.decoder.decode(raw)
         heartbeat = HEARTBEAT.get()
         kernels = copies.kernels if copies.encoder.as_is and copies.mask is None else None
-        rewards: list[float] = []  # its length is the index of the next environment
+        rewards = [] if begun is None else begun.rewards  # its length is the index of the next environment
+        pending = begun
+        counted = len(rewards)
         ended = []
         self.terminated = []
         while len(rewards) < self.count:
             heartbeat()
             try:
-                if kernels is None:
+                if pending is not None:
+                    taken, pending = pending, None
+                    result = taken.read_result()
+                elif kernels is None:
                     result = self._step_environment(len(rewards), actions[len(rewards)])
                 else:
                     result = kernels.step_environments(
@@ -74,7 +79,7 @@ class SeededEpisodes:
                 ended.append(len(rewards))
                 self.terminated += [len(rewards)] * terminated
             rewards.append(reward)
-        copies.recent.steps += self.count
+        copies.recent.steps += self.count - counted
         if ended:
             copies.infos.take()
         return rewards, ended

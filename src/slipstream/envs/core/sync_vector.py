@@ -9,7 +9,7 @@ import threading
 import traceback
 import warnings
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 
@@ -167,6 +167,32 @@ def reopen(rows: Kept, values: Json, arrays: dict[str, Array]) -> None:
     rows.rngs = [snapshot.restore_generator(state) for state in values["rngs"]]
 
 
+class BegunStep(NamedTuple):
+    """The part of a step that `step_loop` has made.
+
+    Attributes:
+        rewards: of the first environments, which are done.
+        flags: `[4, done]`, theirs: terminated, truncated, valid and starts.
+        unread: what the next environment has returned, if it has been stepped.
+        error: what it has raised instead.
+    """
+
+    rewards: list[float]
+    flags: Array
+    unread: tuple[object, ...]
+    error: Exception | None
+
+    def list_events(self) -> list[tuple[int, tuple[bool, ...]]]:
+        """List the environments whose episodes have ended or begun, with their flags."""
+        return [(b, tuple(own)) for b, own in enumerate(self.flags.T.tolist()) if own[0] or own[1] or own[3]]
+
+    def read_result(self) -> object:
+        """Return the next environment's result, or raise its error."""
+        if self.error is not None:
+            raise self.error
+        return self.unread[0]
+
+
 class Copies:
     """Parallel environments, stepped sequentially. A finished one is reset in its next step, which is not valid.
 
@@ -277,16 +303,21 @@ class Copies:
         if not infos.allows_an_action(self.mask[b], self.head):
             raise RunFailed(f"copy {b}: the environment's action mask allows no action")
 
-    def step(self, action: Array) -> Step:
+    def step(self, action: Array, begun: BegunStep | None = None) -> Step:
         """Step each environment, or reset it where its episode has ended; replace it where it raises."""
-        chosen, heartbeat, ended, events = self.decoder.decode(action), HEARTBEAT.get(), self.ended.tolist(), []
-        rewards: list[float] = []  # its length is the index of the next environment
+        chosen, heartbeat, ended = self.decoder.decode(action), HEARTBEAT.get(), self.ended.tolist()
+        rewards = [] if begun is None else begun.rewards  # its length is the index of the next environment
+        events = [] if begun is None else begun.list_events()
+        pending = begun if begun is not None and (begun.unread or begun.error is not None) else None
         kernels = self.kernels if self.encoder.as_is and self.kept_info is None else None
         waiting = self._find_waiting()
         while (b := len(rewards)) < self.copies:
             heartbeat()
             try:
-                if kernels is None or self.mask is not None:
+                if pending is not None:
+                    taken, pending = pending, None
+                    result = taken.read_result()
+                elif kernels is None or self.mask is not None:
                     result = None if ended[b] else self._apply_action(b, chosen[b])
                 else:
                     try:

@@ -46,6 +46,7 @@ class CompiledActorCritic:
         self.library = library = copy(library)  # its own, for `Library.record_calls`
         self.head, self.relative, self.features = head, relative, math.prod(shape)
         self.recordable = relative is None  # kernels alone compute its gradient from observations of float32
+        self.acts_in_kernels = self.recordable
         self.flat = flat = Parameters(library, list_parameter_shapes(self.features, head, net, critics))
         self.distribution, self.components = Distribution(library, head), head.action_shape[0]
         self.noisy, self.quantiles = bool(head.deviations), critics.quantiles

@@ -20,25 +20,38 @@ class Distribution:
         self.library, self.kind = library, head.kind
         self.sizes = np.array(head.sizes if head.choices else (), np.int64)
         self.components = math.prod(head.action_shape)
+        self.identity = np.zeros(self.components, F32), np.ones(self.components, F32)  # a mean and a scale
 
     def sample(self, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
         """Actions `[N, ...]`, as `nets.distributions.sample`; takes one number of `rng`."""
-        key, kind = rng.bit_generator.random_raw(), self.kind
-        if kind == "squashed":
-            return self.squash(params, key)[0]
-        action = np.empty((len(params), self.components), F32)
-        if kind == "noisy":
-            return self._add_action_noise(params, key, action)
-        self.library.sample(self.sizes, params, None if mask is None else _to_contiguous_mask(mask), key, action)
-        if kind == "categorical":
-            return action.astype(np.int64).reshape(-1)
-        return action.astype(np.int64) if kind == "multi" else action
+        return self.as_actions(self.draw(params, rng.bit_generator.random_raw(), None, mask))
 
-    def _add_action_noise(self, params: Array, key: int, action: Array) -> Array:
-        means = params.copy()
-        means[:, : self.components] = self.tanh(params[:, : self.components])
-        self.library.sample(self.sizes, means, None, key, action)
-        return np.minimum(np.maximum(action, -1), 1)
+    def draw(self, params: Array, key: int, counter: Array | None, mask: Array | None = None) -> Array:
+        """Sample floats `[N, components]` with kernels alone; `counter` adds to the key."""
+        if self.kind == "squashed":
+            return self.squash(params, key, counter)[0]
+        action = np.empty((len(params), self.components), F32)
+        if self.kind == "noisy":
+            return self._add_action_noise(params, key, counter, action)
+        self.library.sample(self.sizes, params, _to_contiguous_mask(mask), key, counter, action)
+        return action
+
+    def as_actions(self, drawn: Array) -> Array:
+        """Give the result of `draw` the dtype and the shape of actions."""
+        if self.kind == "categorical":
+            return drawn.astype(np.int64).reshape(-1)
+        return drawn.astype(np.int64) if self.kind == "multi" else drawn
+
+    def _add_action_noise(self, params: Array, key: int, counter: Array | None, action: Array) -> Array:
+        library = self.library
+        library.assign(params[:, : self.components], False, action)
+        library.activate(ACTIVATIONS["tanh"], action)
+        squashed = np.empty(params.shape, F32)
+        library.assign(params, False, squashed)
+        library.assign(action, False, squashed[:, : self.components])
+        library.sample(self.sizes, squashed, None, key, counter, action)
+        library.standardize(action, *self.identity, 1.0, action)  # clips
+        return action
 
     def tanh(self, x: Array) -> Array:
         """tanh with the same bits on every CPU, which NumPy's does not have."""

@@ -34,6 +34,7 @@ class Library:
         self.name = "neon" if neon else instruction_set
         self.repeat: Callable[[Calls], float] = module.repeat
         self.step_environments: Callable[..., object] = module.step_environments
+        self.play_steps: Callable[..., tuple[object, ...] | None] = module.play_steps
         self.kernels = {
             name: module.bind(instruction_set, name, parameters(declaration))
             for name, declaration in module.declarations(instruction_set)

@@ -118,6 +118,7 @@ class CompiledPolicy:
         self.v = Layers(flat, value_layers)
 
         self.recordable = self.encoder.recordable and self.lstm is None  # kernels alone compute its gradient
+        self.acts_in_kernels = self.recordable and not self.encoder.learns
         # whether `pi` takes observations as they are
         self.direct = self.recordable and not self.encoder.learns and self.torso is None and self.own is None
 

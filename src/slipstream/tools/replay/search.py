@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable
 from pathlib import Path
@@ -34,7 +35,7 @@ def play_batch(player: PopulationPlayer, batch: EpisodeBatch) -> Results:
             index = waiting.popleft()
             policy, seed = divmod(index, len(batch.seeds))
             player.begin(EpisodeJob(batch.identity, index, int(batch.seeds[seed]), batch.weights[policy]))
-        for episode in player.step():
+        for episode in player.step(math.inf):
             results.episodes[episode.index] = episode
     return results
 

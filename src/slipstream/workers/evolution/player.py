@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
+from slipstream.assembly.compute_path import get_kernels
 from slipstream.assembly.environment import make_environment, seed_worker
 from slipstream.assembly.network import make_small_network
 from slipstream.assembly.normalization import make_normalizer
@@ -11,12 +12,15 @@ from slipstream.assembly.search import count_own_weights, require_copies
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.core.seeded_episodes import SeededEpisodes
+from slipstream.envs.core.step_loop import Program, StepLoop
 from slipstream.envs.description import describe
 from slipstream.envs.random_actions import sample_random_actions
 from slipstream.evolution.batches import PURPOSES, BatchEpisode, Purpose
 from slipstream.evolution.measurement import Measurement
 from slipstream.identification.recording import Recording
 from slipstream.nets.distributions import compute_mode
+from slipstream.nets.kernels.library import Calls
+from slipstream.nets.kernels.small import CompiledSmallPolicy
 from slipstream.nets.small.batched import Views
 from slipstream.rollout import Array
 from slipstream.workers.evolution.exchange import EpisodeJob
@@ -52,6 +56,13 @@ class PopulationPlayer:
         self.steps = 0
         self.next_cut = self.limit
         self.measured = 0  # open episodes with a measurement
+        kernels = get_kernels(run) if run.revised_search else None
+        self.compiled: CompiledSmallPolicy | None = None
+        if kernels is not None and CompiledSmallPolicy.covers(self.network):
+            self.compiled = CompiledSmallPolicy(kernels, self.network)
+        self.has_loop = self.compiled is not None and StepLoop.suits(self.env) and not run.has_slow_steps
+        self.has_loop &= not self.normalizer.obs
+        self.loops: dict[int, tuple[StepLoop, Program, Array]] = {}  # by the number of open episodes
 
     @property
     def has_room(self) -> bool:
@@ -79,12 +90,22 @@ class PopulationPlayer:
             obs = self._normalize_observations()[row]
             self.recordings.append(Recording(obs, self.network.head.outputs, job.seed, self.noise * is_excited))
 
-    def step(self) -> list[BatchEpisode]:
-        """Step every open episode, and return those that have ended."""
+    def step(self, seconds: float = 0.0) -> list[BatchEpisode]:
+        """Step every open episode, and return those that have ended. Further steps may follow for up to `seconds`."""
         count = len(self.jobs)
-        with np.errstate(all="ignore"):  # a diverged plant has a bad return, which says enough
-            raw = self._choose_actions(count)
-        rewards, ended = self.episodes.step(raw)
+        begun = None
+        steps_to_cut = self.next_cut - self.steps - 1
+        if self.has_loop and not self.measured and steps_to_cut > 0 and self._get_loop(count)[0].take_turn():
+            loop, program, outputs = self._get_loop(count)
+            played, begun = loop.play(program, 0, steps_to_cut, seconds)
+            self.steps += played
+            if begun is None:
+                return []
+            raw = self._select_modes(outputs)
+        else:
+            with np.errstate(all="ignore"):  # a diverged plant has a bad return, which says enough
+                raw = self._choose_actions(count)
+        rewards, ended = self.episodes.step(raw, begun)
         self.totals[:count] += rewards
         self.steps += 1
         cut: list[int] = []
@@ -97,6 +118,31 @@ class PopulationPlayer:
         if not (ended or cut):
             return []
         return [self._finish(row, row in cut) for row in sorted(ended + cut, reverse=True)]
+
+    def _get_loop(self, count: int) -> tuple[StepLoop, Program, Array]:
+        """Return the compiled loop over so many episodes, its program, and the array of the policy's outputs."""
+        if count not in self.loops:
+            assert self.compiled is not None
+            copies = self.episodes.copies
+            library = self.compiled.library
+            loop = StepLoop(copies, count, keeps_episodes=False)
+            with library.record_calls() as before:
+                outputs = self.compiled.compute_outputs(copies.obs[:count], self.weights[:count])
+
+            def decode() -> Array:
+                return copies.decoder.decode(self._select_modes(outputs))
+
+            after: Calls = [(library.add_rewards, (loop.rewards, self.totals[:count]))]
+            self.loops[count] = loop, Program(before, decode, after), outputs
+        return self.loops[count]
+
+    def _select_modes(self, outputs: Array) -> Array:
+        """Return the deterministic actions of a policy without a base."""
+        head = self.network.head
+        if not head.choices:
+            return outputs
+        params, _ = self.network.add_base(outputs, outputs, self.state)
+        return compute_mode(head, params, self.episodes.mask)
 
     def _record_steps(self, rewards: list[float], ended: list[int], cut: list[int]) -> list[int]:
         """Add the last step to each recording, and return the rows to cut, with excited episodes at their limits."""
@@ -132,6 +178,11 @@ class PopulationPlayer:
     def _choose_actions(self, count: int) -> Array:
         network = self.network
         obs = self._normalize_observations()
+        if self.compiled is not None:
+            raw = self._select_modes(self.compiled.compute_outputs(obs, self.weights[:count]))
+            if self.measured:
+                self._measure([obs.reshape(count, 1, -1)], raw)
+            return raw
         if count not in self.views:
             self.views[count] = network.view_weights(self.weights[:count, -network.blocks.size :])
         inputs, state = network.compute_inputs(obs, self.state[:count, : network.inner_state_size])

@@ -54,11 +54,12 @@ class SearchWorker:
         row[Counter.PHASE] = Phase.COLLECT
         begun = perf_counter()
         steps = 0
-        while (player.jobs or self.waiting) and perf_counter() < begun + SLICE_SECONDS:
+        while (player.jobs or self.waiting) and (left := begun + SLICE_SECONDS - perf_counter()) > 0:
             while self.waiting and player.has_room:
                 player.begin(self.waiting.popleft())
-            steps += len(player.jobs)
-            self.unsent += player.step()
+            episodes, steps_before = len(player.jobs), player.steps
+            self.unsent += player.step(left)
+            steps += episodes * (player.steps - steps_before)
         row[Counter.STEPS] += steps
         row[Counter.ROLLOUTS] += 1
         self.context.spans.add(Counter.T_COLLECT, begun, 0, steps)

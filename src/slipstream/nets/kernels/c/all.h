@@ -19,6 +19,8 @@
 #include "optimizers.h"
 #include "store.h"
 #include "shards.h"
+#include "rollouts.h"
+#include "small_policy.h"
 
 #define ENTRY(name) {#name, name##_declaration, name##_entry}
 
@@ -39,5 +41,7 @@ const Kernel TABLE[] = {
     ENTRY(adam), ENTRY(rmsprop), ENTRY(sgd), ENTRY(polyak), ENTRY(any_nonzero),
     ENTRY(pull), ENTRY(commit), ENTRY(meet),
     ENTRY(signal_update), ENTRY(await_update), ENTRY(sum_shards),
+    ENTRY(load_step), ENTRY(store_step), ENTRY(store_flags), ENTRY(store_choices), ENTRY(store_rewards),
+    ENTRY(add_rewards), ENTRY(small_policy),
     {NULL, NULL, NULL},
 };

@@ -29,12 +29,13 @@ static float softmax(const float *logits, const bool *mask, Index n, float *rest
 }
 
 KERNEL(sample, const int64_t *sizes OF(D); const float *params OF(N, P); OPTIONAL const bool *mask OF(N, M); Key key;
-       float *action OF(N, A); Size D, N, P, M, A) {
+       OPTIONAL const int64_t *counter OF(O); float *action OF(N, A); Size D, N, P, M, O, A) {
     REQUIRE(head_fits(a.sizes, a.D, a.A, a.P, a.mask, a.M));
     float *log_p = allocate(2 * a.P);
     if (!log_p) return NO_MEMORY;
     float *p = log_p + a.P;
     const Index G = a.A - a.D;
+    if (a.O) a.key += *a.counter;
     if (G) fill_normal(a.key, a.action, a.N * a.A);
     FOR(i, a.N) {
         const float *params = a.params + i * a.P;

@@ -2,12 +2,16 @@
 
 static const double HEARTBEAT_SECONDS = 1e-3;
 static PyObject *step_name, *array_type; /* "step" and numpy.ndarray */
+static PyObject *scalar_types;           /* NumPy's real numbers */
 
 static bool find_python_names(void) {
     PyObject *numpy = PyImport_ImportModule("numpy");
-    array_type = numpy ? PyObject_GetAttrString(numpy, "ndarray") : NULL;
-    Py_XDECREF(numpy);
-    return array_type && (step_name = PyUnicode_InternFromString("step"));
+    if (!numpy) return false;
+    array_type = PyObject_GetAttrString(numpy, "ndarray");
+    scalar_types = Py_BuildValue("NNN", PyObject_GetAttrString(numpy, "floating"),
+                                 PyObject_GetAttrString(numpy, "integer"), PyObject_GetAttrString(numpy, "bool_"));
+    Py_DECREF(numpy);
+    return array_type && scalar_types && (step_name = PyUnicode_InternFromString("step"));
 }
 
 /* Copy a contiguous array of floats or doubles into a row of `batch`; false for anything else. */

@@ -128,36 +128,64 @@ static bool prepare_pair(Call *c, PyObject *pair) {
     PyObject *function, *tuple, *arguments[MOST_SLOTS];
     if (!PyArg_ParseTuple(pair, "OO!", &function, &PyTuple_Type, &tuple)) return false;
     if (!PyCFunction_Check(function) || PyCFunction_GetFunction(function) != (PyCFunction)(void (*)(void))call)
-        return PyErr_Format(PyExc_TypeError, "repeat takes kernels");
+        return PyErr_Format(PyExc_TypeError, "a call must be of a kernel");
     const Py_ssize_t count = PyTuple_Size(tuple);
     for (Py_ssize_t i = 0; i < count && i < MOST_SLOTS; i++) arguments[i] = PyTuple_GetItem(tuple, i);
     return prepare(c, PyCFunction_GetSelf(function), arguments, count);
 }
 
+/* A list of (kernel, arguments), of which the first `count` are prepared. */
+typedef struct {
+    Call *each;
+    Py_ssize_t count;
+} Calls;
+
+/* False with an exception if a call does not fit. Either way the calls are to be released. */
+static bool prepare_calls(Calls *calls, PyObject *list) {
+    const Py_ssize_t count = PyList_Size(list);
+    if (count < 1) return PyErr_Format(PyExc_TypeError, "a list of calls is needed");
+    if (!(calls->each = malloc(count * sizeof(Call)))) return PyErr_NoMemory();
+    while (calls->count < count) {
+        Call *c = calls->each + calls->count;
+        c->held = 0;
+        if (!prepare_pair(c, PyList_GetItem(list, calls->count++))) return false;
+    }
+    return true;
+}
+
+static void release_calls(Calls *calls) {
+    FOR(i, calls->count) release(calls->each + i);
+    free(calls->each);
+}
+
+/* Make each call once; false with an exception if one fails. */
+static bool run_calls(const Calls *calls) {
+    FOR(i, calls->count) {
+        const Call *c = calls->each + i;
+        const Result result = c->kernel->run(c->slots);
+        if (result.error) return returned(c, result);
+    }
+    return true;
+}
+
 /* repeat([(kernel, arguments), ...]): make these calls again and again, without the GIL, until a kernel stops */
 static PyObject *repeat(PyObject *Py_UNUSED(module), PyObject *list) {
-    const Py_ssize_t count = PyList_Size(list);
-    if (count < 1) return PyErr_Format(PyExc_TypeError, "repeat takes a list of calls");
-    Call *calls = malloc(count * sizeof(Call)), *c = calls;
-    if (!calls) return PyErr_NoMemory();
-    Py_ssize_t begun = 0;
-    bool ready = true;
-    for (; ready && begun < count; begun++) {
-        calls[begun].held = 0;
-        ready = prepare_pair(calls + begun, PyList_GetItem(list, begun));
-    }
+    Calls calls = {0};
     PyObject *found = NULL;
-    if (ready) {
+    if (prepare_calls(&calls, list)) {
+        const Call *c = calls.each;
         PyThreadState *thread = PyEval_SaveThread();
         Result result;
-        while (result = c->kernel->run(c->slots), !result.error && !result.stop) c = calls + (c - calls + 1) % count;
+        while (result = c->kernel->run(c->slots), !result.error && !result.stop)
+            c = calls.each + (c - calls.each + 1) % calls.count;
         PyEval_RestoreThread(thread);
         found = returned(c, result);
     }
-    FOR(i, begun) release(calls + i);
-    free(calls);
+    release_calls(&calls);
     return found;
 }
+
+#include "step_loop.h"
 
 /* declarations(set) -> [(name, declaration)], empty if this CPU lacks the instruction set */
 static PyObject *declarations(PyObject *Py_UNUSED(module), PyObject *arguments) {
@@ -192,7 +220,7 @@ static PyObject *bind(PyObject *Py_UNUSED(module), PyObject *arguments) {
 PyMODINIT_FUNC PyInit__native(void) {
     static PyMethodDef functions[] = {
         {"declarations", declarations, METH_VARARGS, NULL}, {"bind", bind, METH_VARARGS, NULL},
-        {"repeat", repeat, METH_O, NULL},
+        {"repeat", repeat, METH_O, NULL}, {"play_steps", play_steps, METH_VARARGS, NULL},
         {"step_environments", (PyCFunction)(void (*)(void))step_environments, METH_FASTCALL, NULL},
         {NULL, NULL, 0, NULL},
     };
