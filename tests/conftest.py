@@ -127,6 +127,12 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 
 @pytest.fixture(autouse=True)
+def physical_cores(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Pretended cores are physical ones, whatever this machine has."""
+    monkeypatch.setattr("slipstream.examination.planning.count_threads_per_core", lambda: 1)
+
+
+@pytest.fixture(autouse=True)
 def registrations() -> Iterator[None]:
     """Restore the Gymnasium ids that a test has replaced or removed, in their order; those that it added stay."""
     before = dict(gymnasium.registry)

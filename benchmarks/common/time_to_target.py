@@ -24,13 +24,14 @@ class Contestant:
     title: str
     command: tuple[str, ...]
     ours: bool = False
+    python: str = sys.executable
 
 
 def one_run(who: Contestant, seed: int) -> dict[str, Any]:
     """Start the command, watch it to its end, and read what it printed."""
     with tempfile.TemporaryDirectory(prefix="slipstream-bench-") as place:
         run = Path(place) / "run"
-        command = [sys.executable, *who.command, "--seed", str(seed), *(["--run", str(run)] if who.ours else [])]
+        command = [who.python, *who.command, "--seed", str(seed), *(["--run", str(run)] if who.ours else [])]
         done = watched(command, Path(place), TIMEOUT)
         found: dict[str, Any] = {
             "who": who.name,

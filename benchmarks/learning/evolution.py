@@ -4,7 +4,7 @@
 
 scores   five demanding tasks; 0 is the naive rule, and 1 the classical method. The peer needs `pip install cma`
 swimmer  Swimmer-v5 for four times as long
-cores    steps/s on LostSales with one worker on one core, and with two on two
+cores    steps/s on LostSales with one worker on one core, and with two on two, beside the environment alone
 waiting  16 simulators that wait, of which one is ten times as slow
 
 The peer has four tanh units, the inputs' units of random play, and 24 candidates. They share their seeds, whose number
@@ -24,7 +24,7 @@ import gymnasium as gym
 import numpy as np
 
 import slipstream as ss
-from benchmarks.common.figures import about
+from benchmarks.common.figures import about, median_and_range
 from benchmarks.learning.demanding import scoring
 from slipstream.assembly import store_contents
 from slipstream.config.completion import complete_run
@@ -126,17 +126,34 @@ def print_swimmer(arguments: argparse.Namespace) -> None:
     )
 
 
+def measure_environment(name: str, steps: int = 100_000) -> float:
+    """Measure the steps/s of a task alone, with random actions that are sampled beforehand."""
+    env = scoring.TASKS[name]()
+    env.reset(seed=0)
+    actions = [env.action_space.sample() for _ in range(1000)]
+    begun = time.perf_counter()
+    for step in range(steps):
+        if any(env.step(actions[step % 1000])[2:4]):
+            env.reset(seed=step)
+    return steps / (time.perf_counter() - begun)
+
+
 def print_cores(arguments: argparse.Namespace) -> None:
-    """Print the speeds for equally many steps, as generations grow with the steps."""
+    """Print the speeds for about equally many steps, as generations grow with the steps. Each seed is one turn."""
     allowed = sorted(os.sched_getaffinity(0))
-    speeds = []
-    for cores in (1, CORES):
-        os.sched_setaffinity(0, allowed[:cores])
-        _, summary = train_for(scoring.TASKS["LostSales"], arguments.seconds / cores, 0, workers=cores)
-        speeds.append(summary["steps"] / summary["seconds"])
-    os.sched_setaffinity(0, allowed)
-    one, two = speeds
-    print(f"\nLostSales: {one:,.0f} and {two:,.0f} steps/s, a ratio of {two / one:.2f}", flush=True)
+    turns = []
+    for seed in arguments.seeds:
+        speeds = [measure_environment("LostSales")]
+        for cores in (1, CORES):
+            os.sched_setaffinity(0, allowed[:cores])
+            _, summary = train_for(scoring.TASKS["LostSales"], arguments.seconds / cores, seed, workers=cores)
+            speeds.append(summary["steps"] / summary["seconds"])
+        os.sched_setaffinity(0, allowed)
+        turns.append(speeds)
+    alone, one, two = np.array(turns).T
+    print(f"\nLostSales on two cores: {median_and_range(two.tolist(), ',.0f')} steps/s")
+    for title, other in (("the environment alone on one core", alone), ("one core", one)):
+        print(f"times {title}: {median_and_range((two / other).tolist(), '.2f')}", flush=True)
 
 
 def print_waiting(arguments: argparse.Namespace) -> None:

@@ -203,8 +203,8 @@ def measure_speed(cores: int, seed: int) -> float:
 def print_model(turns: int) -> None:
     """Print the costs, the model's error and its predictions."""
     measured = [vars(measure_costs()) for _ in range(min(turns, 3))]
-    costs = Costs(**{name: statistics.median(each[name] for each in measured) for name in measured[0]})
-    print("\nus: " + ", ".join(f"{name} {1e6 * seconds:.2f}" for name, seconds in vars(costs).items()))
+    costs = Costs(**{name: statistics.median_low(each[name] for each in measured) for name in measured[0]})
+    print("\nus: " + ", ".join(f"{name} {1e6 * seconds:.2f}" for name, seconds in list(vars(costs).items())[:-1]))
     print("\n| cores | measured steps/s | the model | its error |\n" + "| --- " * 4 + "|")
     for cores in (1, 2):
         speeds = [measure_speed(cores, seed) for seed in range(min(turns, 3))]

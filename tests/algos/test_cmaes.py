@@ -104,3 +104,11 @@ def test_new_units_and_further_tanh_units_keep_the_policy(features: int) -> None
     assert count_used_units(blocks, again) == 4
     for before, after in zip(*(blocks.each[0].view_weights(each) for each in (weights, again)), strict=True):
         np.testing.assert_allclose(after[:6], before[:6], atol=1e-5)
+
+
+@pytest.mark.parametrize(("full_covariance", "generations"), [(300, 200), (0, 40)])
+def test_the_active_update_is_faster_on_an_ill_conditioned_function(full_covariance: int, generations: int) -> None:
+    hessian = np.diag([1e6] + [1.0] * 11)  # a discus
+    passive, active = (minimize(hessian, generations, active=each, full_covariance=full_covariance) for each in (0, 1))
+    assert active.deviations.min() > 0
+    assert active.mean @ hessian @ active.mean < passive.mean @ hessian @ passive.mean / 3

@@ -297,3 +297,11 @@ def test_a_table_needs_no_option_and_gets_no_warning_of_one(tmp_path: Path) -> N
     outcome = harness.train(tmp_path / "run", env=Heaters, backend="thread", **QUICK | {"total_steps": 50})
     assert ss.load(outcome.result).run.net.has_tables
     assert not outcome.log("changes nothing")
+
+
+@pytest.mark.trains
+def test_it_stops_at_the_target_of_the_preset(tmp_path: Path) -> None:
+    result = ss.train("CartPole-v1", algorithm="cmaes", run=tmp_path / "r", show="none", verdict=False)
+    assert result.solved_at is not None
+    assert result.steps < 1_000_000
+    assert ss.replay(tmp_path / "r").identical

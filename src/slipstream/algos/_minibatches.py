@@ -61,7 +61,8 @@ def into_minibatches(
         state = r.state.copy()
     else:
         kept = r.valid.reshape(-1) if r.valid.any() else np.ones(r.valid.size, bool)  # invalid steps get weight 0
-        data = {k: v.reshape(-1, *v.shape[2:])[kept][None] for k, v in data.items()}
+        rows = np.flatnonzero(kept)
+        data = {k: v.reshape(-1, *v.shape[2:]).take(rows, 0)[None] for k, v in data.items()}
         state = np.zeros((data["valid"].shape[1], 0), np.float32)
     columns = len(state)
     parts = min(hyper.minibatches, columns)

@@ -125,7 +125,9 @@ class BatchPlan:
         if "split.shards" in self.given:
             return [run] if run.worker_count + run.split.shards <= cores else []
         rows = count_batch_samples(run) // run.algo.minibatches
-        most = max(1, min(cores - run.worker_count, rows // MIN_SHARD_ROWS, MAX_SHARDS))
+        assert self.costs is not None
+        physical_cores = (cores - run.worker_count) // self.costs.threads_per_core
+        most = max(1, min(physical_cores, rows // MIN_SHARD_ROWS, MAX_SHARDS))
         return [replace(run, split=replace(run.split, shards=shards)) for shards in range(1, most + 1)]
 
     def for_workers(self, workers: int) -> Run:

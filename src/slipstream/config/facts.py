@@ -23,6 +23,7 @@ class Machine:
         compiles: tells whether the kernels cover the options of a run.
         free_mib: the memory that a run may take.
         time_gradient: measures the seconds for each sample of an MLP with these inputs and hidden widths.
+        threads_per_core: how many of the `cores` share a physical one.
     """
 
     cores: int
@@ -30,6 +31,7 @@ class Machine:
     compiles: Callable[[Run], bool]
     free_mib: float = math.inf
     time_gradient: Callable[[int, tuple[int, ...]], float] | None = None
+    threads_per_core: int = 1
 
 
 @dataclass(frozen=True)

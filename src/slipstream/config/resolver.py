@@ -21,7 +21,13 @@ from slipstream.config.features import list_features
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Split
 from slipstream.config.plan import OptionSource, Origin, Plan, list_values
-from slipstream.config.presets import find_derived_preset, find_preset, find_preset_for_options, has_preset
+from slipstream.config.presets import (
+    find_derived_preset,
+    find_preset,
+    find_preset_for_options,
+    find_preset_target,
+    has_preset,
+)
 from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.request import Request, find_foreign_options, is_exclusive
 from slipstream.config.run import Run
@@ -305,7 +311,8 @@ def _derive_plan(plan: Plan, facts: Facts, options: Json) -> Plan:
     """Lay the options over the derived configuration of the best algorithm that accepts them."""
     chosen = _get_preset_choices(plan.request, plan.access)
     if options.get("algorithm") and find_algorithm(options["algorithm"]).is_search:
-        chosen = {}  # a budget for gradients is far too small
+        has_target = plan.request.preset and plan.access.by_id
+        chosen = find_preset_target(plan.request.env) if has_target else {}  # a budget for gradients is far too small
     origins = dict.fromkeys(chosen, Origin(OptionSource.PRESET, f"from the preset of {plan.request.env}"))
     draft = draft_run(replace(plan.request, arguments=options, file={}), plan.access)
     options = chosen | {name: value for name, value in list_values(draft).items() if name in options}
@@ -397,7 +404,8 @@ def _measure_costs(plan: Plan, facts: Facts) -> Costs | None:
     time_gradient = plan.machine.time_gradient
     if time_gradient is None or not facts.batched_step_seconds or not _has_light_network(plan, facts):
         return None
-    return Costs(facts.batched_step_seconds, time_gradient(facts.features, tuple(plan.run.net.hidden)))
+    gradient = time_gradient(facts.features, tuple(plan.run.net.hidden))
+    return Costs(facts.batched_step_seconds, gradient, threads_per_core=plan.machine.threads_per_core)
 
 
 def _divide_batch(plan: Plan, division: BatchPlan) -> Plan:

@@ -31,6 +31,7 @@ class Costs:
         sample: the learner's serial work for each sample of a batch.
         part: the same for each rollout of a batch.
         thread: the same for each shard.
+        threads_per_core: of the machine. A shard keeps a core's vector units busy, so it takes all its threads.
     """
 
     step: float
@@ -42,6 +43,7 @@ class Costs:
     sample: float = 2.5e-6
     part: float = 80e-6
     thread: float = 1.9e-3
+    threads_per_core: int = 1
 
 
 def predict_actor_seconds(run: Run, costs: Costs) -> float:

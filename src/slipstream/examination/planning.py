@@ -46,6 +46,7 @@ from slipstream.nets.kernels.timing import time_gradient
 from slipstream.policies.policy import Policy
 from slipstream.processes.launcher import Launcher
 from slipstream.store import checkpoint
+from slipstream.system.resources import count_threads_per_core
 
 Examine = Callable[[Run, UserObjects], Facts]
 
@@ -126,7 +127,7 @@ def describe_machine() -> Machine:
     free = measure_free_memory()
     cores = max(1, min(count_usable_cores(), int(free // WORKER_MIB)))
     missing = kernels if isinstance(kernels, str) else ""
-    return Machine(cores, missing, compute_path.covers_original, free, time_gradient)
+    return Machine(cores, missing, compute_path.covers_original, free, time_gradient, count_threads_per_core())
 
 
 def find_access(request: Request, objects: UserObjects) -> Access:

@@ -32,6 +32,16 @@ def list_allowed_cores() -> set[int]:
     return set(range(os.cpu_count() or 1))
 
 
+def count_threads_per_core(topology: Path = Path("/sys/devices/system/cpu")) -> int:
+    """Count the hardware threads that this process may use of one physical core; 1 where the system does not tell."""
+    allowed = list_allowed_cores()
+    try:
+        cores = {(topology / f"cpu{cpu}/topology/thread_siblings_list").read_bytes() for cpu in allowed}
+    except OSError:
+        return 1
+    return round(len(allowed) / len(cores))
+
+
 @functools.cache
 def count_performance_cores() -> int | None:
     """Count the cores of Apple silicon that are not efficiency cores; None on any other machine."""

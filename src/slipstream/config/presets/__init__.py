@@ -52,6 +52,12 @@ def find_derived_preset(env: str) -> Json:
     return {name: options[name] for name in ("algorithm", "total_steps")} if options.get("derived") else {}
 
 
+def find_preset_target(env: str) -> Json:
+    """The return at which a preset stops, for an algorithm that takes nothing else from it; may be empty."""
+    target = (_match_env_id(_load_presets(), env) or {}).get("target_return")
+    return {} if target is None else {"target_return": target}
+
+
 def find_preset_for_options(env: str, algorithm: str | None, options: Mapping[str, Any]) -> Json:
     """Find the preset that suits a run's `options`, which are nested or have dotted names."""
     provided = flatten_options(dict(options))

@@ -4,13 +4,26 @@
  * each other one's the number that it has finished. A negative number ends the others, or reports a failure.
  */
 
-enum { SPINS = 2000 }; /* of a waiting thread, before it offers its core to others */
+/* A waiting thread first spins, then offers its core to others, and sleeps when that has taken long too. */
+enum { SPINS = 200, YIELDS = 2000 };
+
+/* Leave the core's units to its other hardware thread. */
+INLINE void pause_spinning(void) {
+#if defined(__x86_64__)
+    __builtin_ia32_pause();
+#elif defined(__aarch64__)
+    __asm__ volatile("yield");
+#endif
+}
 
 /* Wait while `*word` is `old`, and return its new value. */
 static int64_t await_change(const int64_t *word, int64_t old) {
     int64_t now;
-    for (Index spins = 0; (now = __atomic_load_n(word, __ATOMIC_ACQUIRE)) == old; spins++)
-        if (spins > SPINS) yield_core();
+    for (Index spins = 0; (now = __atomic_load_n(word, __ATOMIC_ACQUIRE)) == old; spins++) {
+        if (spins < SPINS) pause_spinning();
+        else if (spins < SPINS + YIELDS) yield_core();
+        else sleep_briefly();
+    }
     return now;
 }
 

@@ -13,6 +13,7 @@ static const int64_t LOCKED_BYTE = (int64_t)1 << 62;
 bool lock_file(int64_t file) { return LockFileEx((HANDLE)file, LOCKFILE_EXCLUSIVE_LOCK, 0, 1, 0, AT(LOCKED_BYTE)); }
 void unlock_file(int64_t file) { UnlockFileEx((HANDLE)file, 0, 1, 0, AT(LOCKED_BYTE)); }
 void yield_core(void) { SwitchToThread(); }
+void sleep_briefly(void) { Sleep(1); }
 void *allocate_aligned(size_t bytes) { return _aligned_malloc(bytes, 64); }
 void deallocate(void *memory) { _aligned_free(memory); }
 
@@ -37,6 +38,7 @@ double read_clock(void) {
 bool lock_file(int64_t file) { return !flock(file, LOCK_EX); }
 void unlock_file(int64_t file) { flock(file, LOCK_UN); }
 void yield_core(void) { sched_yield(); }
+void sleep_briefly(void) { nanosleep(&(struct timespec){.tv_nsec = 50000}, NULL); }
 void *allocate_aligned(size_t bytes) { return aligned_alloc(64, bytes); }
 void deallocate(void *memory) { free(memory); }
 
