@@ -36,11 +36,13 @@ nav:
   - index.md
   - getting-started.md
   - Tutorial: tutorial.md
+  - Why it is fast: speed.md
   - Your own problem:
       - guides/custom-environments.md
       - guides/time-budget.md
       - guides/verdict.md
       - guides/controllers.md
+      - guides/published-simulator.md
       - guides/external-simulators.md
       - guides/environments.md
       - guides/tables.md
@@ -97,6 +99,9 @@ nav:
       - reference/commands.md
       - reference/options.md
       - Python API: reference/api.md
+      - reference/defaults.md
+      - reference/race.md
+      - reference/statistics.md
       - reference/platforms.md
       - What every policy can do: reference/policies.md
       - reference/kernels.md

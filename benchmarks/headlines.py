@@ -1,6 +1,6 @@
 """Measure the README's table with the default options, and write it there and into RESULTS.md.
 
-    python -m benchmarks.headlines [--parts budget simulators ...] [--seeds 3]
+    python -m benchmarks.headlines [--parts simulators ppo ...] [--seeds 3]
 
 Rows that are not measured keep their figures. For steps/s, Stable-Baselines3 gets the network, batch and number of
 updates that Slipstream chose, and neither side's start is counted.
@@ -11,40 +11,21 @@ from __future__ import annotations
 import argparse
 import re
 import shutil
+import statistics
 import tempfile
 import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-import numpy as np
-
 import slipstream as ss
 from benchmarks.common.figures import about, median_and_range
-from benchmarks.learning.demanding.scores import format_score, print_table
-from benchmarks.learning.demanding.scoring import TEST
-from benchmarks.learning.time_budget import Measurements
 from benchmarks.system import asynchrony
 from slipstream.algos import ppo
 from slipstream.config.files import load_config
 
 README, RESULTS = Path(__file__).parents[1] / "README.md", Path(__file__).with_name("RESULTS.md")
 Pair = tuple[float, float]  # ours and the peer's
-
-
-def describe_scores(scores: np.ndarray) -> str:
-    """Give the median of the test tasks' scores, and count or name the tasks that beat the naive rule."""
-    lost = [name for name, score in zip(TEST, scores, strict=True) if not score > 0]
-    text = f"{format_score(float(np.median(scores)))}; beats the rule on {len(TEST) - len(lost)}"
-    if 0 < len(lost) <= len(TEST) / 2:
-        text += f", not on {', '.join(lost)}"
-    return text
-
-
-def measure_test_tasks(seeds: int, file: Path | None) -> list[str]:
-    """Return the cells of the first row; prints the whole table."""
-    sides = print_table(list(TEST), list(range(seeds)), BUDGET_SECONDS, Measurements(file), peer=True)
-    return [describe_scores(scores) for scores in sides]
 
 
 def simulators(seed: int) -> Pair:
@@ -87,16 +68,10 @@ def speed(env: str, algorithm: str, steps: int, their_steps: int, seed: int) -> 
         return result.steps_per_second, peer_speed(result, their_steps)
 
 
-BUDGET_SECONDS = 120
-BUDGET = (
-    f"{len(TEST)} unseen tasks of control and operations, {BUDGET_SECONDS} s each: the median score "
-    "(0 is a naive rule, 1 a tuned classical method)"
-)
-PARTS: dict[str, tuple[str, Callable[[int], Pair] | None, str]] = {
-    "budget": (BUDGET, None, ".2f"),
+PARTS: dict[str, tuple[str, Callable[[int], Pair], str]] = {
     "simulators": ("PPO on eight simulators that wait: the fraction of their own speed", simulators, ".0%"),
     "ppo": ("PPO on Pendulum, steps/s", partial(speed, "Pendulum-v1", "ppo", 200_000, 30_000), ",.0f"),
-    "copy": ("the same with your own copy of the loss", partial(speed, "Pendulum-v1", "copy", 200_000, 30_000), ",.0f"),
+    "copy": ("the same with your own loss, in torch", partial(speed, "Pendulum-v1", "copy", 200_000, 30_000), ",.0f"),
     "mujoco": ("PPO on HalfCheetah, steps/s", partial(speed, "HalfCheetah-v5", "ppo", 40_000, 8_000), ",.0f"),
     "sac": ("SAC on Pendulum, steps/s of the first 2,500", partial(speed, "Pendulum-v1", "sac", 2_500, 2_500), ",.0f"),
 }
@@ -114,18 +89,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--parts", nargs="+", default=list(PARTS), choices=list(PARTS))
     parser.add_argument("--seeds", type=int, default=3)
-    parser.add_argument("--keep", type=Path, metavar="FILE", help="as in learning.demanding.scores")
     a = parser.parse_args()
-    cpu = about()["machine"].partition(",")[0]
+    print(about()["machine"])
     for title, measure, form in (PARTS[part] for part in a.parts):
-        if measure is None:
-            cells = measure_test_tasks(a.seeds, a.keep)
-        else:
-            sides = zip(*map(measure, range(a.seeds)), strict=True)
-            cells = [median_and_range(s, form) if len(s) > 1 else f"{s[0]:{form}}, one seed" for s in sides]
+        pairs = [measure(seed) for seed in range(a.seeds)]
+        cells = [median_and_range(side, form) for side in zip(*pairs, strict=True)]
+        cells.append(f"{statistics.median(ours / theirs for ours, theirs in pairs):.1f}")
         print(title, *cells, sep=" | ", flush=True)
         write(README, title, *cells)
-        write(RESULTS, title, *cells, str(a.seeds), cpu)
+        write(RESULTS, title, *cells)
 
 
 if __name__ == "__main__":

@@ -16,10 +16,18 @@ from typing import Any
 
 import slipstream as ss
 from slipstream.cli import main as cli
+from slipstream.config.facts import DEAR_SECONDS, Access, Facts, Machine
 from slipstream.config.files import SCHEDULES, run_from_dict
+from slipstream.config.plan import list_values
 from slipstream.config.reference import Option, group_options, list_options
 from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
+from slipstream.config.request import read_request
+from slipstream.config.resolver import resolve
 from slipstream.config.values import ALIASES, get_option_types
+from slipstream.evaluation import fresh_episodes as fresh
+from slipstream.evaluation import trend
+from slipstream.training.race import reach, refinement, reserve, schedule
+from slipstream.training.session import conclusion
 
 DOCS = Path(__file__).parent
 NOTE = "<!-- Generated from the source by docs/build.py. -->\n"
@@ -129,6 +137,72 @@ def write_typed_options() -> str:
     )
 
 
+def format_percent(fraction: float) -> str:
+    """Write 0.3 as `30 %`."""
+    return f"{100 * fraction:.0f} %"
+
+
+def tabulate_thresholds(rows: dict[str, str]) -> str:
+    """Thresholds as a Markdown table."""
+    return "| quantity | value |\n| --- | --- |\n" + "".join(f"| {name} | {value} |\n" for name, value in rows.items())
+
+
+def tabulate_race() -> str:
+    """The constants of a time budget."""
+    rows = {
+        "the rounds' parts of a bracket": ", ".join(map(format_percent, schedule.ROUND_FRACTIONS)),
+        "the same with a refinement": ", ".join(map(format_percent, schedule.FRACTIONS_WITH_REFINEMENT)),
+        "trials of a bracket, unless more can run at once": f"up to {schedule.USUAL_TRIALS}",
+        "cores of a trial": f"up to {schedule.MAX_USEFUL_CORES}",
+        "the shortest time slice": f"{schedule.MIN_SLICE_SECONDS:.0f} s and {schedule.MIN_SLICE_STEPS:,} steps",
+        "the same with slow steps": f"{schedule.MIN_FRUGAL_STEPS:,} steps or {schedule.MIN_FRUGAL_EPISODES} episodes",
+        "a slow step": f"from {1000 * DEAR_SECONDS:g} ms",
+        "advised for slow steps": f"{reach.ENOUGH_STEPS:,} steps and {reach.ENOUGH_EPISODES} episodes",
+        "the least time of a refinement": f"{refinement.MIN_EPISODES} episodes",
+        "the first of several brackets": f"at least {schedule.MIN_BRACKET_SECONDS:.0f} s",
+        "each further one": f"{schedule.BRACKET_GROWTH} times as long",
+    }
+    return tabulate_thresholds(rows)
+
+
+def tabulate_statistics() -> str:
+    """The constants of a verdict."""
+    rows = {
+        "episodes of the policy": f"{fresh.POLICY_EPISODES}, or {fresh.MANY_EPISODES:,} after a catastrophe",
+        "episodes of random play and constant actions": f"{fresh.BASELINE_EPISODES}",
+        "a trend": f"{trend.MIN_STANDARD_ERRORS:.0f} standard errors between the last two quarters of the steps",
+        "its time": f"{format_percent(conclusion.TIME_FRACTION)} of the training time",
+        "the least time with a rule or a met target": f"{conclusion.CLOSE_SECONDS:.0f} s",
+        f"otherwise, from {conclusion.MIN_JUDGED_STEPS:,} steps on": f"{conclusion.SHORT_RUN_SECONDS:.0f} s",
+        "its part of a time budget": f"up to {format_percent(reserve.MAX_FRACTION)}",
+        "the same for slow episodes beside a controller": f"up to {format_percent(reserve.MAX_PAIRED_FRACTION)}",
+        "the same for one whole episode": f"up to {format_percent(reserve.MAX_WHOLE_FRACTION)}",
+    }
+    return tabulate_thresholds(rows)
+
+
+def tabulate_defaults() -> str:
+    """The options that the resolver derives for PPO."""
+    kinds = {"continuous": Facts("gaussian", features=8, dimensions=2), "discrete": Facts("categorical", features=8)}
+    columns = {}
+    for kind, facts in kinds.items():
+        for title, options in (("default", {}), ("100,000 steps", {"total_steps": 100_000})):
+            request = read_request("mine.py:Mine", options, None, True)
+            run = resolve(request, Access(), facts, Machine(2, "", lambda _: True)).run
+            columns[f"{kind}, {title}"] = list_values(run)
+    names = ["copies", "algo.rollout_steps", "algo.epochs", "algo.minibatches", "algo.gamma", "algo.gae_lambda"]
+    names += ["algo.entropy", "correlated_noise", "net.activation"]
+    rows = [["option", *columns], ["---"] * (1 + len(columns))]
+    rows += [[f"`{name}`", *(str(values[name]) for values in columns.values())] for name in names]
+    return "".join(f"| {' | '.join(row)} |\n" for row in rows)
+
+
+def replace_generated_part(page: Path, text: str) -> str:
+    """Return a page with other text after its mark."""
+    head, mark, _ = page.read_text(encoding="utf-8").partition("<!-- generated -->\n")
+    return f"{head}{mark}\n{text}\n<!-- end -->\n"
+
+
 def generated() -> dict[Path, str]:
     """The text that each page with generated content should have."""
     pages = {DOCS / "reference" / "options.md": options_page(), DOCS / "reference" / "api.md": api_page()}
@@ -136,10 +210,14 @@ def generated() -> dict[Path, str]:
     pages[DOCS.parent / "src" / "slipstream" / "config" / "typed_options.py"] = write_typed_options()
     for algorithm in list_built_in_names("algorithm"):
         page = DOCS / "algorithms" / f"{algorithm}.md"
-        head, mark, _ = page.read_text(encoding="utf-8").partition("<!-- generated -->\n")
-        pages[page] = (
-            f"{head}{mark}\n{table(list_options(get_hyperparameter_class(algorithm)(), 'algo.'))}\n<!-- end -->\n"
-        )
+        pages[page] = replace_generated_part(page, table(list_options(get_hyperparameter_class(algorithm)(), "algo.")))
+    for name, tabulate in (
+        ("race", tabulate_race),
+        ("statistics", tabulate_statistics),
+        ("defaults", tabulate_defaults),
+    ):
+        page = DOCS / "reference" / f"{name}.md"
+        pages[page] = replace_generated_part(page, tabulate())
     return pages
 
 

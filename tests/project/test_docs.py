@@ -2,7 +2,7 @@
 
 What is run: every ```python block, and every line `$ slipstream ...` of a ```console block, each page in an empty
 directory of its own with few steps. A python block that begins with a comment naming a file is that file. Blocks tagged
-`text` are not run. At hand are the run OLD and the module mypackage, which pages use as examples.
+`text` are not run. At hand are the run OLD and the modules mypackage and tank, which pages use as examples.
 """
 
 from __future__ import annotations
@@ -51,6 +51,7 @@ PACKAGE = ROOT / "src" / "slipstream"
 PAGES = ["README.md", *sorted(str(p.relative_to(ROOT)) for p in (ROOT / "docs").rglob("*.md"))]
 # These pages have their own tests.
 WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "modify-an-algorithm.md", "controllers.md", "tutorial.md")
+WORKED_EXAMPLES += ("published-simulator.md",)  # `benchmarks.learning.published` trains it, in another environment
 STEPS = 1200
 LATER = {
     "demonstrations.npz",
@@ -158,6 +159,7 @@ def desk(tmp_path: Path, old: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """An empty directory with what pages take for granted."""
     shutil.copytree(old, tmp_path / OLD)
     (tmp_path / "mypackage.py").write_text(MYPACKAGE)
+    (tmp_path / "tank.py").write_text(blocks("docs/tutorial.md", "python")[0])
     monkeypatch.syspath_prepend(str(tmp_path))
     monkeypatch.chdir(tmp_path)
     return tmp_path
@@ -183,7 +185,7 @@ def test_python_runs(page: str, desk: Path, monkeypatch: pytest.MonkeyPatch) -> 
         settings["total_steps"] = min(STEPS, settings.get("total_steps", STEPS))
         if settings.get("algorithm") in ("sac", "td3", "tqc", "xqc"):  # each step costs an update of wide networks
             settings["total_steps"] = 20
-        return real(*args, backend="thread", show="none", **settings)
+        return real(*args, **settings | {"backend": "thread", "show": "none"})
 
     monkeypatch.setattr(ss, "train", train)
     space: dict[str, Any] = {"__name__": "page"}
@@ -273,7 +275,7 @@ def test_the_tutorial_runs_and_prints_such_lines(
 def test_the_figures_of_the_readme_are_the_headlines() -> None:
     rows = table("README.md", "Results")
     assert 0 < len(rows) <= 6
-    assert [row[:3] for row in rows] == [row[:3] for row in table("benchmarks/RESULTS.md", "Headlines")]
+    assert rows == table("benchmarks/RESULTS.md", "Headlines")
 
 
 @pytest.mark.trains

@@ -24,6 +24,7 @@ from slipstream.examination import probe
 from slipstream.examination.planning import make_plan, make_request
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.store import recording
+from slipstream.system import resources
 from slipstream.workers.updates import bursts, shards
 
 pytestmark = needs_kernels
@@ -86,10 +87,10 @@ def test_shards_that_cannot_act_get_a_warning(tmp_path: Path) -> None:
     assert "split.shards: 2 changes nothing" in (result.directory / "log.jsonl").read_text()
 
 
-def plan_on(cores: int, step_seconds: float, **options: Any) -> Run:
+def plan_on(cores: int, step_seconds: float, threads_per_core: int = 1, **options: Any) -> Run:
     facts = Facts("gaussian", features=8, dimensions=1, batched_step_seconds=step_seconds)
     plan = plan_for("Plant", {"total_steps": 30_000_000, **options}, facts)
-    machine = replace(plan.machine, time_gradient=lambda *_: 2e-6)
+    machine = replace(plan.machine, time_gradient=lambda *_: 2e-6, threads_per_core=threads_per_core)
     return complete_run(resolve_again(replace(plan, machine=machine), cores=cores).run)
 
 
@@ -117,3 +118,14 @@ def test_a_large_machine_measures_the_cost_of_a_step(monkeypatch: pytest.MonkeyP
     for cores in (2, 16):
         monkeypatch.setattr(probe, "count_usable_cores", lambda cores=cores: cores)
         assert (make_plan(request, objects).facts.batched_step_seconds > 0) == (cores == 16)
+
+
+def test_a_shard_takes_a_physical_core(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for cpu in range(4):
+        (tmp_path / f"cpu{cpu}/topology").mkdir(parents=True)
+        (tmp_path / f"cpu{cpu}/topology/thread_siblings_list").write_text(f"{cpu % 2},{cpu % 2 + 2}\n")
+    for allowed, threads in (({0, 1, 2, 3}, 2), ({0, 1}, 1), ({7}, 1)):
+        monkeypatch.setattr(resources, "list_allowed_cores", lambda cores=allowed: cores)
+        assert resources.count_threads_per_core(tmp_path) == threads
+    run = plan_on(12, 2e-6, threads_per_core=2)
+    assert run.worker_count + 2 * run.split.shards <= 12

@@ -20,6 +20,7 @@ from slipstream.config.values import Json
 from slipstream.errors import ConfigError, quote_shell_word
 from slipstream.processes.launcher import Launcher
 from slipstream.watch.digits import format_figure
+from slipstream.watch.terminal import is_interactive
 
 RESUME = """usage: slipstream resume RUN [options]
 
@@ -50,7 +51,7 @@ def train_command(arguments: list[str], launcher: Launcher | None) -> int:
         resume=parsed.resume,
         **asked.settings,
     )
-    return print_result(result, parsed.json, show != "none")
+    return print_result(result, parsed.json, show != "none", is_interactive(show))
 
 
 def resume_command(arguments: list[str], launcher: Launcher | None) -> int:
@@ -73,15 +74,17 @@ def resume_command(arguments: list[str], launcher: Launcher | None) -> int:
     changed = {"env": env, "config": parsed.config, **select_options(arguments, parsed)}
     show = "json" if parsed.json else parsed.show
     result = resume(directory, show=show, launcher=launcher, notify=parsed.notify, **changed)
-    return print_result(result, parsed.json, show != "none")
+    return print_result(result, parsed.json, show != "none", is_interactive(show))
 
 
-def print_result(result: Any, as_json: bool, verdict_shown: bool = True) -> int:
+def print_result(result: Any, as_json: bool, verdict_shown: bool = True, in_terminal: bool = False) -> int:
     """Print the end of a run, and return the exit code."""
     s = result.summary
     code = int(not s["steps"] and s["steps_asked"] > 0)  # the time ran out before the first step
     if as_json:
         put(s)
+        return code
+    if in_terminal and "attempts" in s:  # the summary of its verdict is the last word
         return code
     if not verdict_shown and result.verdict is not None:
         print(result.verdict)

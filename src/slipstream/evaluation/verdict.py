@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from dataclasses import asdict, dataclass, field, fields
+import textwrap
+from dataclasses import asdict, dataclass, field, fields, replace
 
 from slipstream.config.values import Json
 from slipstream.evaluation.comparison import ONE_EPISODE, Comparison
@@ -156,6 +157,48 @@ class Verdict:
             _join_sentences(_describe_trend(self), self.advice),
         ]
         return "\n".join(filter(None, lines))
+
+
+def summarize_verdict(verdict: Verdict, policy: str, columns: int) -> str:
+    """Give the cautions, and then a few rows: the kind of policy, its return, the comparison and one next step."""
+    mean = verdict.base_mean if verdict.delivers_base else verdict.mean
+    if mean is None or not verdict.fresh or verdict.delivers_clone or verdict.peak_steps:
+        return f"{verdict}\npolicy: {policy}"
+    cautions = _describe_clipping(verdict)
+    figure = _describe_mean(verdict, mean)
+    if verdict.delivers_base:
+        comparison = f"the learned policy ({format_figure(verdict.learned_mean or 0.0)}) has not beaten it"
+    else:
+        cautions = _join_sentences(cautions, _list_cautions(verdict))
+        figure += f" in {_describe_fresh_episodes(verdict)}{', with sampled actions' * (not verdict.deterministic)}"
+        comparison = _summarize_comparisons(verdict)
+    steps = verdict.advice.removesuffix(".").split("; ")
+    next_step = next((step for step in steps if "slipstream export" in step), steps[0])
+    rows = {"policy": policy, "return": figure, "compared": comparison, "next": next_step}
+    lines = [textwrap.fill(cautions, columns), ""] if cautions else []
+    for name, text in rows.items():
+        wrapper = textwrap.TextWrapper(columns, f"{name:<10}", " " * 10, break_long_words=False, break_on_hyphens=False)
+        lines += wrapper.wrap(text)
+    return "\n".join(lines)
+
+
+def _list_cautions(verdict: Verdict) -> str:
+    has_risks = verdict.catastrophe is not None or verdict.successes or (verdict.failures and verdict.failures.count)
+    return _join_sentences(
+        UNCHANGED if verdict.is_unchanged else "",
+        _describe_corrections(verdict) if verdict.form == "input" else "",
+        _describe_risks(verdict) if has_risks else "",
+        _describe_repeats(verdict),
+        _describe_gap_to_training(verdict),
+        _describe_missing_players(verdict),
+    )
+
+
+def _summarize_comparisons(verdict: Verdict) -> str:
+    """Name the user's own rules, and the baselines only if there is none or the policy has not beaten them."""
+    shown = [other for other in verdict.comparisons if other.name in verdict.rules or other.outcome != "better"]
+    text = _describe_comparisons(replace(verdict, comparisons=tuple(shown) or verdict.comparisons))
+    return text.removeprefix("That is ").removesuffix(".")
 
 
 def _join_sentences(*sentences: str) -> str:

@@ -178,6 +178,34 @@ class Live:
         self.live.stop()
 
 
+class Board(Plain):
+    """Prints lines, and below them a text that is redrawn in place (rich)."""
+
+    def __init__(self, stream: TextIO) -> None:
+        from rich.console import Console
+        from rich.live import Live as RichLive
+
+        super().__init__(stream, 0)
+        self.console = Console(file=stream)
+        self.live = RichLive(console=self.console, auto_refresh=False, transient=True)
+
+    def draw(self, text: str) -> None:
+        """Replace the text."""
+        from rich.text import Text
+
+        self.live.start()
+        self.live.update(Text(text, no_wrap=True), refresh=True)
+
+    def say(self, text: str) -> None:
+        """Print a line above the text. A command gets no line breaks, so that it can be copied."""
+        has_command = "slipstream " in text or "ss.train(" in text
+        self.console.print(text, highlight=False, markup=False, emoji=False, soft_wrap=has_command)
+
+    def close(self) -> None:
+        """Erase the text."""
+        self.live.stop()
+
+
 class Silent:
     """Shows nothing but warnings, and those only where it has a stream."""
 
@@ -242,6 +270,11 @@ def open_notebook_display() -> Any:
     return display({"text/plain": ""}, raw=True, display_id=True)  # type: ignore[no-untyped-call]
 
 
+def is_interactive(mode: str) -> bool:
+    """Tell whether a person watches a terminal, rather than a log or a notebook."""
+    return mode == "auto" and sys.stdout.isatty()
+
+
 def make_view(mode: str, title: str, total_steps: int, handle: Any = None) -> View:
     """The view for `mode`: `auto`, `plain` or `none`. Standard output is left to results; `handle`: of a notebook."""
     if handle is not None:
@@ -249,6 +282,6 @@ def make_view(mode: str, title: str, total_steps: int, handle: Any = None) -> Vi
     stream = sys.stderr if mode == "json" else sys.stdout
     if mode in ("none", "json"):
         return Silent(stream if mode == "json" else None)
-    if mode == "auto" and stream.isatty():
+    if is_interactive(mode):
         return Live(stream, title, total_steps)
     return Plain(stream, total_steps)

@@ -77,6 +77,7 @@ class TimeBudget:
                     text = f"; {self.directory} has the best policy so far{text}"
                 raise Interrupted.by(error, text) from None
             finally:
+                state.view.close()
                 state.save()
             return self._conclude()
 

@@ -151,7 +151,7 @@ class Race:
         bracket.survivors = [trial.number for trial in chosen]
         bracket.waiting = list(bracket.survivors)
         if chosen:
-            self.state.say(
+            self.state.tell_standing(
                 f"round {bracket.round + 1} of {len(bracket.sizes)}: trials {', '.join(map(str, bracket.survivors))}"
             )
         return bool(chosen)
@@ -174,6 +174,7 @@ class Race:
         """Show the standings, and tell whether another bracket is to follow."""
         state = self.state
         ledger = self.ledger
+        state.view.close()
         state.view.say(f"\n{format_standings(ledger, bracket)}\n")
         has_improved = not bracket.first_returns or standings.is_clearly_better(
             ledger.best_checkpoint.returns, bracket.first_returns

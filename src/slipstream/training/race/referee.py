@@ -106,7 +106,7 @@ class Referee:
                 is_best = standings.is_undecided(returns, best_checkpoint.returns)
             if is_best:
                 self.crown(trial, result.summary, returns)
-            state.say(_describe_validation(trial, is_best))
+            state.tell_standing(_describe_validation(trial, is_best))
             must_play_rules = not (self.has_played_rules or state.is_stopping)
             self.has_played_rules = True
         if must_play_rules:
@@ -167,7 +167,9 @@ class Referee:
                 if returns := list_returns(episodes):
                     with self.state.lock:
                         self.ledger.rules[name] = fmean(returns)
-                    self.state.say(f"{name}: {format_figure(fmean(returns))} in {len(returns)} of the same episodes")
+                    self.state.tell_standing(
+                        f"{name}: {format_figure(fmean(returns))} in {len(returns)} of the same episodes"
+                    )
             with self.state.lock:
                 self.ledger.busy_seconds += self.state.now - begun
                 self.ledger.add_work("validation", self.state.now - begun)
@@ -215,7 +217,7 @@ class Referee:
 
 
 def _describe_validation(trial: TrialRecord, is_best: bool) -> str:
-    score = "no episode" if trial.score is None else format_figure(trial.score)
+    score = "no episode" if trial.score is None else f"validation return {format_figure(trial.score)}"
     if trial.failed_episodes:
         score += f" ({trial.failed_episodes} of {trial.episodes} episodes failed)"
     return f"{trial}: {score} after {trial.steps:,} steps{'; the best so far' * is_best}"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import sys
 import threading
 import time
 from contextlib import suppress
@@ -19,13 +21,16 @@ from slipstream.examination.precision import decide_precision
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.training.race.ledger import Ledger
+from slipstream.training.race.live_table import format_live_table
 from slipstream.training.trials import on_cluster
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.watch import terminal
+from slipstream.watch.digits import format_figure
 
 LEDGER_SECONDS, LEDGER_FRACTION = 1.0, 0.001  # of the budget; so much of its time a kill may leave uncounted
 PROGRESS_SECONDS, PROGRESS_FRACTION = 15.0, 0.01
 MAX_SHOWN_TRIALS = 4
+REDRAW_SECONDS = 0.5
 SEED_STRIDE = 1_000  # so that budgets with neighbouring seeds share none
 EXPECTED_WARNINGS = ("open episodes restart", "derived for a budget of")  # of a run that is continued in time slices
 SCALING_EXPONENT = 0.85  # speed ~ cores ** this, until it is measured
@@ -38,7 +43,8 @@ class BudgetState:
         used_before: the time that was spent when this call began to race.
         end_of_training: the rest of the budget is the verdict's.
         lock: guards the best checkpoint and the standings.
-        progress: a few words on each running trial, by its number.
+        progress: the steps and the training return of each running trial, by its number.
+        board: shows the trials in a terminal; a log gets lines instead.
     """
 
     def __init__(self, plan: Plan, objects: UserObjects, directory: Path, ledger: Ledger, show: str) -> None:
@@ -46,14 +52,15 @@ class BudgetState:
         self.objects = objects
         self.directory = directory
         self.ledger = ledger
-        self.view = terminal.make_view("plain" if show == "auto" else show, "", 0)
+        self.board = terminal.Board(sys.stdout) if terminal.is_interactive(show) else None
+        self.view = self.board or terminal.make_view("plain" if show == "auto" else show, "", 0)
         self.begun = time.monotonic() - ledger.used
         self.used_before = ledger.used
         self.end_of_training = ledger.seconds
         self.runner = TrialRunner(max(ledger.slots, plan.machine.cores), self._warn, self._request_checkpoints)
         self.lock = threading.RLock()
-        self.progress: dict[int, str] = {}
-        self.next_progress = self.now + PROGRESS_SECONDS
+        self.progress: dict[int, tuple[int, float]] = {}
+        self.next_progress = self.now + PROGRESS_SECONDS * (self.board is None)
 
     @property
     def now(self) -> float:
@@ -103,12 +110,28 @@ class BudgetState:
         budget = self.ledger.seconds
         if self.now > self.ledger.used + max(LEDGER_SECONDS, LEDGER_FRACTION * budget):
             self.save()
-        if self.now > self.next_progress and (running := sorted(self.progress.copy().items())):
+        if self.now < self.next_progress:
+            return
+        running = sorted(self.progress.copy().items())
+        if self.board is not None:
+            self.next_progress = self.now + REDRAW_SECONDS
+            self._draw_trials(self.board, {number: steps for number, (steps, _) in running})
+        elif running:
             self.next_progress = self.now + max(PROGRESS_SECONDS, PROGRESS_FRACTION * budget)
-            states = "; ".join(f"trial {number} has {text}" for number, text in running[:MAX_SHOWN_TRIALS])
+            states = "; ".join(_describe_progress(number, *figures) for number, figures in running[:MAX_SHOWN_TRIALS])
             if len(running) > MAX_SHOWN_TRIALS:
                 states += f"; {len(running) - MAX_SHOWN_TRIALS} more are running"
             self.say(states)
+
+    def _draw_trials(self, board: terminal.Board, running: dict[int, int]) -> None:
+        with self.lock:
+            if self.ledger.bracket is not None:
+                board.draw(format_live_table(self.ledger, self.ledger.bracket, running, self.now))
+
+    def tell_standing(self, text: str) -> None:
+        """Show a line that the table of a terminal makes needless."""
+        if self.board is None:
+            self.say(text)
 
     def say(self, text: str) -> None:
         """Show a line with the time."""
@@ -124,6 +147,11 @@ class BudgetState:
         for trial in self.ledger.trials:
             with suppress(OSError):
                 checkpoint.ask(self.locate(trial.number))
+
+
+def _describe_progress(number: int, steps: int, mean_return: float) -> str:
+    known = f", training return {format_figure(mean_return)}" if math.isfinite(mean_return) else ""
+    return f"trial {number} has {steps:,} steps{known}"
 
 
 def count_slots(state: BudgetState) -> int:

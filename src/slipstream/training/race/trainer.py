@@ -22,7 +22,6 @@ from slipstream.training.race.state import BudgetState, list_layout, resolve_tri
 from slipstream.training.session.result import Result
 from slipstream.training.trials.runner import ALL_STOP
 from slipstream.training.trials.trial import Trial
-from slipstream.watch.digits import format_figure
 
 LONG_RUN_SPEED_UP = 2  # of the options of a long run, which has fewer epochs
 LONG_RUN_PREFERENCE = 2  # of a variant, beside a default that has a shorter run's options; and again with groups
@@ -204,8 +203,7 @@ class Trainer:
 
         def record_progress(steps: int, mean_return: float) -> str:
             if state.ledger.is_race:
-                known = f", return {format_figure(mean_return)}" if math.isfinite(mean_return) else ""
-                state.progress[trial.number] = f"{steps:,} steps{known}"
+                state.progress[trial.number] = steps, mean_return
             return ALL_STOP * state.ledger.is_satisfied
 
         own = Callbacks(on_checkpoint=lambda *_: self.on_checkpoint(trial))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -13,8 +14,10 @@ from slipstream.errors import Interrupted
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.judge import pass_verdict
+from slipstream.evaluation.verdict import summarize_verdict
 from slipstream.training.session.result import Result
 from slipstream.training.session.stop_signals import catch_stop_signals
+from slipstream.watch.terminal import is_interactive
 
 TIME_FRACTION = 0.1
 SHORT_RUN_SECONDS = 1.0  # a tenth of a run of a few seconds would measure nothing
@@ -54,7 +57,9 @@ def add_verdict(result: Result, limits: VerdictLimits, show: str, random_returns
         summary["policy"] = f"{verdict.base}, unchanged"
     with suppress(OSError):
         write_file(result.directory / "summary.json", json.dumps(summary, indent=1).encode())
-    if shown:
+    if is_interactive(show) and "attempts" in summary:
+        print(f"\n{summarize_verdict(verdict, summary['policy'], shutil.get_terminal_size().columns)}", flush=True)
+    elif shown:
         print(f"\n{verdict}", flush=True)
     if signals:
         raise Interrupted.by(signals[0], f" after training had finished; the policy is in {result.directory}")
