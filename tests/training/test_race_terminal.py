@@ -15,6 +15,16 @@ from harness import environment
 from slipstream.evaluation.estimate import Rate
 from slipstream.evaluation.verdict import Verdict, summarize_verdict
 
+TWO_TRIALS = """
+import sys
+from slipstream.cli import main
+from slipstream.training.race import budget
+
+budget.list_candidates = lambda *_: {"default": {}, "other": {"net.log_std": -1.0}}
+budget.allot_verdict_seconds = lambda _: 10.0
+sys.exit(main.run(sys.argv[1:]))
+"""
+
 
 def test_a_caution_stands_above_the_summary() -> None:
     failures = Rate.from_count(9, 100)
@@ -31,7 +41,7 @@ def test_a_race_shows_a_table_and_ends_with_six_rows(tmp_path: Path) -> None:
     command = "train Pendulum-v1 --no-preset --time-budget 10m --total-steps 3000 --algo ppo --run r"
     ours, theirs = os.openpty()
     process = subprocess.Popen(
-        [sys.executable, "-m", "slipstream", *command.split()],
+        [sys.executable, "-c", TWO_TRIALS, *command.split()],
         stdout=theirs,
         stderr=theirs,
         cwd=tmp_path,

@@ -58,7 +58,8 @@ def add_verdict(result: Result, limits: VerdictLimits, show: str, random_returns
     with suppress(OSError):
         write_file(result.directory / "summary.json", json.dumps(summary, indent=1).encode())
     if is_interactive(show) and "attempts" in summary:
-        print(f"\n{summarize_verdict(verdict, summary['policy'], shutil.get_terminal_size().columns)}", flush=True)
+        columns = shutil.get_terminal_size().columns
+        print(f"\n{summarize_verdict(verdict, str(summary['policy']), columns)}", flush=True)
     elif shown:
         print(f"\n{verdict}", flush=True)
     if signals:
