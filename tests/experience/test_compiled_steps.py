@@ -21,6 +21,7 @@ from slipstream.experience.normalizer import Normalizer
 from slipstream.exploration.action_noise import ActionNoise, CorrelatedNoise
 from slipstream.exploration.interface import ActionSelector
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
+from slipstream.nets.kernels.definitions import read_definitions
 from slipstream.nets.kernels.library import get_library
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.store.counters import ROW
@@ -192,6 +193,17 @@ def test_references_stay_level_over_a_million_steps() -> None:
     *after, blocks_after = count_references()
     assert after == before
     assert blocks_after < blocks_before + 500
+
+
+def test_edited_or_replaced_code_is_not_bypassed(monkeypatch: pytest.MonkeyPatch) -> None:
+    collector = make_collector(Copies(Plain, 2, np.random.SeedSequence(0), 0), 0, True)
+    network = collector.act.__self__
+    assert "experience/collector.py" in read_definitions()["files"]["update"]
+    with monkeypatch.context() as patch:
+        patch.setattr("slipstream.experience.compiled_steps.find_edited_update_path", lambda: "experience/collector.py")
+        assert not CompiledSteps.covers(collector, network)
+    monkeypatch.setattr(ActionSelector, "select", lambda *_: np.zeros(2, np.int64))
+    assert not CompiledSteps.covers(collector, network)
 
 
 def test_ctrl_c_leaves_the_loop() -> None:

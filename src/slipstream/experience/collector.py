@@ -21,6 +21,7 @@ from slipstream.rollout import Array, Environment, Forward, Rollout, Step, alloc
 from slipstream.store.counters import Counter
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.timing import Spans
+from slipstream.twins import compiled_twin
 
 ENVIRONMENT, BEAT = int(Counter.T_ENVIRONMENT), int(Counter.BEAT)
 
@@ -162,6 +163,7 @@ class Collector:
             norm.observations(self.raw[-1], out=r.obs[-1])
         self._finish(r)
 
+    @compiled_twin("experience/compiled_steps.py")
     def _choose_actions(self, t: int, obs: Array, obs_out: Array, state: Array) -> tuple[Array, Array]:
         """Choose and store the actions of timestep t; return them, and the next recurrent state."""
         r = self.rollout

@@ -12,8 +12,8 @@ from slipstream.envs.core.sync_vector import BegunStep, Copies
 from slipstream.experience.collector import ENVIRONMENT, Collector
 from slipstream.experience.normalizer import CLIP, Normalizer
 from slipstream.exploration.action_noise import ActionNoise, CorrelatedNoise
-from slipstream.exploration.interface import ActionSelector
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
+from slipstream.nets.kernels.definitions import find_edited_update_path
 from slipstream.nets.kernels.library import Calls
 from slipstream.nets.kernels.parameters import F32
 from slipstream.nets.kernels.policy import CompiledPolicy
@@ -50,7 +50,8 @@ class CompiledSteps:
             StepLoop.suits(collector.env)
             and collector.stack == 1
             and (collector.raw is None or type(collector.normalizer) is Normalizer)
-            and type(collector.selector).select is ActionSelector.select
+            and hasattr(collector.selector.select, "compiled_twin")  # neither overridden nor replaced
+            and not find_edited_update_path()
             and sampler == network.distribution.sample
         )
 

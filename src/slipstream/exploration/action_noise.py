@@ -11,6 +11,7 @@ import numpy as np
 from slipstream.exploration.interface import Sample
 from slipstream.nets.distributions import Head, sample, select_greedy_actions
 from slipstream.rollout import Array
+from slipstream.twins import compiled_twin
 
 AUTOCORRELATION = 0.95  # the autocorrelation of the slow part of `CorrelatedNoise` after one step
 
@@ -64,6 +65,7 @@ class CorrelatedNoise:
         self.shifts: Array = np.zeros(0, np.float32)  # of the distribution's parameters, at each step of the rollout
         self.steps_left = 0
 
+    @compiled_twin("experience/compiled_steps.py")
     def __call__(self, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
         """Actions `[B, components]` from distribution parameters `[B, P]`, which end in means and log deviations."""
         if not self.steps_left:

@@ -9,6 +9,7 @@ import numpy as np
 
 from slipstream.rollout import Array, Drawn, Rollout
 from slipstream.store.named_numbers import NamedNumbers
+from slipstream.twins import compiled_twin
 
 Sample = Callable[[Array, np.random.Generator, Array | None], Array]
 """Actions from the network's outputs, a generator and an action mask."""
@@ -29,6 +30,7 @@ class ActionSelector:
     def __init__(self, sample: Sample) -> None:
         self.sample = sample
 
+    @compiled_twin("experience/compiled_steps.py")
     def select(self, t: int, params: Array, obs: Array, rng: np.random.Generator, mask: Array | None) -> Array:
         """The actions at timestep `t`; `obs` are the newest frames, not normalized."""
         return self.sample(params, rng, mask)

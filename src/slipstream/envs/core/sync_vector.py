@@ -21,6 +21,7 @@ from slipstream.envs.core.spaces import make_action_decoder, make_observation_en
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError, TooManyCopies
 from slipstream.nets.kernels.library import get_library
 from slipstream.rollout import Array, Saved, Step
+from slipstream.twins import compiled_twin
 
 MAX_HISTORY_STEPS = 200_000  # steps of an episode that can be executed again on resume
 OLD_API = (
@@ -303,6 +304,7 @@ class Copies:
         if not infos.allows_an_action(self.mask[b], self.head):
             raise RunFailed(f"copy {b}: the environment's action mask allows no action")
 
+    @compiled_twin("envs/core/step_loop.py")
     def step(self, action: Array, begun: BegunStep | None = None) -> Step:
         """Step each environment, or reset it where its episode has ended; replace it where it raises."""
         chosen, heartbeat, ended = self.decoder.decode(action), HEARTBEAT.get(), self.ended.tolist()

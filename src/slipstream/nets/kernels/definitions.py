@@ -60,7 +60,7 @@ def find_edited_file(algorithm: str = "") -> str:
 
 @functools.cache
 def find_edited_update_path() -> str:
-    """Return the first file that a burst takes the place of, and that has other code; empty if none has."""
+    """Return the first file that a burst or the C loop replaces, and that has other code; empty if none has."""
     return _find_edit(read_definitions()["files"][UPDATE])
 
 

@@ -11,6 +11,7 @@ from slipstream.nets.pieces import Piece, lay_out_parameters
 from slipstream.nets.small.blocks import LOG_STD, Blocks
 from slipstream.nets.small.feedback import Feedback, FeedbackViews, clip_actions
 from slipstream.rollout import Array, allocate_aligned
+from slipstream.twins import compiled_twin
 
 Views = list[tuple[Array, Array, Array]]
 
@@ -102,6 +103,7 @@ class SmallNetwork:
                 inputs.append(np.concatenate([rows[block.table], context.repeat(block.table.rows, 1)], -1))
         return inputs, state
 
+    @compiled_twin("nets/kernels/small.py")
     def compute_outputs(self, inputs: list[Array], views: Views) -> Array:
         """Return the small policy's own outputs `[B, outputs]`."""
         blocks = self.blocks

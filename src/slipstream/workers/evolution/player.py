@@ -19,6 +19,7 @@ from slipstream.evolution.batches import PURPOSES, BatchEpisode, Purpose
 from slipstream.evolution.measurement import Measurement
 from slipstream.identification.recording import Recording
 from slipstream.nets.distributions import compute_mode
+from slipstream.nets.kernels.definitions import find_edited_file, find_edited_update_path
 from slipstream.nets.kernels.library import Calls
 from slipstream.nets.kernels.small import CompiledSmallPolicy
 from slipstream.nets.small.batched import Views
@@ -56,12 +57,12 @@ class PopulationPlayer:
         self.steps = 0
         self.next_cut = self.limit
         self.measured = 0  # open episodes with a measurement
-        kernels = get_kernels(run) if run.revised_search else None
+        kernels = get_kernels(run) if run.revised_search and not find_edited_file() else None
         self.compiled: CompiledSmallPolicy | None = None
         if kernels is not None and CompiledSmallPolicy.covers(self.network):
             self.compiled = CompiledSmallPolicy(kernels, self.network)
         self.has_loop = self.compiled is not None and StepLoop.suits(self.env) and not run.has_slow_steps
-        self.has_loop &= not self.normalizer.obs
+        self.has_loop &= not (self.normalizer.obs or find_edited_update_path())
         self.loops: dict[int, tuple[StepLoop, Program, Array]] = {}  # by the number of open episodes
 
     @property
