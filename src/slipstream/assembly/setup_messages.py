@@ -59,7 +59,7 @@ def describe_unusual_compute_path(run: Run, path: Library | str) -> list[str]:
     elif run.kernels and compute_path.get_kernels(run) is None:
         lines.append(f"this run is slower than it could be: {compute_path.describe_compute_path(path)}")
     if isinstance(path, Library) and (file := find_edited_update_path()):
-        lines.append(f"every update is made in Python, as {file} has been edited")
+        lines.append(f"every step and every update is made in Python, as {file} has been edited")
     return lines
 
 
