@@ -127,5 +127,6 @@ def test_a_shard_takes_a_physical_core(tmp_path: Path, monkeypatch: pytest.Monke
     for allowed, threads in (({0, 1, 2, 3}, 2), ({0, 1}, 1), ({7}, 1)):
         monkeypatch.setattr(resources, "list_allowed_cores", lambda cores=allowed: cores)
         assert resources.count_threads_per_core(tmp_path) == threads
-    run = plan_on(12, 2e-6, threads_per_core=2)
-    assert run.worker_count + 2 * run.split.shards <= 12
+    physical, shared = (plan_on(8, 20e-6, threads_per_core=threads) for threads in (1, 2))
+    assert physical.worker_count + 2 * physical.split.shards > 8
+    assert shared.worker_count + 2 * shared.split.shards <= 8
