@@ -20,6 +20,7 @@ from slipstream.config.files import load_config
 from slipstream.config.portfolio import load_portfolio
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
 from slipstream.evaluation import rounds
+from slipstream.examination import probe
 from slipstream.training.race import budget, reserve, schedule
 from slipstream.training.race import referee as best_checkpoint
 from slipstream.training.race.delivery import deliver
@@ -102,14 +103,29 @@ def test_the_best_trial_is_continued_for_the_rest_of_the_time(tmp_path: Path, mo
 @pytest.mark.quiet
 @pytest.mark.usefixtures("started_launcher")
 @pytest.mark.parametrize("limit", [{"time_budget": "8s"}, {"limits": {"max_seconds": 8}}])
-def test_a_slow_simulator_keeps_its_steps_and_its_deadline(tmp_path: Path, limit: dict) -> None:
+def test_a_slow_simulator_keeps_its_steps_and_its_deadline(
+    tmp_path: Path, limit: dict, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    examined: list[int] = []
+    measure_facts = probe.measure_facts
+
+    def count_steps() -> int:
+        return sum(file.stat().st_size for file in tmp_path.glob("steps-*"))
+
+    def examine(*arguments: object) -> object:
+        facts = measure_facts(*arguments)
+        examined.append(count_steps())
+        return facts
+
+    monkeypatch.setattr(probe, "measure_facts", examine)
     options = {"env_kwargs": {"folder": str(tmp_path), "wait": 0.05}, "algorithm": "ppo", "verdict": False, **limit}
     begun, result = time.monotonic(), ss.train(Logged, run=tmp_path / "run", show="none", **options)
     assert time.monotonic() - begun < 8 + MIN_TOLERANCE_SECONDS
     assert len(result.summary.get("attempts", ())) <= 1
     assert result.updates > 0
-    made = [(tmp_path / f"steps-{index}").stat().st_size for index in range(2, 8)]  # the first two are probed as well
-    assert result.steps >= 8 * min(made) > 0
+    assert len(list(tmp_path.glob("steps-*"))) == 8
+    assert len(examined) == 1
+    assert result.steps == count_steps() - examined[0]  # the actors are asynchronous, so their shares differ
 
 
 @pytest.mark.slow
