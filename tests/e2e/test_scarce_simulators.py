@@ -23,7 +23,7 @@ from slipstream.envs.core import module_state
 from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.estimate import estimate_player
 from slipstream.evaluation.judge import choose_policy
-from slipstream.evaluation.rounds import PlayedEpisodes
+from slipstream.evaluation.scheduler import PlayedEpisodes
 from slipstream.system.locks import lock_file
 from slipstream.training.race.budget import describe_reach
 

@@ -13,7 +13,7 @@ from slipstream.config.files import run_to_dict
 from slipstream.config.throughput import MIN_CORES
 from slipstream.examination import planning, probe
 from slipstream.examination.step_cost import StepCost
-from slipstream.training.new_run import finalize_plan
+from slipstream.training.opening import finalize_plan
 
 STEP_SECONDS = 40e-6
 OPTIONS = {"total_steps": 500_000, "env_kwargs": {"discrete": False}, "backend": "process"}

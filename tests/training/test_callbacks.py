@@ -304,3 +304,10 @@ def test_the_notebook_among_the_examples(tmp_path: Path) -> None:
     client.NotebookClient(notebook, timeout=200, resources={"metadata": {"path": str(tmp_path)}}).execute()
     said = "".join(o.get("text", "") for cell in notebook.cells for o in cell.get("outputs", []))
     assert "over 20 episodes" in said
+
+
+@pytest.mark.parametrize("several", [{"population": 4}, {"time_budget": "1m"}])
+def test_a_background_run_of_several_trials_is_refused_before_it_is_opened(tmp_path: Path, several: dict) -> None:
+    with pytest.raises(ss.ConfigError, match="a background run"):
+        ss.start("CartPole-v1", run=tmp_path / "run", **several)
+    assert not (tmp_path / "run").exists()

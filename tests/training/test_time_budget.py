@@ -19,7 +19,7 @@ from slipstream.cli import main as cli
 from slipstream.config.files import load_config
 from slipstream.config.portfolio import load_portfolio
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
-from slipstream.evaluation import rounds
+from slipstream.evaluation import scheduler
 from slipstream.examination import probe
 from slipstream.training.race import budget, reserve, schedule
 from slipstream.training.race import referee as best_checkpoint
@@ -177,7 +177,7 @@ def test_a_budget_whose_policy_cannot_be_delivered_returns_its_trial(
 @pytest.mark.trains
 @pytest.mark.quiet
 def test_a_budget_that_is_late_still_has_a_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def start_slowly(*arguments: object, run_jobs=rounds.run_jobs) -> object:
+    def start_slowly(*arguments: object, run_jobs=scheduler.run_jobs) -> object:
         time.sleep(1.5 * reserve.MIN_SECONDS)
         return run_jobs(*arguments)
 
@@ -186,7 +186,7 @@ def test_a_budget_that_is_late_still_has_a_verdict(tmp_path: Path, monkeypatch: 
         self.state.begun -= 100
 
     monkeypatch.setattr(budget.TimeBudget, "_make_trials", train_for_too_long)
-    monkeypatch.setattr(rounds, "run_jobs", start_slowly)
+    monkeypatch.setattr(scheduler, "run_jobs", start_slowly)
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {})
     assert ss.train(Match, time_budget=60, total_steps=500, run=tmp_path, show="none").verdict.fresh
 

@@ -14,6 +14,8 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any, ParamSpec
 
+import numpy as np
+
 from slipstream.assembly.user_objects import (
     collect_user_objects,
     override_env_kwargs,
@@ -43,9 +45,10 @@ from slipstream.evaluation.comparison import ONE_EPISODE, Comparison, compare_in
 from slipstream.evaluation.episodes import PlayedEpisode, list_completed, list_returns, require_completed
 from slipstream.evaluation.estimate import Estimate, estimate_player
 from slipstream.evaluation.observers import Details
+from slipstream.evaluation.player_setup import PlayerSetup, Schedule
 from slipstream.evaluation.repeats import do_copies_repeat, is_one_episode, record_checksums
 from slipstream.evaluation.result import Evaluation, list_caveats, summarize_episodes, summarize_info
-from slipstream.evaluation.streams import DEFAULT_STREAMS, PlayerSetup, Schedule
+from slipstream.evaluation.scheduler import DEFAULT_STREAMS
 from slipstream.examination.seeding import check_seeding
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, exists_once
@@ -304,7 +307,10 @@ def _do_seeds_pair(side: PlayerSetup, estimate: Estimate) -> bool:
         return True
 
     def record(env: Environment) -> list[int]:
-        player = side.make_player(env) if side.policy is None else players.make_policy_player(side.policy, True, env)
+        if side.policy is None:
+            player = side.make_player(env, np.random.default_rng(side.run.seed))
+        else:
+            player = players.make_policy_player(side.policy, True, env)
         return record_checksums(player, TESTED_STEPS, env)
 
     return check_seeding(lambda: side.open_environment(1), record).repeats  # each side has had new environments

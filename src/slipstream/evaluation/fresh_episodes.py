@@ -23,7 +23,9 @@ from slipstream.envs import registry
 from slipstream.envs.controllers import is_copyable
 from slipstream.evaluation import players
 from slipstream.evaluation.finished_run import FinishedRun
-from slipstream.evaluation.rounds import EpisodeWorkers, PlayedEpisodes, Quota
+from slipstream.evaluation.observers import Details
+from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
+from slipstream.evaluation.traces import MAX_PLOTTED_STEPS
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.system.processes import START_SECONDS
 
@@ -86,13 +88,14 @@ def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota
     makers |= {name: rule.make for name, rule in finished.rules.items()}
     makers |= own
     makers |= {name: _make_player(finished, saved) for name, saved in finished.kept_policies.items()}
-    quotas = {name: Quota(make, POLICY_EPISODES, traced=True) for name, make in makers.items()}
+    assert finished.env is not None
+    details = Details(trace_first=0 if finished.env.images else MAX_PLOTTED_STEPS)
+    quotas = {name: Quota(make, POLICY_EPISODES, details) for name, make in makers.items()}
     episodes = _count_affordable_episodes(finished, limits)
     if episodes < MIN_SAMPLED_EPISODES:
         quotas.pop(SAMPLED, None)
     # Random actions may harm what is being fine-tuned, and dear episodes say more of the policy and of the rules.
     if (limits.has_own_start or not run.has_start) and episodes >= MIN_BASELINE_EPISODES:
-        assert finished.env is not None
         quotas[players.RANDOM_PLAY] = Quota(players.Player, BASELINE_EPISODES)
         for name, action in players.list_constant_actions(finished.env).items():
             quotas[name] = Quota(partial(players.ConstantPlayer, action), BASELINE_EPISODES)
@@ -107,7 +110,7 @@ def _count_affordable_episodes(finished: FinishedRun, limits: VerdictLimits) -> 
     return float(limits.seconds / step_seconds / np.mean(finished.state["lengths"]))
 
 
-def plan_rounds(finished: FinishedRun, limits: VerdictLimits, quotas: dict[str, Quota]) -> EpisodeWorkers | None:
+def plan_rounds(finished: FinishedRun, limits: VerdictLimits, quotas: dict[str, Quota]) -> Scheduler | None:
     """Size the rounds by the cost of training's steps; None if the time does not allow one episode."""
     assert finished.env is not None
     run = replace(finished.run, env_kwargs=finished.run.env_kwargs | finished.run.evaluate_env_kwargs)
@@ -133,7 +136,7 @@ def plan_rounds(finished: FinishedRun, limits: VerdictLimits, quotas: dict[str, 
     is_users_code = registry.find_family(objects.env or run.env).wraps
     if is_users_code and affordable_steps >= MIN_ROUNDS_FOR_TEST * copies * usual_length:
         tested_steps = int(np.clip(steps_of_player / copies / 4, 1, min(max_steps, MAX_TESTED_STEPS)))
-    return EpisodeWorkers(
+    return Scheduler(
         run,
         objects,
         processes,
@@ -154,25 +157,25 @@ def _count_processes(backend: str, waits: bool, environments: int) -> int:
     return min(environments, count_usable_cores(), MAX_PROCESSES)
 
 
-def play_first_rounds(rounds: EpisodeWorkers, quotas: dict[str, Quota]) -> PlayedEpisodes:
+def play_first_rounds(scheduler: Scheduler, quotas: dict[str, Quota]) -> PlayedEpisodes:
     """Play every player's quota; raises SlipstreamError if the environment or the policy fails."""
-    played = rounds.play(quotas)
-    return rounds.play_apart(quotas) if played.order == "in order" else played
+    played = scheduler.play(quotas)
+    return scheduler.play_apart(quotas) if played.order == "in order" else played
 
 
-def play_further_rounds(rounds: EpisodeWorkers, quotas: dict[str, Quota], played: PlayedEpisodes) -> None:
+def play_further_rounds(scheduler: Scheduler, quotas: dict[str, Quota], played: PlayedEpisodes) -> None:
     """Add episodes of these players to `played`, up to `MANY_EPISODES`; raises as `play_first_rounds`."""
     is_complete = all(len(played.episodes.get(name, ())) >= quota.episodes for name, quota in quotas.items())
-    if not is_complete or rounds.deadline - time.monotonic() < MIN_SECONDS or rounds.should_stop():
+    if not is_complete or scheduler.deadline - time.monotonic() < MIN_SECONDS or scheduler.should_stop():
         return
     further = {name: replace(quota, episodes=MANY_EPISODES) for name, quota in quotas.items()}
     if played.order == "in order":  # a new environment begins with the first episode again
-        again = rounds.play_apart(further)
+        again = scheduler.play_apart(further)
         count = min(len(again.episodes.get(name, ())) for name in quotas)
         if count > POLICY_EPISODES:
             played.episodes |= {name: again.episodes[name][:count] for name in quotas}
         return
-    more = replace(rounds, tested_steps=0, least_seconds=0.0).play(further, POLICY_EPISODES)
+    more = replace(scheduler, tested_steps=0, least_seconds=0.0).play(further, POLICY_EPISODES)
     played.errors |= more.errors
     for name in quotas:
         played.episodes[name] += more.episodes.get(name, [])

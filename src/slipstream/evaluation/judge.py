@@ -36,7 +36,7 @@ from slipstream.evaluation.fresh_episodes import (
     play_further_rounds,
 )
 from slipstream.evaluation.repeats import count_distinct, drop_repeats, is_one_episode
-from slipstream.evaluation.rounds import PlayedEpisodes
+from slipstream.evaluation.scheduler import PlayedEpisodes
 from slipstream.evaluation.verdict import Verdict
 from slipstream.store import checkpoint
 from slipstream.watch.wrong_behaviour import is_far_below
@@ -102,9 +102,9 @@ def _describe_failure(error: SlipstreamError) -> str:
 def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdict | None:
     """Return None if the time has not allowed a round of the policy."""
     quotas = list_quotas(finished, limits)
-    if (rounds := plan_rounds(finished, limits, quotas)) is None:
+    if (scheduler := plan_rounds(finished, limits, quotas)) is None:
         return None
-    played = play_first_rounds(rounds, quotas)
+    played = play_first_rounds(scheduler, quotas)
     if DETERMINISTIC not in played.episodes:
         return None
     estimates = estimate_players(finished, played)
@@ -114,7 +114,7 @@ def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdi
     rules = [name for name in finished.rules if name in estimates]
     is_worth_more = limits.reserved or rules or estimates[delivered].catastrophe is not None
     if is_worth_more and not _is_one_episode(played):
-        play_further_rounds(rounds, {name: quotas[name] for name in (delivered, *rules)}, played)
+        play_further_rounds(scheduler, {name: quotas[name] for name in (delivered, *rules)}, played)
         estimates = estimate_players(finished, played)
     verdict = summarize_fresh_episodes(finished, played, estimates, delivered)
     others = [name for name in quotas if name not in (DETERMINISTIC, SAMPLED, CLONE, PEAK, *finished.kept_policies)]
@@ -123,7 +123,7 @@ def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdi
     verdict = _add_comparisons(verdict, finished, played, estimates, estimates[delivered], others)
     reported = [delivered, *(other.name for other in verdict.comparisons)]
     if any(episode.cut for name in reported for episode in played.episodes.get(name, ())):
-        verdict = replace(verdict, cut_at=rounds.max_steps)
+        verdict = replace(verdict, cut_at=scheduler.max_steps)
     clipped = [name for name in rules if any(episode.was_clipped for episode in played.episodes[name])]
     verdict = replace(_test_against_base(verdict, finished, played, estimates, delivered), clipped=tuple(clipped))
     plotted = {"policy": delivered} | {name: name for name in rules}

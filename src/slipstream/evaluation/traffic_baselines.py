@@ -11,8 +11,8 @@ import numpy as np
 from slipstream.config.run import Hierarchy, Run, UserObjects
 from slipstream.errors import ConfigError
 from slipstream.evaluation.episodes import ENDLESS, PlayedEpisode, play_episodes, require_completed
+from slipstream.evaluation.player_setup import PlayerSetup, Schedule
 from slipstream.evaluation.players import PolicyPlayer
-from slipstream.evaluation.streams import PlayerSetup, Schedule
 from slipstream.policies.loading import make_untrained_policy
 from slipstream.policies.policy import Policy, open_environments
 
@@ -31,7 +31,7 @@ def play_with_baselines(side: PlayerSetup, schedule: Schedule) -> tuple[list[Pla
     assert isinstance(side.player, PolicyPlayer)
     played, simulated = [], []
     with closing(side.open_environment(1, outputs=schedule.outputs)) as env:
-        for episode in side.play_batch(env, schedule):
+        for episode in side.play_here(env, replace(schedule, streams=1)):
             played.append(episode)
             if not (episode.cut or episode.error):
                 simulated.append((vars(env)["seeds"][0], vars(env)["figures"]))

@@ -17,7 +17,7 @@ from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import DETERMINISTIC, SAMPLED, list_own_players
 from slipstream.evaluation.players import MakePlayer
-from slipstream.evaluation.rounds import VALIDATION_SEEDS, EpisodeWorkers, PlayedEpisodes, Quota
+from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
 
 CHOICE_FRACTION = 0.25  # of the episodes, which decide among a run's own players
 MIN_CHOICE_EPISODES = 5
@@ -47,7 +47,7 @@ class Validation:
         self, run: Run, objects: UserObjects, episodes: ValidationSet, should_stop: Callable[[], bool]
     ) -> None:
         self.episodes = episodes
-        self.rounds = EpisodeWorkers(
+        self.scheduler = Scheduler(
             replace(run, seed=episodes.seed),
             objects,
             episodes.processes,
@@ -55,7 +55,8 @@ class Validation:
             episodes.max_steps,
             deadline=time.monotonic() + episodes.seconds,
             should_stop=should_stop,
-            seed_key=VALIDATION_SEEDS,
+            streams=episodes.processes * episodes.copies,
+            is_validation=True,
         )
 
     def play(self, make: MakePlayer) -> list[PlayedEpisode]:
@@ -64,10 +65,10 @@ class Validation:
         Raises:
             SlipstreamError: the environment or the player has failed.
         """
-        rounds = self.rounds
-        if find_unsendable(rounds.objects, player=make):
-            rounds = replace(rounds, run=replace(rounds.run, backend="thread"))
-        played = rounds.play({"": Quota(make, self.episodes.episodes)})
+        scheduler = self.scheduler
+        if find_unsendable(scheduler.objects, player=make):
+            scheduler = replace(scheduler, run=replace(scheduler.run, backend="thread"))
+        played = scheduler.play({"": Quota(make, self.episodes.episodes)})
         return played.episodes.get("", [])[: self.episodes.episodes]
 
     def play_policy(self, finished: FinishedRun) -> list[PlayedEpisode]:
@@ -81,7 +82,7 @@ class Validation:
             return []
         few = math.ceil(CHOICE_FRACTION * self.episodes.episodes)
         others = {name: Quota(make, few) for name, make in players.items() if name != DETERMINISTIC}
-        played = self.rounds.play(others) if others else PlayedEpisodes()
+        played = self.scheduler.play(others) if others else PlayedEpisodes()
         played.episodes[DETERMINISTIC] = episodes
         estimates = judge.estimate_players(finished, played)
         if not estimates.keys() - {SAMPLED}:  # every episode has failed
@@ -90,7 +91,7 @@ class Validation:
         if chosen not in estimates:
             return episodes
         if len(played.episodes[chosen]) < len(episodes):
-            again = Validation(finished.run, self.rounds.objects, self.episodes, self.rounds.should_stop)
+            again = Validation(finished.run, self.scheduler.objects, self.episodes, self.scheduler.should_stop)
             played.episodes[chosen] = max(played.episodes[chosen], again.play(players[chosen]), key=len)
             estimates = judge.estimate_players(finished, played)
         verdict = judge.summarize_fresh_episodes(finished, played, estimates, chosen)

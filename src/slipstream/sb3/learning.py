@@ -24,10 +24,10 @@ from slipstream.sb3.vec_env import DummyVecEnv, can_copy_to_workers
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.calling_thread import CallingThread
-from slipstream.training.new_run import finalize_plan, open_run
-from slipstream.training.pending import Pending, finish
+from slipstream.training.opening import Pending, finalize_plan, open_plan
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import summarize
+from slipstream.training.train import finish
 
 MAY_CHANGE = (
     "algo.",
@@ -171,7 +171,7 @@ class Learning:
         settings["env_kwargs"] = self.env.env_kwargs if ours and name == self.env.name else {}
         plan = make_plan(read_request(name, settings, Run()), objects)
         plan = finalize_plan(plan, objects, None)
-        return open_run(plan, objects, self._choose_directory(), self.segments)
+        return open_plan(plan, objects, self._choose_directory(), self.segments)
 
     def _make_stand_in(self, settings: Json) -> Any:
         """Make the environment's stand-in for other processes: its spaces, and for HER a copy with `compute_reward`."""

@@ -14,7 +14,7 @@ from slipstream.rollout import Environment
 from slipstream.store.counters import Counter, Phase
 from slipstream.training.callbacks import Progress
 from slipstream.training.live_run import LiveRun
-from slipstream.training.pending import Pending
+from slipstream.training.opening import Pending
 from slipstream.training.session.result import Result
 from slipstream.workers.actor import Actor, act
 from slipstream.workers.job import Job

@@ -16,10 +16,10 @@ from slipstream.config.run import Run
 from slipstream.config.typed_options import TrainOptions
 from slipstream.errors import ConfigError
 from slipstream.training.callbacks import Callback, Callbacks, Progress
-from slipstream.training.new_run import begin
-from slipstream.training.pending import Pending, finish
+from slipstream.training.opening import Pending, open_run
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
+from slipstream.training.train import finish
 from slipstream.watch.digits import format_figure
 from slipstream.watch.reader import read_metrics
 
@@ -58,13 +58,12 @@ def start(
         on_evaluation=on_evaluation,
         on_checkpoint=on_checkpoint,
     )
-    if read_request(None, settings).stated.get("time_budget", options and options.time_budget):
+    stated = read_request(None, settings).stated
+    if stated.get("time_budget", options and options.time_budget):
         raise ConfigError("time_budget: a background run is a single trial; use limits.max_seconds, or ss.train")
-    pending = begin(
-        env, run, torso, settings, show=show, options=options, launcher=None, callbacks=called, preset=preset
-    )
-    if not isinstance(pending.work, Segments):
+    if stated.get("population", options.population if options else 1) not in (0, 1):
         raise ConfigError("population: a background run cannot be a population; use ss.train")
+    pending = open_run(Segments(show, None, called), env, run, torso, settings, options, preset)
     return LiveRun(pending, called.progress)
 
 

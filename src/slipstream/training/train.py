@@ -10,16 +10,20 @@ from typing import Unpack
 from slipstream.config.request import read_request
 from slipstream.config.run import Run
 from slipstream.config.typed_options import TrainOptions
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, Interrupted, TooManyCopies
 from slipstream.examination.planning import make_request
 from slipstream.processes.launcher import Launcher
+from slipstream.processes.simulator_pool import close_pool
 from slipstream.training import requeue
 from slipstream.training.callbacks import Callback, Callbacks
-from slipstream.training.new_run import begin
-from slipstream.training.pending import finish
-from slipstream.training.resumed_run import reopen_run, repeat_request
+from slipstream.training.opening import Pending, open_run, reopen_run, repeat_request
+from slipstream.training.population import Population
+from slipstream.training.race.budget import TimeBudget
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
+from slipstream.training.session.run_directory import discard
+from slipstream.watch import notify as notifying
+from slipstream.watch.digits import format_figure
 
 
 def train(
@@ -79,16 +83,12 @@ def train(
     )
     if resume and not run:
         raise ConfigError("resume: needs the directory of the run, as run= or --run")
+    segments = Segments(show, launcher, called)  # a limit of time counts from here
     if run and (resume or requeue.is_requeued()) and requeue.can_continue(Path(run)):
         request, objects = make_request(env, torso, settings, options)
-        outcome = repeat_request(Path(run), request, objects, env, Segments(show, launcher, called))
-        if isinstance(outcome, Result):
-            return outcome
-        return finish(outcome, notify)
-    pending = begin(
-        env, run, torso, settings, show=show, options=options, launcher=launcher, callbacks=called, preset=preset
-    )
-    return finish(pending, notify)
+        outcome = repeat_request(Path(run), request, objects, env, segments)
+        return outcome if isinstance(outcome, Result) else finish(outcome, notify)
+    return finish(open_run(segments, env, run, torso, settings, options, preset), notify)
 
 
 def resume(
@@ -128,3 +128,47 @@ def resume(
     )
     pending = reopen_run(run, env, torso, read_request(None, settings).stated, Segments(show, launcher, called))
     return finish(pending, notify)
+
+
+def finish(pending: Pending, notify: str = "") -> Result:
+    """Train to the end, then send the notification. A new run that fails before its first step is removed."""
+    work = pending.work
+    place = str(work.directory)
+    objects = work.session.context.objects if isinstance(work, Segments) else work.objects
+    try:
+        result = _train(pending)
+    except BaseException as error:
+        if pending.made_directory is not None and _is_unused(work):
+            discard(work.directory, pending.made_directory)
+            if isinstance(error, Interrupted):  # its advice to resume no longer holds
+                error.args = Interrupted.by(error, " before training began").args
+        if notify:
+            text = f"{place} ended: {error or type(error).__name__}"
+            notifying.notify(notify, text, {"run": place, "error": str(error)})
+        raise
+    finally:
+        close_pool(objects)
+    if notify:
+        text = f"{place} has ended after {result.steps:,} steps"
+        if result.episodes:
+            text += f", mean return {format_figure(result.mean_return)}"
+        notifying.notify(notify, text, result.summary)
+    return result
+
+
+def _train(pending: Pending) -> Result:
+    work = pending.work
+    try:
+        return work.run_with_verdict() if isinstance(work, Segments) else work.run()
+    except TooManyCopies as error:
+        is_first = work.session.start.is_planned if isinstance(work, Segments) else isinstance(work, TimeBudget)
+        if pending.open_smaller is None or not is_first or (isinstance(work, TimeBudget) and work.ledger.best):
+            raise
+        smaller = pending.open_smaller(error)
+    return _train(smaller)
+
+
+def _is_unused(work: Segments | Population | TimeBudget) -> bool:
+    if isinstance(work, TimeBudget):
+        return not any(work.directory.glob("attempts/*/metrics.jsonl"))
+    return isinstance(work, Segments) and work.session.start.is_planned and not work.session.has_stepped

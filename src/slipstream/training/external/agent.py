@@ -39,8 +39,7 @@ from slipstream.training.external.episode import AgentEpisode, Controller, Froze
 from slipstream.training.external.first_episodes import FirstEpisodes
 from slipstream.training.external.options import make_external_plan, read_external_request
 from slipstream.training.live_run import LiveRun
-from slipstream.training.new_run import finalize_plan, open_run
-from slipstream.training.pending import Pending
+from slipstream.training.opening import Pending, finalize_plan, open_plan
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import make_directory
@@ -149,7 +148,7 @@ class Agent:
         self._objects.stand_in = partial(self._stand_in, first.get_example_observations())
         made = make_external_plan(self._request, self._objects, first.collect_facts)
         made = finalize_plan(made, self._objects, None)
-        self._start(open_run(made, self._objects, self._place, self._segments))
+        self._start(open_plan(made, self._objects, self._place, self._segments))
         self._await_actor()
 
     def _continue(self, directory: Path) -> None:
