@@ -20,7 +20,7 @@ from slipstream.config.facts import DEAR_SECONDS, Access, Facts, Machine
 from slipstream.config.files import SCHEDULES, run_from_dict
 from slipstream.config.plan import list_values
 from slipstream.config.reference import Option, group_options, list_options
-from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
+from slipstream.config.registry import find_algorithm, get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import read_request
 from slipstream.config.resolver import resolve
 from slipstream.config.values import ALIASES, get_option_types
@@ -31,6 +31,7 @@ from slipstream.training.session import conclusion
 
 DOCS = Path(__file__).parent
 NOTE = "<!-- Generated from the source by docs/build.py. -->\n"
+RELATIVES = {"a3c": "ppo", "impala": "ppo", "appo": "ppo", "nstep_q": "dqn", "td3": "sac", "tqc": "sac", "xqc": "sac"}
 TYPED_HEAD = '''"""The keywords of `train` as TypedDicts. `make docs` generates this file from the options."""
 
 from collections.abc import Callable, Mapping, Sequence
@@ -40,11 +41,16 @@ from typing import Literal, TypedDict
 '''
 
 
+def format_default(option: Option) -> str:
+    """Write a default as the command line takes it."""
+    return " ".join(map(str, option.value)) if isinstance(option.value, tuple) else str(option.value)
+
+
 def table(options: Iterable[Option]) -> str:
     """Options as a Markdown table."""
     lines = ["| option | type | default | meaning |", "| --- | --- | --- | --- |"]
     for o in options:
-        value = " ".join(map(str, o.value)) if isinstance(o.value, tuple) else str(o.value)
+        value = format_default(o)
         text = o.text.replace("|", r"\|")
         lines.append(f"| `{o.name}` | {o.kind.lower().replace('|', ', ')} | {value and f'`{value}`'} | {text} |")
     return "\n".join(lines) + "\n"
@@ -197,10 +203,55 @@ def tabulate_defaults() -> str:
     return "".join(f"| {' | '.join(row)} |\n" for row in rows)
 
 
+def tabulate_hyperparameters(algorithm: str) -> str:
+    """An algorithm's hyperparameters. Those that the page of a relative explains are only listed."""
+    options = list(list_options(get_hyperparameter_class(algorithm)(), "algo."))
+    relative = RELATIVES.get(algorithm)
+    if relative is None:
+        return table(options)
+    explained = {(each.name, each.text) for each in list_options(get_hyperparameter_class(relative)(), "algo.")}
+    shared = [each for each in options if (each.name, each.text) in explained]
+    own = [each for each in options if each not in shared]
+    defaults = ", ".join(f"`{each.name}` {format_default(each)}" for each in shared)
+    listed = f"These mean the same as in [{relative.upper()}]({relative}.md#hyperparameters): {defaults}.\n"
+    return f"{table(own)}\n{listed}" if own else listed
+
+
+def list_supported_features(name: str) -> dict[str, bool]:
+    """Read from an algorithm's contract what it works with. tests/project/test_support_table.py tries each."""
+    algorithm = find_algorithm(name)
+    has_gradients = algorithm.has_loss
+    has_critics = algorithm.critics is not None
+    is_discrete = not has_critics and algorithm.design_feedback is None
+    return {
+        "discrete": is_discrete,
+        "multi-discrete": is_discrete and not algorithm.by_value,
+        "continuous": not algorithm.by_value,
+        "images": has_gradients,
+        "recurrent": has_gradients and not has_critics,
+        "multi-agent": has_gradients,
+        "HER": algorithm.REPLAY or hasattr(algorithm.Hyperparameters, "hindsight"),
+        "hierarchical": has_gradients and not algorithm.by_value,
+        "replay buffer": algorithm.REPLAY,
+        "any update rule": has_gradients and not algorithm.SPLIT,
+        "GPU": has_gradients,
+    }
+
+
+def tabulate_support() -> str:
+    """Which algorithm works with what."""
+    features = {name: list_supported_features(name) for name in list_built_in_names("algorithm")}
+    rows = [["algorithm", *features["ppo"]], ["---"] * (1 + len(features["ppo"]))]
+    for name, supported in features.items():
+        rows.append([f"[{name}]({name}.md)", *("yes" if works else "no" for works in supported.values())])
+    return "".join(f"| {' | '.join(row)} |\n" for row in rows)
+
+
 def replace_generated_part(page: Path, text: str) -> str:
-    """Return a page with other text after its mark."""
-    head, mark, _ = page.read_text(encoding="utf-8").partition("<!-- generated -->\n")
-    return f"{head}{mark}\n{text}\n<!-- end -->\n"
+    """Return a page with other text between its marks."""
+    head, start, rest = page.read_text(encoding="utf-8").partition("<!-- generated -->\n")
+    _, end, tail = rest.partition("<!-- end -->\n")
+    return f"{head}{start}\n{text}\n{end}{tail}"
 
 
 def generated() -> dict[Path, str]:
@@ -210,7 +261,9 @@ def generated() -> dict[Path, str]:
     pages[DOCS.parent / "src" / "slipstream" / "config" / "typed_options.py"] = write_typed_options()
     for algorithm in list_built_in_names("algorithm"):
         page = DOCS / "algorithms" / f"{algorithm}.md"
-        pages[page] = replace_generated_part(page, table(list_options(get_hyperparameter_class(algorithm)(), "algo.")))
+        pages[page] = replace_generated_part(page, tabulate_hyperparameters(algorithm))
+    page = DOCS / "algorithms" / "index.md"
+    pages[page] = replace_generated_part(page, tabulate_support())
     for name, tabulate in (
         ("race", tabulate_race),
         ("statistics", tabulate_statistics),
