@@ -471,7 +471,7 @@ def test_alarms_are_those_of_the_code() -> None:
 
 
 def test_limits_are_those_of_the_code() -> None:
-    rows = table("docs/guides/runs.md", "Limits")
+    rows = table("docs/reference/options.md", "limits")
     assert {row[0] for row in rows} == {f"limits.{name}" for name in vars(Limits())}
 
 
