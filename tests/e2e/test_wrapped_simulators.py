@@ -60,8 +60,7 @@ def test_no_two_environments_sample_the_same_numbers(tmp_path: Path) -> None:
             seed=seed,
             run=tmp_path / name,
             update="sync",
-            step_cost="cheap",  # else the clock has a part in the plan, and so in the numbers
-            waits=False,
+            keep_open=False,  # the time of opening decides this option, which changes the numbers
             on_episode=lambda _, e: seen.extend(e.info.values()),
             **options,
         )

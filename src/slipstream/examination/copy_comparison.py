@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import replace
@@ -20,7 +19,7 @@ from slipstream.examination.probe_actions import make_act
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.shared_state import Repetition, SeededCopy, find_shared_clock, find_shared_state
 from slipstream.rollout import Environment
-from slipstream.system.resources import measure_own_mib
+from slipstream.system.resources import measure_own_mib, read_own_clock
 
 NOTABLE_COPY_SECONDS, COSTLY_COPY_SECONDS = 0.02, 0.2  # to open and reset one
 MIN_SECONDS, TIME_FRACTION = 3.0, 0.2  # of a limit of time, for the test of an unseeded environment
@@ -80,7 +79,7 @@ def compare_copies(
         try:
             note(replace(facts, conflict=HANGS))
             before = measure_own_mib()
-            begun = time.perf_counter()
+            begun = read_own_clock()
             other = (opened or Remote(make)) if is_remote else Local(make)
             cleanup.callback(other.close)
             other.call(SeededCopy.restart)
@@ -89,7 +88,7 @@ def compare_copies(
         if isinstance(other, Local):  # the first copy has also paid for imports, and for data that copies share
             own = max(0.0, measure_own_mib() - before)
             facts = replace(facts, copy_mib=own, process_mib=max(0.0, facts.copy_mib - own))
-            if (opening := time.perf_counter() - begun) > NOTABLE_COPY_SECONDS:
+            if (opening := read_own_clock() - begun) > NOTABLE_COPY_SECONDS:
                 is_costly = facts.costly_copies or opening > COSTLY_COPY_SECONDS
                 facts = replace(facts, costly_copies=is_costly, copy_seconds=opening)
         note(untested)

@@ -6,7 +6,6 @@ import dataclasses
 import json
 import tempfile
 import threading
-import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -56,7 +55,7 @@ from slipstream.processes.simulator_pool import PooledJobs
 from slipstream.processes.waiting import wait_for
 from slipstream.rollout import Environment
 from slipstream.store.checkpoint import write_file
-from slipstream.system.resources import measure_own_mib
+from slipstream.system.resources import measure_own_mib, read_own_clock
 from slipstream.workers.entry_points import use_heartbeat_file
 
 MAX_STEPS, MAX_EPISODES = 2_000, 300  # limits of random play; it also takes at most a twentieth of the budget
@@ -89,9 +88,9 @@ def open_environment(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
 
 def _make_one_copy(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
     before = measure_own_mib()
-    begun = time.perf_counter()
+    begun = read_own_clock()
     env = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 3), training=True)
-    _costs[env] = max(0.0, measure_own_mib() - before), time.perf_counter() - begun + get_loading_seconds()
+    _costs[env] = max(0.0, measure_own_mib() - before), read_own_clock() - begun + get_loading_seconds()
     return run, env
 
 

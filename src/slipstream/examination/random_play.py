@@ -26,6 +26,7 @@ from slipstream.examination.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.nets import distributions
 from slipstream.nets.images import choose_default_torso
 from slipstream.rollout import Array, Environment
+from slipstream.system.resources import read_own_clock
 
 
 @dataclass
@@ -168,9 +169,9 @@ def play(
     small, grid = is_small(d), _locate_grid(d)
     played.features = list_observed_ranges(played.description)
     played.first_steps = first_steps = RecordedSteps(env)
-    begun = time.perf_counter()
+    begun = read_own_clock()
     obs, mask = env.reset()
-    played.reset_seconds = time.perf_counter() - begun
+    played.reset_seconds = read_own_clock() - begun
     played.first_size = float(np.abs(obs).max(initial=0))
     origin = np.zeros(env.encoder.floats if played.features else 0)
     if played.features:  # from now on differences from the first observation, which float32 does not round away
@@ -248,9 +249,9 @@ def measure_step_cost(env: Environment, act: Callable[[Array, Array | None], Arr
     """Measure the cost of some steps, whose raw actions `act(obs, mask)` chooses."""
     played = RandomPlay.from_environment(env)
     played.first_steps = RecordedSteps(env)
-    begun = time.perf_counter()
+    begun = read_own_clock()
     obs, mask = env.reset()
-    played.reset_seconds = time.perf_counter() - begun
+    played.reset_seconds = read_own_clock() - begun
     seconds = []
     for _ in range(steps):
         begun = time.perf_counter()

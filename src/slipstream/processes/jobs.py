@@ -7,7 +7,6 @@ import io
 import json
 import os
 import sys
-import time
 import traceback
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +15,7 @@ from typing import Any
 from slipstream.system import orphans, signals
 from slipstream.system.allocator import keep_freed_memory
 from slipstream.system.files import open_descriptor
+from slipstream.system.resources import read_own_clock
 
 _loading_seconds: list[float] = []
 
@@ -40,9 +40,9 @@ def execute_job(job: dict[str, Any]) -> None:
         keep_freed_memory()
         import cloudpickle
 
-        begun = time.perf_counter()
+        begun = read_own_clock()
         function, args = cloudpickle.loads(job["call"])
-        _loading_seconds[:] = [time.perf_counter() - begun]
+        _loading_seconds[:] = [read_own_clock() - begun]
         function(*args)
         code = 0
     except BaseException as e:

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 import sysconfig
+import time
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -78,6 +79,24 @@ def count_voluntary_switches() -> int | None:
     if sys.platform == "linux" and "RUSAGE_THREAD" in vars(resource):
         return resource.getrusage(resource.RUSAGE_THREAD).ru_nvcsw
     return None
+
+
+def read_own_clock() -> float:
+    """Read a clock that stands still while this thread waits for a core, so that other programs do not affect it.
+
+    Only Linux reports that time. Elsewhere the clock is `time.perf_counter`.
+    """
+    while True:
+        queued = _read_queued_seconds()
+        now = time.perf_counter()
+        if _read_queued_seconds() == queued:  # else the thread has lost its core between the two readings
+            return now - queued
+
+
+def _read_queued_seconds() -> float:
+    with suppress(OSError, IndexError, ValueError):
+        return int(Path("/proc/thread-self/schedstat").read_bytes().split()[1]) / 1e9
+    return 0.0
 
 
 def is_asleep(pid: int) -> bool:
