@@ -9,6 +9,7 @@ import shlex
 import shutil
 import signal
 import sys
+import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -23,11 +24,14 @@ from plants import Match, name_sign
 import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.config.facts import Facts
+from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.validation import Validation, ValidationSet
 from slipstream.examination.planning import make_plan, make_request
 from slipstream.tools.report.race import make_race_chart
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.race import budget, race, refinement, schedule, standings, state
 from slipstream.training.race.ledger import Ledger, TrialRecord, read_ledger
+from slipstream.training.race.referee import Referee
 from slipstream.training.race.validation_set import SLOWNESS, START_SECONDS
 
 TWO = {"default": {}, "other": {"algo.gamma": 0.9}}
@@ -159,6 +163,24 @@ def test_a_simulated_race_keeps_its_cores_busy(
     assert np.diff(validations).max() <= max(30, 0.08 * seconds)
 
 
+class EarlySimulation(Simulation):
+    """Each schedule ends seconds before its time slice, and a further slice would take longer than that to start."""
+
+    def train(self, trial: TrialRecord, cores: int, end: float, slices: object) -> None:
+        self.ledger.overhead = 6.0 * trial.last
+        super().train(trial, cores, end - 7.0 * trial.last, slices)
+
+
+@pytest.mark.heavy
+def test_a_dropped_trial_gets_no_time_that_is_too_short_for_a_survivor(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(refinement, "is_worth_a_round", lambda *_: False)
+    trials = EarlySimulation(2, 120, True, tmp_path, monkeypatch).ledger.trials
+    dropped = [trial.history[-1][0] for trial in trials if not trial.last]
+    assert max(dropped) < min(trial.history[-1][0] for trial in trials if trial.last)
+
+
 @pytest.mark.heavy
 def test_a_later_bracket_combines_the_best_candidates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     trials = {trial.name: trial for trial in Simulation(2, 600, True, tmp_path, monkeypatch).ledger.trials}
@@ -235,6 +257,33 @@ def test_trials_play_the_same_whole_episodes_of_the_training_data(tmp_path: Path
     chart = make_race_chart(json.loads((tmp_path / "budget.json").read_text()))
     assert {series["name"] for series in chart["series"][:2]} == {"1: default", "2: other"}
     assert 1_000 < chart["series"][-1]["y"][0] < 1_100
+
+
+@pytest.mark.trains
+@pytest.mark.usefixtures("two_candidates")
+def test_a_validation_without_an_episode_leaves_a_trial_its_score(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def validate_again_too_late(self: Referee, *others: Any, validate: Any = Referee.validate) -> None:
+        validate(self, *others)
+        self._make_stop_rule = lambda: lambda: True
+        validate(self, *others)
+        del self._make_stop_rule
+
+    monkeypatch.setattr(Referee, "validate", validate_again_too_late)
+    result = ss.train(Weather, workers=os.cpu_count(), run=tmp_path, **QUICK | {"show": "plain"})
+    assert capsys.readouterr().out.count(": no episode after") == 2
+    first, second = (trial["score"] for trial in result.summary["attempts"])
+    assert 1_000 < first == second < 1_100
+
+
+@pytest.mark.trains
+def test_a_validation_whose_worker_starts_late_plays_its_episodes(tmp_path: Path) -> None:
+    result = ss.train(Weather, total_steps=600, verdict=False, run=tmp_path, show="none")
+    finished = FinishedRun(result.directory, result.given, result.summary)
+    validation = Validation(finished.run, result.given, ValidationSet(0, 2, 1, 2, 100, seconds=60.0), bool)
+    validation.scheduler = replace(validation.scheduler, deadline=time.monotonic())
+    assert [episode.length for episode in validation.play_policy(finished)] == [20, 20]
 
 
 def test_the_chart_has_the_best_trials_and_a_refinement_branches_off() -> None:

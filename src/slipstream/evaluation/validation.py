@@ -21,6 +21,7 @@ from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
 
 CHOICE_FRACTION = 0.25  # of the episodes, which decide among a run's own players
 MIN_CHOICE_EPISODES = 5
+LEAST_FRACTION = 0.5  # of the limit of time, for which a worker plays even if it has started late
 
 
 @dataclass(frozen=True)
@@ -65,7 +66,7 @@ class Validation:
         Raises:
             SlipstreamError: the environment or the player has failed.
         """
-        scheduler = self.scheduler
+        scheduler = replace(self.scheduler, least_seconds=LEAST_FRACTION * self.episodes.seconds)
         if find_unsendable(scheduler.objects, player=make):
             scheduler = replace(scheduler, run=replace(scheduler.run, backend="thread"))
         played = scheduler.play({"": Quota(make, self.episodes.episodes)})

@@ -226,7 +226,7 @@ class Race:
             with state.lock:
                 if not state.runner.stopping.is_set():
                     bracket.waiting.remove(trial.number)
-                if not queue and end - state.now > schedule.MIN_SLICE_SECONDS:
+                if trial.done and not queue and end - state.now > schedule.MIN_SLICE_SECONDS:
                     queue += self._take_substitute(bracket)
                 state.save()
 

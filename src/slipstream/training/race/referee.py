@@ -89,7 +89,8 @@ class Referee:
             trial.validation_seconds = state.now - begun
             self.ledger.busy_seconds += trial.validation_seconds
             self.ledger.add_work("validation", trial.validation_seconds)
-            if not is_interrupted or len(returns) >= self._get_episodes().episodes:
+            # A validation without an episode says nothing about the trial, which keeps its rank.
+            if len(returns) >= (self._get_episodes().episodes if is_interrupted else 1):
                 self._record_score(trial, returns)
             best_checkpoint = self.ledger.best_checkpoint
             is_preferred = trial.number == self.ledger.best or result.solved_at is not None
@@ -106,7 +107,7 @@ class Referee:
                 is_best = standings.is_undecided(returns, best_checkpoint.returns)
             if is_best:
                 self.crown(trial, result.summary, returns)
-            state.tell_standing(_describe_validation(trial, is_best))
+            state.tell_standing(_describe_validation(trial, bool(returns), is_best))
             must_play_rules = not (self.has_played_rules or state.is_stopping)
             self.has_played_rules = True
         if must_play_rules:
@@ -216,8 +217,10 @@ class Referee:
             )
 
 
-def _describe_validation(trial: TrialRecord, is_best: bool) -> str:
-    score = "no episode" if trial.score is None else f"validation return {format_figure(trial.score)}"
-    if trial.failed_episodes:
+def _describe_validation(trial: TrialRecord, has_played: bool, is_best: bool) -> str:
+    score = "no episode"
+    if has_played and trial.score is not None:
+        score = f"validation return {format_figure(trial.score)}"
+    if has_played and trial.failed_episodes:
         score += f" ({trial.failed_episodes} of {trial.episodes} episodes failed)"
     return f"{trial}: {score} after {trial.steps:,} steps{'; the best so far' * is_best}"
