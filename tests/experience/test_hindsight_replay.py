@@ -126,11 +126,13 @@ SMALL: dict[str, Any] = {
 @pytest.mark.parametrize("algorithm", ["sac", "td3", "tqc"])
 def test_a_run_reaches_goals_and_is_replayed(algorithm: str, tmp_path: Path) -> None:
     """Hindsight, resume and replay of a whole run."""
-    settings = {**SMALL, "algo": {"random_steps": 300, "learning_rate": 2e-3, "gamma": 0.9, "tau": 0.02}}
+    # At a constant learning rate the last update moves the policy by more than the goal's radius in one run of ten.
+    algo = {"random_steps": 300, "learning_rate": 2e-3, "learning_rate_schedule": "linear", "gamma": 0.9, "tau": 0.02}
+    settings = {**SMALL, "algo": algo}
     replay = {"kind": "uniform", "batch": 64, "start": 300, "updates_per_step": 1.0, "hindsight": "auto"}
     run = ss.train(Reach, run=tmp_path / "r", algorithm=algorithm, total_steps=700, replay=replay, **settings)
     assert abs(run.updates - 400) <= 40  # one for each step after the first 300
-    ss.resume(run, total_steps=1_500, env=Reach, show="none")
+    ss.resume(run, total_steps=2_000, env=Reach, show="none")
     assert ss.replay(tmp_path / "r", env=Reach).identical
     found = ss.evaluate(tmp_path / "r", episodes=10, env=Reach)
     assert found.success_rate is not None
