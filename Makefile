@@ -49,7 +49,7 @@ lint: $(VENV)/.dev
 	$(BIN)/mypy --platform darwin --follow-imports skip --cache-dir /dev/null src/slipstream/system
 	$(BIN)/lint-imports
 
-# One process more than there are cores, as tests wait, too. Tests that measure time follow, two at a time: they mostly wait.
+# One process more than there are cores, as tests wait, too. Tests that measure time follow, one at a time.
 PYTEST := $(BIN)/python -m pytest
 PROCESSES := $(shell n=$$(getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1); echo $$((n < 8 ? n + 1 : 8)))
 test test-all guarantees: export OPENBLAS_NUM_THREADS := 1
@@ -65,12 +65,12 @@ test-first-tier:
 # The tests that train, take seconds or measure time.
 test-all: extras
 	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "not (first_tier or slow or quiet)" --durations 10
-	$(PYTEST) -n 2 --dist worksteal -m "quiet and not slow" $$(grep -rl --include='test_*.py' mark.quiet tests)
+	$(PYTEST) -m "quiet and not slow" $$(grep -rl --include='test_*.py' mark.quiet tests)
 
 # The slow tests of guarantees and promises: kills, resuming, replay, stored runs, releases and Ray.
 guarantees: $(VENV)/.all
 	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "slow and guarantee and not quiet"
-	$(PYTEST) -n 2 --dist worksteal -m "slow and guarantee and quiet" $$(grep -rl --include='test_*.py' mark.quiet tests)
+	$(PYTEST) -m "slow and guarantee and quiet" $$(grep -rl --include='test_*.py' mark.quiet tests)
 
 test-quick: $(VENV)/.dev
 	$(BIN)/ruff check .
