@@ -118,6 +118,8 @@ def test_a_slow_simulator_keeps_its_steps_and_its_deadline(
         return facts
 
     monkeypatch.setattr(probe, "measure_facts", examine)
+    # The deadline is to end the run. One that completes its schedule first has no use for the unfinished rollouts.
+    monkeypatch.setattr("slipstream.training.race.trainer.SAFETY", 2.0)
     options = {"env_kwargs": {"folder": str(tmp_path), "wait": 0.05}, "algorithm": "ppo", "verdict": False, **limit}
     begun, result = time.monotonic(), ss.train(Logged, run=tmp_path / "run", show="none", **options)
     assert time.monotonic() - begun < 8 + MIN_TOLERANCE_SECONDS
@@ -125,6 +127,7 @@ def test_a_slow_simulator_keeps_its_steps_and_its_deadline(
     assert result.updates > 0
     assert len(list(tmp_path.glob("steps-*"))) == 8
     assert len(examined) == 1
+    assert result.steps < result.summary["steps_asked"]
     assert result.steps == count_steps() - examined[0]  # the actors are asynchronous, so their shares differ
 
 
