@@ -359,7 +359,8 @@ def test_the_learning_rate_is_that_of_the_global_steps(table):
 @pytest.mark.parametrize("name", RULES)
 def test_workers_in_processes(name, shared, family):
     """Weights are exactly what the counted updates imply, pulls are what the rule declares, steps are exact."""
-    workers, pushes = 3, 70
+    workers = 3
+    pushes = 70 if name in CONSISTENT else 280  # so that the workers meet on a busy machine too
     size = 20_000 if name in CONSISTENT else 150_000
     path = shared(name, size, workers)
     bodies = [
