@@ -15,6 +15,7 @@ import tempfile
 from pathlib import Path
 
 import slipstream as ss
+from benchmarks.common.local_ray import keep_ray_local
 from slipstream.config.files import run_from_dict
 from slipstream.evaluation.evaluate import measure
 
@@ -92,4 +93,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with keep_ray_local():
+        main()

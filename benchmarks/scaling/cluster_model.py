@@ -10,13 +10,12 @@ several machines would.
 from __future__ import annotations
 
 import argparse
-import os
 import statistics
 import time
 from typing import Any
 
-os.environ["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # Ray keeps to loopback then
-os.environ["RAY_USAGE_STATS_ENABLED"] = "0"
+from benchmarks.common.local_ray import keep_ray_local
+
 GRID = ((2, 2), (4, 2), (6, 3))  # workers, nodes
 
 
@@ -86,4 +85,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with keep_ray_local():
+        main()

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ import numpy as np
 import pytest
 
 import slipstream as ss
+from benchmarks.common.local_ray import keep_ray_local
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.store.running_stats import compute_moments, merge_each
@@ -30,6 +32,13 @@ from slipstream.tools.federate.settings import from_flower
 pytestmark = pytest.mark.heavy
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "federated"
+
+
+@pytest.fixture(autouse=True)
+def local_ray() -> Iterator[None]:
+    """Flower's simulation starts a Ray head."""
+    with keep_ray_local():
+        yield
 
 
 def test_averages_of_running_statistics_are_those_of_all_rows() -> None:

@@ -22,6 +22,7 @@ import store_tools as tools
 from test_buffer import World
 
 import slipstream as ss
+from benchmarks.common.local_ray import keep_ray_local
 from slipstream.config.files import load_config
 from slipstream.config.run import Rule
 from slipstream.experience.replay_buffer.buffer import count_buffer_bytes, describe, open_replay
@@ -203,6 +204,21 @@ def test_invalid_requests(options: dict[str, Any], words: str, tmp_path: Path, m
         ss.train("CartPole-v1", run=tmp_path / "r", **options)
 
 
+def test_a_head_of_these_tests_asks_no_other_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These are the calls of Ray's head as it starts. No request could leave, as every session's `send` fails."""
+    usage = pytest.importorskip("ray._common.usage.usage_lib")
+    requests = pytest.importorskip("requests")
+    asked = []
+    monkeypatch.setattr(requests.Session, "send", lambda _, request, **__: asked.append(request.url) or 1 // 0)
+    with keep_ray_local():
+        assert usage.get_cluster_config_to_report(os.path.expanduser("~/ray_bootstrap_config.yaml")).cloud_provider
+        with pytest.raises(requests.exceptions.MissingSchema):
+            usage.UsageReportClient().report_usage_data(
+                usage._usage_stats_report_url(), usage.generate_disabled_report_data()
+            )
+    assert not asked
+
+
 @pytest.fixture(scope="module")
 def nodes() -> Iterator[Any]:
     """A cluster of nodes with a core each, the first of which is this process's."""
@@ -210,10 +226,8 @@ def nodes() -> Iterator[Any]:
     from ray._private import ray_constants
     from ray.cluster_utils import Cluster
 
-    with pytest.MonkeyPatch.context() as monkeypatch:
+    with keep_ray_local(), pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(ray_constants, "ENABLE_RAY_CLUSTER", False)  # Ray keeps to loopback
-        monkeypatch.setenv("RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER", "0")
-        monkeypatch.setenv("RAY_USAGE_STATS_ENABLED", "0")
         monkeypatch.setenv("RAY_worker_niceness", "0")  # else other tests that work meanwhile starve it
         monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
         cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 1, "include_dashboard": False})
