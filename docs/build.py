@@ -26,6 +26,7 @@ from slipstream.config.resolver import resolve
 from slipstream.config.values import ALIASES, get_option_types
 from slipstream.evaluation import fresh_episodes as fresh
 from slipstream.evaluation import trend
+from slipstream.evaluation.protocol import claims
 from slipstream.training.race import reach, refinement, reserve, schedule
 from slipstream.training.session import conclusion
 
@@ -180,9 +181,12 @@ def tabulate_statistics() -> str:
         "its time": f"{format_percent(conclusion.TIME_FRACTION)} of the training time",
         "the least time with a rule or a met target": f"{conclusion.CLOSE_SECONDS:.0f} s",
         f"otherwise, from {conclusion.MIN_JUDGED_STEPS:,} steps on": f"{conclusion.SHORT_RUN_SECONDS:.0f} s",
+        "for the scenarios that decide a test, without a budget": f"up to {conclusion.MAX_TEST_SECONDS:.0f} s, or as long as training",
         "its part of a time budget": f"up to {format_percent(reserve.MAX_FRACTION)}",
-        "the same for slow episodes beside a controller": f"up to {format_percent(reserve.MAX_PAIRED_FRACTION)}",
-        "the same for one whole episode": f"up to {format_percent(reserve.MAX_WHOLE_FRACTION)}",
+        "the same beside your own player, with the control experiment": f"up to {format_percent(reserve.TEST_FRACTION)}",
+        f"the same for {claims.MIN_EQUAL_EPISODES} slow scenarios": f"up to {format_percent(reserve.DECISIVE_FRACTION)}",
+        f"the same for {claims.MIN_EPISODES}, which are the fewest": f"up to {format_percent(reserve.MAX_TEST_FRACTION)}",
+        "an episode that never ends": f"{fresh.MAX_EPISODE_STEPS:,} steps",
     }
     return tabulate_thresholds(rows)
 

@@ -19,8 +19,9 @@ import gymnasium as gym
 import numpy as np
 
 import slipstream as ss
-from slipstream.evaluation.comparison import compare_players
 from slipstream.evaluation.estimate import estimate_returns
+from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison
+from slipstream.evaluation.protocol.staging import Staging
 from slipstream.watch.intervals import estimate_margin
 
 LOSS = 100.0
@@ -50,7 +51,7 @@ def measure_catastrophes(rate: float, episodes: int, evaluations: int) -> Figure
             [
                 policy.interval.low <= truth <= policy.interval.high,
                 abs(fresh.mean() - truth) <= margin,
-                compare_players(policy, rule, "the rule").outcome == "better",
+                decide_comparison(Evidence(policy, rule, "the rule", Checks(Staging("unseeded")))).outcome == "better",
                 (policy.interval.high - policy.interval.low) / (2 * margin),
             ]
         )

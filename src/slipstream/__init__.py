@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from slipstream.tools.federate.client import client_app as client_app
     from slipstream.tools.federate.server import server_app as server_app
     from slipstream.tools.federate.simulation import Federated, federate
+    from slipstream.tools.judge import judge
     from slipstream.tools.replay.diff import Diff, diff
     from slipstream.tools.replay.execute import Replay, replay
     from slipstream.tools.video.record import Video, record_video
@@ -46,6 +47,7 @@ _PLACES = {
     "linear_model": "policies.linear_model", "LinearModel": "policies.linear_model",
     "evaluate": "evaluation.evaluate", "Evaluation": "evaluation.result",
     "Verdict": "evaluation.verdict", "Comparison": "evaluation.comparison",
+    "judge": "tools.judge",
     "check_env": "examination.check", "EnvCheck": "examination.check",
     "export": "exporting.export", "Export": "exporting.export",
     "replay": "tools.replay.execute", "Replay": "tools.replay.execute",
@@ -85,6 +87,7 @@ __all__ = [  # not client_app and server_app, which need Flower
     "evaluate",
     "export",
     "federate",
+    "judge",
     "linear_model",
     "load",
     "record_video",

@@ -20,10 +20,10 @@ from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.request import read_request
 from slipstream.config.resolver import resolve
 from slipstream.envs.core import module_state
+from slipstream.evaluation.choice import choose_policy
 from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.estimate import estimate_player
-from slipstream.evaluation.judge import choose_policy
-from slipstream.evaluation.scheduler import PlayedEpisodes
+from slipstream.evaluation.protocol.staging import Staging
 from slipstream.system.locks import lock_file
 from slipstream.training.race.budget import describe_reach
 
@@ -238,6 +238,5 @@ def test_only_whole_episodes_decide_that_a_policy_samples(is_cut: bool, chosen: 
     def play(mean: float) -> list[PlayedEpisode]:
         return [PlayedEpisode((k, 0), (k, 0), mean + k % 3, start=k, checksum=k, cut=is_cut) for k in range(20)]
 
-    played = PlayedEpisodes({"deterministic": play(0.0), "sampled": play(10.0)})
-    estimates = {name: estimate_player(episodes) for name, episodes in played.episodes.items()}
-    assert choose_policy(None, played, estimates) == chosen
+    estimates = {"deterministic": estimate_player(play(0.0)), "sampled": estimate_player(play(10.0))}
+    assert choose_policy(None, estimates, Staging()) == chosen

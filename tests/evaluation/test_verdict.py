@@ -315,8 +315,8 @@ def test_a_target_that_luck_has_met_is_not_reached(tmp_path: Path) -> None:
 def test_a_verdict_has_the_episodes_of_eval(
     workers: int, copies: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("slipstream.training.segments.allot_seconds", lambda _: 60.0)
-    monkeypatch.setattr("slipstream.evaluation.fresh_episodes.MANY_EPISODES", 100)
+    monkeypatch.setattr("slipstream.training.segments.allot_seconds", lambda *_: 60.0)
+    monkeypatch.setattr("slipstream.evaluation.judge.MANY_EPISODES", 100)
     options = {"workers": workers, "copies": copies, "total_steps": 4_000, "env_kwargs": {"discrete": False}}
     run = ss.train(Target, run=tmp_path / "run", show="none", **options)
     evaluation = ss.evaluate(run, deterministic=True)

@@ -19,9 +19,10 @@ from table_envs import Offers
 import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.config import portfolio
-from slipstream.evaluation.against_base import beats_base
 from slipstream.evaluation.episodes import PlayedEpisode
-from slipstream.evaluation.estimate import estimate_player
+from slipstream.evaluation.estimate import Estimate, estimate_player
+from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison
+from slipstream.evaluation.protocol.staging import Staging
 from slipstream.training.race import budget
 
 QUIET = {"show": "none", "workers": 1}
@@ -234,6 +235,10 @@ def test_a_policy_that_loses_says_so_first_and_names_base(tmp_path: Path) -> Non
 def test_what_cannot_work_is_refused(env: Any, options: dict[str, Any], message: str, tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=message):
         ss.train(env, run=tmp_path / "run", total_steps=100, **options, **QUIET)
+
+
+def beats_base(policy: Estimate, base: Estimate) -> bool:
+    return decide_comparison(Evidence(policy, base, "", Checks(Staging()))).is_won
 
 
 def estimate_episodes(returns: np.ndarray, earlier: np.ndarray) -> Any:

@@ -185,14 +185,13 @@ def get_description(run: Run, objects: UserObjects) -> Description:
         return describe(env)
 
 
-def find_spare_index(run: Run, directory: Path) -> int:
-    """Return the first `env_index` that neither a run nor the other runs in its directory have used."""
+def find_spare_index(run: Run, directory: Path | None) -> int:
+    """Return the first `env_index` that neither a run nor the other runs in its directory, if it has one, have used."""
     runs = [run]
-    for file in directory.glob("attempts/*/config.yaml"):
+    files = [] if directory is None else [*directory.glob("attempts/*/config.yaml"), directory / "config.yaml"]
+    for file in files:  # the last may be that of a population
         with suppress(ConfigError):
             runs.append(load_config(file))
-    with suppress(ConfigError):
-        runs.append(load_config(directory / "config.yaml"))  # that of a population
     return max(assign_env_indices(each)["end"] * each.population for each in runs)
 
 

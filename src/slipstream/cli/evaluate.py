@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import math
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
@@ -14,9 +13,9 @@ from slipstream.evaluation.estimate import describe_interval, describe_seed
 from slipstream.evaluation.evaluate import evaluate
 from slipstream.evaluation.result import Evaluation, keep_evaluation
 from slipstream.watch.digits import format_figure
-from slipstream.watch.intervals import Interval
 
 MAX_SHOWN_INFOS = 20
+DATA = {"test": "the run's test data (evaluate_env_kwargs)", "training": "the environment of training"}
 
 
 @dataclass(frozen=True)
@@ -32,13 +31,15 @@ class Eval:
     deterministic: bool = False
     """Take the deterministic action, also where the policy samples by default."""
     copies: int | None = None
-    """Parallel environments; default: 16, but no more simulators than training had."""
+    """The most parallel environments; default: 16, but no more simulators than training had."""
     seed: int | None = None
-    """Seed of the episodes; default: the run's."""
+    """Seed of the episodes; default: the one that the run was given."""
     env: str | None = None
     """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
     env_kwargs: Mapping = field(default_factory=dict)
-    """Environment arguments that override the run's, such as test data."""
+    """Environment arguments that override the run's."""
+    training_data: bool = False
+    """Play the data of training, where the run has test data (--evaluate-env-kwargs)."""
     save: str | None = None
     """Save every step to this .csv or .npz file; `--init` and `--replay.demonstrations` read both."""
     baselines: bool = False
@@ -66,8 +67,9 @@ def run_command(arguments: list[str]) -> int:
         baselines=asked.baselines,
         against=asked.against,
         base=asked.base,
+        training_data=asked.training_data,
     )
-    if not asked.env_kwargs:  # the report shows it as the run's own
+    if not (asked.env_kwargs or asked.training_data):  # the report shows it as the run's own
         keep_evaluation(asked.run, evaluation)
     if asked.json:
         put(evaluation.to_dict())
@@ -84,6 +86,10 @@ def _format_returns(e: Evaluation) -> list[str]:
     lines = [f"{e.episodes} episodes, {player}"]
     if e.env_kwargs:
         lines.append("env     " + ", ".join(f"{name}={value}" for name, value in e.env_kwargs.items()))
+    if e.data:
+        lines.append(f"data    {DATA[e.data]}")
+    if e.remedy:
+        lines.append(f"note    {e.remedy}")
     lines.append("return  " + "  ".join(f"{name} {format_figure(value, 2)}" for name, value in spread.items()))
     if interval := describe_interval(e.low, e.high):
         if e.catastrophe is not None:
@@ -127,7 +133,8 @@ def _format_comparisons(e: Evaluation) -> list[str]:
     lines += [_format_info_difference(name, row) for name, row in list(e.against_infos.items())[:MAX_SHOWN_INFOS]]
     if any("delay" in figures for figures in e.baselines.values()):
         return [*lines, traffic_baselines.format_table(e.baselines)]
-    return lines + [_format_baseline(name, row, e.counted) for name, row in e.baselines.items()]
+    comparisons = {comparison.name: comparison for comparison in e.baseline_comparisons}
+    return lines + [_format_baseline(name, row, comparisons.get(name)) for name, row in e.baselines.items()]
 
 
 def _format_info_difference(name: str, row: dict[str, float | None]) -> str:
@@ -136,13 +143,8 @@ def _format_info_difference(name: str, row: dict[str, float | None]) -> str:
     return f"  info {name}, mean of an episode: {mean} against {other}, difference {difference}, {interval}"
 
 
-def _format_baseline(name: str, row: dict[str, float], episodes: int) -> str:
-    if "mean" not in row:
+def _format_baseline(name: str, row: dict[str, float], comparison: Comparison | None) -> str:
+    if comparison is None:
         return f"{name}: the environment failed in all {row['failures']:.0f} episodes"
-    difference = Interval(row["difference"], row.get("low", -math.inf), row.get("high", math.inf))
-    comparison = Comparison.from_interval(name, row["mean"], episodes, difference)
-    comparison = replace(comparison, paired="unpaired" not in row, failures=int(row.get("failures", 0)))
-    if "withheld" in row:
-        comparison = comparison.withhold("episodes have failed or were all the same")
     cut = f"; its episodes were cut at {row['cut_at']:,} steps" if "cut_at" in row else ""
     return f"{comparison}{cut}"

@@ -126,6 +126,7 @@ class Facts:
         unmeasured: why `hidden`, `sparse`, `conflict` or `step_seconds` was not measured, by that name.
         offset, scale: `Run.observation_offset` and `Run.observation_scale`.
         conflict: why two copies cannot be open at once; empty if nothing speaks against it.
+        conflict_is_local: copies in processes of their own do not disturb each other.
         returns: the episode returns of random play.
         warnings: what went wrong in random play.
         waits: its steps spent most of their time waiting off the CPU.
@@ -199,6 +200,7 @@ class Facts:
     divergence_limit: float = 0.0
     action_scale: float = 1.0
     base: BaseFacts | None = None
+    conflict_is_local: bool = False
 
     @staticmethod
     def from_dict(values: dict[str, Any]) -> Facts:

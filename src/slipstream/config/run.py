@@ -86,6 +86,8 @@ class Run(Compatibility):
     if `exclusive` is given as an argument, or if the environment is slow to open and a seed repeats its episodes."""
     keep_workers: bool = option(False, documented=False, kw_only=True)
     """The workers' processes serve all jobs of a call, and keep their imports, though each job constructs anew."""
+    one_per_process: bool = option(False, documented=False, in_policy=True, kw_only=True)
+    """Two environments disturb each other in one process, and not in two."""
     waits: bool | None = option(None, kw_only=True)
     """Whether the environment's steps wait off the CPU, as for a simulator in another program; each environment then
     gets a worker of its own. Default: measured, for an environment without a preset."""

@@ -309,6 +309,7 @@ class TrainOptions(TypedDict, total=False):
     revised_search: bool | None
     autograd: bool | None
     keep_workers: bool
+    one_per_process: bool
     processes_per_worker: int
     teacher: Literal["controller", "log"] | None
     cloning_steps: int

@@ -7,15 +7,20 @@ import dis
 import functools
 import inspect
 import types
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
 
+import numpy as np
+
 from slipstream.envs.core import instances
-from slipstream.envs.core.generators import list_generators
+from slipstream.envs.core.generators import Generator, list_generators
 from slipstream.envs.core.open_envs import OPEN
 
 Memo = dict[int, Any]  # of `copy.deepcopy`
+CONTAINER_DEPTH = 2
+MAX_CONTAINER_SIZE = 1_000  # a larger one is data, and is searched again for each episode
+PLAIN = (int, float, str, np.ndarray, np.generic)
 
 
 def copy_controller(controller: Any) -> tuple[Any, list[object]]:
@@ -31,13 +36,23 @@ def copy_controller(controller: Any) -> tuple[Any, list[object]]:
 def list_owners(controller: Any) -> list[object]:
     """List the objects that hold a controller's state."""
     if isinstance(controller, functools.partial):
-        return [*list_owners(controller.func), *filter(_is_helper, _list_arguments(controller))]
+        return [*list_owners(controller.func), *_find_helpers(_list_arguments(controller))]
     if inspect.ismethod(controller):
         return [controller.__self__]
     if inspect.isfunction(controller):
-        variables = (*_read_closure(controller).values(), *_read_globals(controller).values())
-        return list(filter(_is_helper, variables))
+        return _find_helpers(_list_variables(controller))
     return [controller]
+
+
+def list_controller_generators(controller: Any) -> list[Generator]:
+    """List the random generators that a controller holds, or that its own code names."""
+    function = controller.func if isinstance(controller, functools.partial) else controller
+    owner = function.__self__ if inspect.ismethod(function) else function
+    functions = [owner]
+    if not inspect.isfunction(owner):
+        functions = list(vars(owner if inspect.isclass(owner) else type(owner)).values())
+    variables = [value for each in filter(inspect.isfunction, functions) for value in _list_variables(each)]
+    return list_generators([*list_owners(controller), *_list_arguments(controller), *variables])
 
 
 def is_environment(thing: object) -> bool:
@@ -61,17 +76,17 @@ def _copy_callable(controller: Any, memo: Memo) -> Any:
 def _copy_function(function: Any, memo: Memo) -> Callable[..., Any]:
     """Give a function its own helpers, as in `lambda obs: pid(obs[0])`, and its own `nonlocal` variables.
 
-    It shares all other variables, such as a table or a list that collects its calls.
+    A list or a dictionary of helpers is copied too. It shares all other variables, such as a table.
     """
     code = function.__code__
     assigned = _list_assigned_variables(code)
     own_cells = {
         name: types.CellType(copy.deepcopy(value, memo))
         for name, value in _read_closure(function).items()
-        if name in assigned or _is_helper(value)
+        if name in assigned or _find_helpers([value])
     }
     own_globals = {
-        name: copy.deepcopy(value, memo) for name, value in _read_globals(function).items() if _is_helper(value)
+        name: copy.deepcopy(value, memo) for name, value in _read_globals(function).items() if _find_helpers([value])
     }
     if not (own_cells or own_globals):
         return function  # type: ignore[no-any-return]
@@ -96,8 +111,32 @@ def _read_closure(function: Any) -> dict[str, object]:
     return values
 
 
+def _list_variables(function: Any) -> list[object]:
+    return [*_read_closure(function).values(), *_read_globals(function).values()]
+
+
 def _read_globals(function: Any) -> dict[str, object]:
-    return {name: function.__globals__[name] for name in function.__code__.co_names if name in function.__globals__}
+    names = _list_global_names(function.__code__)
+    return {name: function.__globals__[name] for name in names if name in function.__globals__}
+
+
+@functools.lru_cache(maxsize=64)
+def _list_global_names(code: types.CodeType) -> tuple[str, ...]:
+    """A comprehension or an inner function has code of its own."""
+    inner = [constant for constant in code.co_consts if isinstance(constant, types.CodeType)]
+    return (*code.co_names, *(name for each in inner for name in _list_global_names(each)))
+
+
+def _find_helpers(values: Iterable[object], depth: int = CONTAINER_DEPTH) -> list[object]:
+    """List the helpers among some values, and within the small containers among them."""
+    helpers = []
+    for value in values:
+        if _is_helper(value):
+            helpers.append(value)
+        elif depth and isinstance(value, list | tuple | dict) and len(value) <= MAX_CONTAINER_SIZE:
+            members = value.values() if isinstance(value, dict) else value
+            helpers += _find_helpers((each for each in members if not isinstance(each, PLAIN)), depth - 1)
+    return helpers
 
 
 def _is_helper(value: object) -> bool:

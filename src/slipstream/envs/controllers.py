@@ -208,6 +208,7 @@ class ControlledEpisode:
         self.controller = controller
         self.decoder = decoder
         self.call: Call | None = None
+        self.has_acted = False
         self.has_clipped = False
         self.is_real = isinstance(decoder.space, spaces.Box) and not is_integer_box(decoder.space)
 
@@ -221,6 +222,14 @@ class ControlledEpisode:
         action = self.ask(Situation(obs, mask))
         return action, self.encode(action)
 
+    def begin(self, situation: Situation) -> Callable[..., Any]:
+        """Make the episode's instance, and return what computes its actions; raises as `make_episode_controller`."""
+        values = {"obs": situation.obs, "info": situation.info, "env": situation.env, "action_mask": None}
+        function = make_episode_controller(self.controller, values)
+        self.call = Call(function, is_action=True, has_masks=bool(self.decoder.head.choices))
+        self.takes_mask = "action_mask" in self.call.names
+        return function
+
     def ask(self, situation: Situation) -> Any:
         """Return the action as the environment takes it, within its bounds.
 
@@ -230,11 +239,11 @@ class ControlledEpisode:
         obs, mask, info, env = situation
         head = self.decoder.head
         values = {"obs": obs, "info": info, "env": env, "action_mask": None}
-        is_first = self.call is None
+        is_first = not self.has_acted
+        self.has_acted = True
         if self.call is None:
-            function = make_episode_controller(self.controller, values)
-            self.call = Call(function, is_action=True, has_masks=bool(head.choices))
-            self.takes_mask = "action_mask" in self.call.names
+            self.begin(situation)
+        assert self.call is not None
         if self.takes_mask:
             values["action_mask"] = np.ones(head.choices, bool) if mask is None else mask[: head.choices].copy()
         token = CONTROLLED.set(env)

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from slipstream.config.run import EXTERNAL
+from pathlib import Path
+
+from slipstream.assembly.user_objects import locate_callables
+from slipstream.config.run import EXTERNAL, Run, UserObjects
+from slipstream.envs.controllers import is_controller
 from slipstream.errors import quote_shell_word
-from slipstream.evaluation.comparison import TOLERATED_FAILURES
 from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.protocol.claims import TOLERATED_FAILURES
 from slipstream.evaluation.verdict import Verdict
 from slipstream.policies.policy import exists_once
 from slipstream.watch.digits import format_figure
@@ -17,10 +21,28 @@ def advise(finished: FinishedRun, verdict: Verdict) -> str:
     """Return one or two sentences that follow from the figures of the verdict."""
     if finished.run.env == EXTERNAL and not verdict.delivers_clone:
         return "A larger total_steps continues the run."
+    if verdict.is_incomplete:
+        return f"{suggest_test(finished.run, finished.objects, finished.directory)}."
+    if verdict.overfits and not (verdict.beats_base or (finished.rules and _beats_rules(finished, verdict))):
+        return "More steps on the same data will not help; train on more data, or on more varied data."
     if verdict.delivers_base:
         learned = quote_shell_word(finished.loaded.path)
         return f"{_suggest_budget(finished)}; `slipstream eval {learned}` measures the learned policy."
     return _warn(finished, verdict) or _judge_target(finished, verdict) or _recommend(finished, verdict)
+
+
+def suggest_test(run: Run, objects: UserObjects, directory: Path) -> str:
+    """Give the command that completes a run's test, or the call where only this program has the run's objects."""
+    lacking = [name for name, place in locate_callables(objects).items() if not place["import"]]
+    if run.base and not is_controller(run.base):
+        lacking.append("base")
+    if run.against and not (is_controller(run.against) or Path(run.against).is_absolute()):
+        lacking.append("against")
+    command = f"slipstream judge {quote_shell_word(directory)}"
+    if lacking:
+        command = f"ss.judge({', '.join([repr(str(directory)), *(f'{name}=...' for name in lacking)])})"
+    outcome = ", and delivers the correction if it wins" if run.base else ""
+    return f"`{command}` completes the test{outcome}"
 
 
 def _warn(finished: FinishedRun, verdict: Verdict) -> str:

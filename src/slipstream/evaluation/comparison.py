@@ -1,4 +1,4 @@
-"""The difference between two players' mean returns, and whether it decides which is better."""
+"""The difference between two players' mean returns. `protocol/claims.py` decides what it shows."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import numpy as np
 
 from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.estimate import Estimate, describe_interval, keep_finite
+from slipstream.examination.seeding import Order
 from slipstream.rollout import Array
 from slipstream.watch.digits import format_figure
 from slipstream.watch.intervals import Interval, estimate_mean, subtract_means
@@ -18,7 +19,6 @@ from slipstream.watch.intervals import Interval, estimate_mean, subtract_means
 Outcome = Literal["better", "worse", "not distinguishable"]
 Pair = tuple[PlayedEpisode, PlayedEpisode]
 ROUNDING = 1e-6  # of a return: rewards are float32, so sums of the same rewards differ in their last digits
-TOLERATED_FAILURES = 0.01  # more than the loser's, as a fraction of the episodes; a simulator may fail under any player
 MIN_REGRESSION_PAIRS = 8
 MIN_SEPARATED_EPISODES = 4  # of each player; chance separates so many once in 70 times
 MIN_SIGN_PAIRS = 6  # chance loses so many in a row once in 64 times
@@ -40,7 +40,8 @@ class Comparison:
         paired: both players have met the same episodes.
         failures: the other player's episodes in which the environment has raised.
         withheld: why the outcome is not decided although the interval excludes zero.
-        is_separated: every episode of the policy has returned less than all of the other player's.
+        is_separated: every episode of the loser has returned less than all of the winner's.
+        wins_only_episode: the environment has a single episode, in which the policy has the higher return.
     """
 
     name: str
@@ -54,15 +55,16 @@ class Comparison:
     failures: int = 0
     withheld: str = ""
     is_separated: bool = False
+    wins_only_episode: bool = False
 
     @classmethod
     def from_margin(cls, name: str, mean: float, episodes: int, difference: float, margin: float) -> Comparison:
-        """Decide the outcome by half the width of the interval."""
+        """As `from_interval`, by half the width of the interval."""
         return cls.from_interval(name, mean, episodes, Interval(difference, difference - margin, difference + margin))
 
     @classmethod
     def from_interval(cls, name: str, mean: float, episodes: int, difference: Interval) -> Comparison:
-        """Decide the outcome by the interval of the difference."""
+        """Make the comparison of your own figures, with the outcome that their interval alone gives."""
         outcome: Outcome = "not distinguishable"
         if abs(difference.mean) > ROUNDING * abs(mean):
             if difference.low > 0:
@@ -74,6 +76,11 @@ class Comparison:
         return cls(name, mean, episodes, difference.mean, low, high, outcome)
 
     @property
+    def is_won(self) -> bool:
+        """Whether the policy may replace the other player."""
+        return self.outcome == "better" or self.wins_only_episode
+
+    @property
     def relation(self) -> str:
         """The outcome with its preposition."""
         return f"{self.outcome} {'from' if self.outcome == 'not distinguishable' else 'than'}"
@@ -83,13 +90,16 @@ class Comparison:
         return replace(self, outcome="not distinguishable", withheld=reason)
 
     def __str__(self) -> str:
+        if self.withheld == ONE_EPISODE:
+            figures = f"(return {format_figure(self.mean)}) by {format_figure(self.difference)}"
+            return f"above {self.name} {figures} in one episode, as {ONE_EPISODE}"
         kind = "paired episodes" if self.paired else "episodes that are not paired"
         text = f"{self.relation} {self.name} (mean return {format_figure(self.mean)}) with {self.episodes} {kind}: "
         text += f"difference {format_figure(self.difference)}"
         if interval := describe_interval(self.low, self.high):
             text += f", {interval}"
         if self.is_separated:
-            text += "; every episode is worse than all of that player's"
+            text += f"; every episode is {self.outcome} than all of that player's"
         if self.failures:
             text += f"; {self.failures} of its episodes failed"
         if self.withheld:
@@ -97,49 +107,83 @@ class Comparison:
         return text
 
 
-def find_pairs(ours: Sequence[PlayedEpisode], theirs: Sequence[PlayedEpisode]) -> list[Pair]:
-    """Pair the episodes that had the same seed; there are no pairs if any two of those began differently."""
+@dataclass(frozen=True)
+class Difference:
+    """The figures of a comparison, without its outcome.
+
+    Attributes:
+        other_mean, episodes, paired: see `Comparison`.
+        separation: 1 if each of the policy's episodes is above all of the other's, -1 if below, and else 0.
+        sweep: 1 if the policy wins every pair, -1 if it loses every pair, and else 0.
+        bears_catastrophe: its smallest lead makes up for a catastrophe that these episodes may have missed.
+    """
+
+    interval: Interval
+    other_mean: float
+    episodes: int
+    paired: bool
+    separation: int
+    sweep: int
+    bears_catastrophe: bool
+
+    def to_comparison(self, name: str, failures: int) -> Comparison:
+        """Return the comparison that makes no claim."""
+        low = keep_finite(self.interval.low)
+        high = keep_finite(self.interval.high)
+        figures = self.other_mean, self.episodes, self.interval.mean, low, high
+        return Comparison(name, *figures, "not distinguishable", self.paired, failures)
+
+
+def find_pairs(ours: Sequence[PlayedEpisode], theirs: Sequence[PlayedEpisode], order: Order = "seeded") -> list[Pair]:
+    """Pair the episodes of the same scenarios. A seed gives no pairs if any two of them have begun differently."""
+    if order == "unseeded":
+        return []
     own = {episode.key: episode for episode in ours}
     pairs = [(own[episode.key], episode) for episode in theirs if episode.key in own]
-    if any(first.start != second.start or first.seed != second.seed for first, second in pairs):
+    if order == "seeded" and any(first.start != second.start or first.seed != second.seed for first, second in pairs):
         return []
     return pairs
 
 
-def compare_players(ours: Estimate, theirs: Estimate, name: str, seeds_pair: bool = True) -> Comparison:
-    """Compare two players, in pairs where they have met the same episodes.
-
-    Args:
-        ours, theirs: the policy's estimate and the other's.
-        name: the other player's.
-        seeds_pair: False if the same seed is known to give another episode.
-    """
-    pairs = find_pairs(ours.episodes, theirs.episodes) if seeds_pair else []
+def measure_difference(ours: Estimate, theirs: Estimate, order: Order) -> Difference:
+    """Subtract the other player's mean return from the policy's, in pairs where they have met the same episodes."""
+    pairs = find_pairs(ours.episodes, theirs.episodes, order)
     worst = min(*ours.returns, *theirs.returns, math.inf if ours.catastrophe is None else ours.catastrophe)
-    difference = subtract_means(_estimate_with_failures(ours, worst), _estimate_with_failures(theirs, worst))
+    interval = subtract_means(_estimate_with_failures(ours, worst), _estimate_with_failures(theirs, worst))
     mean = theirs.interval.mean
     if pairs:
-        difference = _estimate_paired_difference(pairs, ours, theirs, worst, difference)
+        interval = _estimate_paired_difference(pairs, ours, theirs, worst, interval)
         mean += _adjust_to_all_episodes(pairs, ours)
-    comparison = Comparison.from_interval(name, mean, len(pairs or theirs.episodes), difference)
-    comparison = replace(comparison, paired=bool(pairs), failures=theirs.failures.count)
-    if min(len(ours.returns), len(theirs.returns)) >= MIN_SEPARATED_EPISODES and max(ours.returns) < min(
-        theirs.returns
-    ):
-        # No interval is needed, and the spread of diverged episodes would make any too wide.
-        comparison = replace(comparison, outcome="worse", is_separated=True)
-    elif len(pairs) >= MIN_SIGN_PAIRS and all(_get_return(a, worst) < _get_return(b, worst) for a, b in pairs):
-        comparison = replace(
-            comparison, outcome="worse" if -difference.mean > ROUNDING * abs(mean) else comparison.outcome
-        )
-    excess = ours.failures.fraction - theirs.failures.fraction
-    if comparison.outcome == "better" and excess > TOLERATED_FAILURES:
-        return comparison.withhold("the environment fails more often under the policy")
-    if comparison.outcome == "worse" and -excess > TOLERATED_FAILURES:
-        return comparison.withhold(f"the environment fails more often under {name}")
-    if comparison.outcome != "not distinguishable" and (ours.interval.mean - mean) * difference.mean <= 0:
-        return comparison.withhold("the mean returns are in the other order")
-    return comparison
+    leads = [_get_return(first, worst) - _get_return(second, worst) for first, second in pairs]
+    least_lead = min(leads, default=min(ours.returns) - max(theirs.returns))
+    return Difference(
+        interval=interval,
+        other_mean=mean,
+        episodes=len(pairs or theirs.episodes),
+        paired=bool(pairs),
+        separation=_find_separation(ours.returns, theirs.returns),
+        sweep=_find_sweep(leads),
+        bears_catastrophe=_bears_catastrophe(ours, theirs, least_lead),
+    )
+
+
+def _find_separation(ours: list[float], theirs: list[float]) -> int:
+    if min(len(ours), len(theirs)) < MIN_SEPARATED_EPISODES:
+        return 0
+    return (min(ours) > max(theirs)) - (max(ours) < min(theirs))
+
+
+def _find_sweep(leads: list[float]) -> int:
+    if len(leads) < MIN_SIGN_PAIRS:
+        return 0
+    return (min(leads) > 0) - (max(leads) < 0)
+
+
+def _bears_catastrophe(ours: Estimate, theirs: Estimate, least_lead: float) -> bool:
+    if ours.catastrophe is None:
+        return True
+    lowest = ours.catastrophe - float(np.median(theirs.returns))
+    return estimate_mean([least_lead] * len(ours.returns), lowest).low > 0
 
 
 def _get_return(episode: PlayedEpisode, worst: float) -> float:
@@ -196,7 +240,6 @@ def _adjust_to_all_episodes(pairs: list[Pair], ours: Estimate) -> float:
 
 def compare_infos(ours: Estimate, theirs: Estimate, paired: bool) -> dict[str, dict[str, float | None]]:
     """Compare each number of `info` by its mean in each episode: both players' means, and their difference."""
-    pairs = find_pairs(ours.episodes, theirs.episodes) if paired else []
     compared = {}
     for name in dict.fromkeys(name for episode in ours.episodes for name in episode.ranges):
         own = _average_info(ours.episodes, name)
@@ -204,7 +247,7 @@ def compare_infos(ours: Estimate, theirs: Estimate, paired: bool) -> dict[str, d
         if not (own and other):
             continue
         difference = subtract_means(estimate_mean(list(own.values())), estimate_mean(list(other.values())))
-        if pairs and own.keys() == other.keys():
+        if paired and own.keys() == other.keys():
             difference = estimate_mean([own[key] - other[key] for key in own])
         compared[name] = {
             "mean": float(np.mean(list(own.values()))),

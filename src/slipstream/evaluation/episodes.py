@@ -58,6 +58,7 @@ class PlayedEpisode:
         ranges: minimum, maximum, sum and count of each number in `info`.
         corrections: the same of a policy's corrections of its controller.
         was_clipped: its player is a controller whose actions have exceeded the bounds by its end.
+        seconds: its part of the time of its round, if that had a deadline.
     """
 
     key: tuple[int, int]
@@ -78,6 +79,7 @@ class PlayedEpisode:
     trace: list[TracedStep] = field(default_factory=list)
     corrections: Ranges = field(default_factory=dict)
     was_clipped: bool = False
+    seconds: float = 0.0
 
 
 class Observer:

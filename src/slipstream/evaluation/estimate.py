@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from slipstream.evaluation.catastrophes import find_catastrophe
 from slipstream.evaluation.episodes import PlayedEpisode, list_completed, list_returns
-from slipstream.evaluation.repeats import drop_repeats
+from slipstream.evaluation.repeats import drop_repeats, is_one_episode
 from slipstream.watch.digits import format_figure
 from slipstream.watch.intervals import Interval, estimate_mean, estimate_rate
 
@@ -44,11 +44,14 @@ class Estimate:
     Attributes:
         episodes: those that count: without repeats, and with those that have raised.
         catastrophe: the worst known one, which has widened the interval.
+        played: the number of all episodes; `is_one_episode`: they were one episode, again and again.
     """
 
     episodes: list[PlayedEpisode]
     interval: Interval
     catastrophe: float | None
+    played: int
+    is_one_episode: bool
 
     @property
     def returns(self) -> list[float]:
@@ -89,7 +92,8 @@ def estimate_player(episodes: Sequence[PlayedEpisode], earlier: Sequence[Sequenc
     returns = list_returns(counted)
     catastrophe = find_catastrophe(returns, earlier)
     highest = None if catastrophe is None else max(returns)
-    return Estimate(counted, estimate_mean(returns, catastrophe, highest), catastrophe)
+    interval = estimate_mean(returns, catastrophe, highest)
+    return Estimate(counted, interval, catastrophe, len(episodes), is_one_episode(episodes))
 
 
 def estimate_returns(returns: Sequence[float], earlier: Sequence[Sequence[float]] = ()) -> Estimate:

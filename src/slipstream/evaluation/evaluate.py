@@ -6,15 +6,13 @@ import functools
 import os
 import sys
 import threading
-from collections.abc import Callable, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from numbers import Integral
 from pathlib import Path
 from statistics import fmean
 from typing import Any, ParamSpec
-
-import numpy as np
 
 from slipstream.assembly.user_objects import (
     collect_user_objects,
@@ -37,22 +35,25 @@ from slipstream.envs.controllers import (
     reads_environment,
 )
 from slipstream.envs.core import instances
+from slipstream.envs.core.generators import GeneratorStates
 from slipstream.envs.description import Description
 from slipstream.envs.families.traffic import scenes
 from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.evaluation import players, traces, traffic_baselines
-from slipstream.evaluation.comparison import ONE_EPISODE, Comparison, compare_infos, compare_players
+from slipstream.evaluation.comparison import Comparison, compare_infos
 from slipstream.evaluation.episodes import PlayedEpisode, list_completed, list_returns, require_completed
 from slipstream.evaluation.estimate import Estimate, estimate_player
 from slipstream.evaluation.observers import Details
-from slipstream.evaluation.player_setup import PlayerSetup, Schedule
-from slipstream.evaluation.repeats import do_copies_repeat, is_one_episode, record_checksums
+from slipstream.evaluation.player_setup import OURS, THEIRS, PlayerSetup, Schedule, sort_episodes
+from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison
+from slipstream.evaluation.protocol.control import Control, join_controls
+from slipstream.evaluation.protocol.scenarios import DEFAULT_STREAMS, MAX_EPISODE_STEPS, Scenarios
+from slipstream.evaluation.repeats import do_copies_repeat
 from slipstream.evaluation.result import Evaluation, list_caveats, summarize_episodes, summarize_info
-from slipstream.evaluation.scheduler import DEFAULT_STREAMS
-from slipstream.examination.seeding import check_seeding
+from slipstream.evaluation.verdict_file import read_scenarios
+from slipstream.policies.corrected import find_base
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, exists_once
-from slipstream.rollout import Environment
 from slipstream.store import checkpoint
 from slipstream.watch.digits import format_figure
 from slipstream.watch.wrong_behaviour import explain_evaluation_gap
@@ -60,8 +61,6 @@ from slipstream.watch.wrong_behaviour import explain_evaluation_gap
 MIN_BASELINE_STEPS = 2_000
 FIRST_PROGRESS_SECONDS = 5.0
 PROGRESS_SECONDS = 10.0
-MAX_EPISODE_STEPS = 100_000
-TESTED_STEPS = 100  # of the test whether a seed determines an episode
 Subject = str | os.PathLike[str] | Policy | Controller
 Arguments = ParamSpec("Arguments")
 
@@ -94,28 +93,31 @@ def evaluate(
     baselines: bool = False,
     against: Subject | None = None,
     base: Controller | None = None,
+    training_data: bool = False,
 ) -> Evaluation:
     """Evaluate a run's latest policy, a loaded one, or your own controller, in fresh environments.
 
-    Every environment plays the same number of episodes, so long ones are not under-represented. Normalization is frozen
-    and returns are raw. An episode in which the environment raises is counted and reported, and not replaced.
+    The scenarios are those of the run's verdict, on its test data if it has `evaluate_env_kwargs`. Normalization is
+    frozen and returns are raw. An episode in which the environment raises is counted and reported, and not replaced.
 
     Args:
         run: a run directory, a checkpoint in it, the result of `train`, a `Policy`, or a controller. A controller is a
             function from an observation to an action, a class or an object; each episode has its own. It needs `env`.
         episodes: 100 by default; 5 for traffic. An environment here is taken as `env`.
         deterministic: take the deterministic action, else a sample; default: `Policy.deterministic`.
-        copies: parallel environments. Default: 16, but no more simulators than training had, and one for a controller.
-        seed: the seed of the episodes; default: the run's.
+        copies: the most parallel environments. Default: 16, but no more simulators than training had, and one for a
+            controller.
+        seed: the seed of the episodes; default: the one that the run was given.
         max_episode_steps: truncates an episode.
         env: replaces the run's environment; anything that `train` takes.
         torso: the torso's factory, for a run trained with a callable.
         save: a .csv or .npz file for every step of the episodes; `init` and `replay.demonstrations` read both.
-        env_kwargs: arguments that override the run's, such as test data.
+        env_kwargs: arguments that override the run's.
         baselines: also play the same episodes at random and with a few constant actions; traffic gets the untrained
             policy and SUMO's controllers instead.
         against: a controller, a run or a policy that plays the same episodes, for a paired comparison.
         base: the controller of a run with `base`, if it cannot be imported.
+        training_data: leave out the run's `evaluate_env_kwargs`.
 
     Raises:
         ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved.
@@ -131,45 +133,61 @@ def evaluate(
     if base is not None:
         run = load(run, env=env, torso=torso, base=base)  # type: ignore[arg-type]
     ours = _enter_subject(run, deterministic, env, torso, env_kwargs)
-    ours.run = ours.run if seed is None else run_from_dict({"seed": seed}, ours.run)
-    theirs = None if against is None else _enter_opponent(against, ours, deterministic, torso)
+    data = "" if env_kwargs or ours.policy is None else "training"
+    if ours.run.evaluate_env_kwargs and not (training_data or isinstance(ours.objects.env, instances.Instance)):
+        asked = {name: ours.run.env_kwargs[name] for name in env_kwargs or {}}
+        ours.run = replace(ours.run, env_kwargs=ours.run.env_kwargs | ours.run.evaluate_env_kwargs | asked)
+        data = "" if asked.keys() & ours.run.evaluate_env_kwargs.keys() else "test"
+    elif env is not None or (ours.policy is not None and ours.policy.file):
+        data = ""
     policy = ours.policy
+    home = None if policy is None or policy.file else checkpoint.find_run_directory(policy.checkpoint)
+    scenarios = Scenarios(ours.run.seed) if home is None else read_scenarios(home, ours.run.seed)
+    if seed is not None:
+        scenarios = replace(scenarios, seed=run_from_dict({"seed": seed}, ours.run).seed)
+    theirs = None if against is None else _enter_opponent(against, ours, deterministic, torso)
     file = None if save is None else Path(save)
     if file is not None:
         traces.check_destination(file, ours.description)
-    home = None if policy is None or policy.file else checkpoint.find_run_directory(policy.checkpoint)
     plotted = 0 if ours.description and ours.description.images else traces.MAX_PLOTTED_STEPS
     details = Details(ranges=True, trace_all=file is not None, trace_first=plotted)
     schedule = replace(
-        _plan_episodes(ours, episodes, copies, max_episode_steps, details),
+        _plan_episodes(ours, episodes, copies, max_episode_steps, details, scenarios),
         paired=baselines or theirs is not None,
         outputs=home and home / "outputs" / "evaluation",
     )
     place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
-    as_in_training = env is None and not env_kwargs
-    with use_one_thread(needs_torch=any(side and side.policy and not side.policy.compiled for side in (ours, theirs))):
+    needs_torch = any(side and side.policy and not side.policy.compiled for side in (ours, theirs))
+    with use_one_thread(needs_torch=needs_torch), _keep_global_generators():
+        schedule = replace(schedule, control=_run_controls(ours, theirs, schedule))
         figures: dict[str, dict[str, float]] = {}
         if baselines and policy is not None and scenes.owns(ours.objects.env or ours.run.env):
-            played, figures = traffic_baselines.play_with_baselines(ours, schedule)
+            own, figures = traffic_baselines.play_with_baselines(ours, schedule)
+            played = {OURS: own} | ({} if theirs is None else _play_opponent(theirs, schedule))
         else:
-            played = _play(ours, schedule)
-        if copies is None and do_copies_repeat(played):  # one environment gets further in its data than many do
-            schedule = replace(schedule, streams=1)
-            played = _play(ours, schedule)
-        estimate = _estimate(ours, played)
+            played = _play_both(ours, theirs, schedule)
+        if copies is None and schedule.control.is_vectorized and do_copies_repeat(played[OURS]):
+            # One environment gets further in its data than many do.
+            schedule = replace(schedule, scenarios=replace(schedule.scenarios, streams=1))
+            played = _play_both(ours, theirs, schedule)
+        estimate = _estimate(ours, played[OURS])
         assert ours.description is not None
         if file is not None:
-            traces.save_episodes(file, list_completed(played), ours.description)
+            traces.save_episodes(file, list_completed(played[OURS]), ours.description)
+        evaluation = replace(
+            _summarize(ours, played[OURS], estimate, place, schedule),
+            baselines=figures,
+            curves={"policy" if policy else ours.name: traces.extract_curves(played[OURS], ours.description)},
+            data=data,
+        )
         if baselines and not figures:
-            figures = _play_baselines(ours, schedule, estimate)
-        curves = {"policy" if policy else ours.name: traces.extract_curves(played, ours.description)}
-        evaluation = replace(_summarize(ours, played, estimate, place), baselines=figures, curves=curves)
+            evaluation = _add_baselines(evaluation, ours, schedule, estimate)
         if theirs is not None:
-            evaluation = _add_opponent(evaluation, ours, estimate, theirs, schedule)
-    warnings = list_caveats(evaluation)
-    if ours.has_clipped or (theirs is not None and theirs.has_clipped):
+            evaluation = _add_opponent(evaluation, ours, estimate, theirs, played[THEIRS], schedule)
+    warnings = [schedule.control.objection, *list_caveats(evaluation)]
+    if any(episode.was_clipped for episodes in played.values() for episode in episodes):
         warnings.append("the controller's actions have exceeded the bounds of the action space, and were clipped")
-    if policy and as_in_training and not policy.usage.follows_base:
+    if policy and data == "training" and not policy.usage.follows_base:
         warnings.append(
             compare_with_training(evaluation, policy.run, policy.description, policy.training_returns) or ""
         )
@@ -178,11 +196,23 @@ def evaluate(
     return replace(evaluation, warning="\n".join(filter(None, warnings)))
 
 
+@contextmanager
+def _keep_global_generators() -> Iterator[None]:
+    """The episodes seed them in the user's own process."""
+    generators = GeneratorStates()
+    try:
+        yield
+    finally:
+        generators.restore()
+
+
 def _enter_policy(policy: Policy, run: Run, objects: UserObjects, deterministic: bool | None) -> PlayerSetup:
     player = players.PolicyPlayer(policy, policy.deterministic if deterministic is None else deterministic)
-    return PlayerSetup(
-        str(checkpoint.find_run_directory(policy.checkpoint)), run, objects, player, policy.description.outer
-    )
+    controllers: dict[str, Controller] = {}
+    if policy.needs_base:
+        controllers[f"the controller {name_controller(run.base)}"] = find_base(run, objects)
+    name = str(checkpoint.find_run_directory(policy.checkpoint))
+    return PlayerSetup(name, run, objects, player, policy.description.outer, controllers)
 
 
 def _enter_controller(controller: Any, run: Run, objects: UserObjects) -> PlayerSetup:
@@ -190,7 +220,8 @@ def _enter_controller(controller: Any, run: Run, objects: UserObjects) -> Player
     objects.reads_environment |= bound is not controller or reads_environment(controller)
     is_shared = not is_copyable(import_controller(bound))
     make = functools.partial(players.ControllerPlayer, bound)
-    return PlayerSetup(name_controller(controller), run, objects, make, is_shared=is_shared)
+    name = name_controller(controller)
+    return PlayerSetup(name, run, objects, make, controllers={f"the controller {name}": bound}, is_shared=is_shared)
 
 
 def _enter_subject(
@@ -219,53 +250,81 @@ def _enter_opponent(
 ) -> PlayerSetup:
     """Load the other side of a comparison, for the environment and the seeds of `ours`."""
     if is_controller(subject):
-        return _enter_controller(subject, ours.run, ours.objects)
+        return replace(_enter_controller(subject, ours.run, ours.objects), role=THEIRS)
     policy = subject if isinstance(subject, Policy) else load(subject, torso=torso)
     shared: Json = {name: vars(ours.run)[name] for name in ("env", "env_kwargs", "seed", "exclusive", "backend")}
     ours.objects.reads_environment |= policy.needs_base or bool(ours.run.base)  # both meet the same seeds
     objects = replace(ours.objects, torso=policy.objects.torso, base=policy.objects.base, description=None)
-    return _enter_policy(policy, replace(policy.run, **shared), objects, deterministic)
+    return replace(_enter_policy(policy, replace(policy.run, **shared), objects, deterministic), role=THEIRS)
 
 
 def _plan_episodes(
-    side: PlayerSetup, episodes: int | None, copies: int | None, max_steps: int, details: Details
+    side: PlayerSetup, episodes: int | None, copies: int | None, max_steps: int, details: Details, scenarios: Scenarios
 ) -> Schedule:
     episodes = int(episodes or registry.find_family(side.objects.env or side.run.env).episodes)
     if exists_once(side.run, side.objects):
-        return Schedule(episodes, 1, max_steps, details)
+        return Schedule(episodes, replace(scenarios, streams=1), max_steps, details)
     # Nothing is known of the environment of a controller, which may be the client of a single simulator.
     simulators = side.policy.count_simulators(side.objects) if side.policy else int(copies is None)
     if simulators and copies:
         simulators = copies
-    return Schedule(episodes, min(copies or DEFAULT_STREAMS, episodes), max_steps, details, simulators)
+    streams = min(copies or DEFAULT_STREAMS, episodes)
+    return Schedule(episodes, replace(scenarios, streams=streams), max_steps, details, simulators)
 
 
-def _play(side: PlayerSetup, schedule: Schedule) -> list[PlayedEpisode]:
+def _run_controls(ours: PlayerSetup, theirs: PlayerSetup | None, schedule: Schedule) -> Control:
+    """The other side plays a control experiment of its own if it has a controller, or if ours may show too little."""
+    for side in filter(None, (ours, theirs)):
+        side.keep_pristine()
+    control = ours.run_control(schedule)
+    if theirs is None or not (theirs.controllers or control.may_be_blind):
+        return control
+    return join_controls(control, theirs.run_control(_leave_out_files(schedule)))
+
+
+def _leave_out_files(schedule: Schedule) -> Schedule:
+    return replace(schedule, outputs=None, details=replace(schedule.details, trace_all=False))
+
+
+def _play_both(ours: PlayerSetup, theirs: PlayerSetup | None, schedule: Schedule) -> dict[str, list[PlayedEpisode]]:
+    if theirs is None:
+        return _play(ours, schedule)
+    described = ours.description
+    is_single = described is not None and described.team is None and not described.two_players
+    if schedule.control.staging.shares_environments and is_single:
+        return _play(ours, schedule, theirs)
+    return _play(ours, schedule) | _play_opponent(theirs, schedule)
+
+
+def _play_opponent(theirs: PlayerSetup, schedule: Schedule) -> dict[str, list[PlayedEpisode]]:
+    return _play(theirs, _leave_out_files(schedule))
+
+
+def _play(side: PlayerSetup, schedule: Schedule, guest: PlayerSetup | None = None) -> dict[str, list[PlayedEpisode]]:
     """Play the episodes, with lines of progress on standard error if that takes long."""
-    if side.is_shared:  # one episode at a time
-        schedule = replace(schedule, simulators=1)
-    played: list[PlayedEpisode] = []
+    played: dict[str, list[PlayedEpisode]] = {each.role: [] for each in (side, guest) if each is not None}
+    own = played[side.role]
     finished = threading.Event()
 
     def report_progress() -> None:
         wait = FIRST_PROGRESS_SECONDS
         while not finished.wait(wait):
             limit = f"an episode is cut after {schedule.max_steps:,} steps"
-            returns = list_returns(played[:])
+            returns = list_returns(own[:])
             state = f"mean return {format_figure(fmean(returns))}" if returns else limit
-            print(f"{side.name}: {len(played)} of {schedule.episodes} episodes; {state}", file=sys.stderr, flush=True)
+            print(f"{side.name}: {len(own)} of {schedule.episodes} episodes; {state}", file=sys.stderr, flush=True)
             wait = PROGRESS_SECONDS
 
     threading.Thread(target=report_progress, daemon=True).start()
     try:
-        with closing(side.play(schedule)) as episodes:
-            played.extend(episodes)
+        with closing(side.play(schedule, guest)) as rounds:
+            for role, episodes in rounds:
+                played[role] += episodes
     finally:
         finished.set()
         if side.policy is not None:
             side.policy.reset()
-    side.has_clipped |= any(episode.was_clipped for episode in played)
-    return sorted(played, key=lambda episode: episode.key) if schedule.simulators else played
+    return {role: sort_episodes(episodes) for role, episodes in played.items()}
 
 
 def _estimate(side: PlayerSetup, played: list[PlayedEpisode]) -> Estimate:
@@ -274,22 +333,22 @@ def _estimate(side: PlayerSetup, played: list[PlayedEpisode]) -> Estimate:
     return estimate_player(played, side.policy.earlier_returns if side.policy else ())
 
 
-def _compare(ours: Estimate, theirs: Estimate, name: str, seeds_pair: bool = True) -> Comparison:
-    comparison = compare_players(ours, theirs, name, seeds_pair)
-    deterministic = [ours.episodes] if name == players.RANDOM_PLAY else [ours.episodes, theirs.episodes]
-    if comparison.outcome == "better" and is_one_episode(*deterministic):
-        return comparison.withhold(ONE_EPISODE)
-    return comparison
+def _list_checks(schedule: Schedule) -> Checks:
+    return Checks(schedule.control.staging, schedule.max_steps, schedule.control.objection)
 
 
 def _add_opponent(
-    evaluation: Evaluation, ours: PlayerSetup, estimate: Estimate, theirs: PlayerSetup, schedule: Schedule
+    evaluation: Evaluation,
+    ours: PlayerSetup,
+    estimate: Estimate,
+    theirs: PlayerSetup,
+    played: list[PlayedEpisode],
+    schedule: Schedule,
 ) -> Evaluation:
-    """Play the other side, and add the comparisons of the returns and of the numbers in `info`."""
+    """Add the comparisons of the returns and of the numbers in `info`."""
     assert ours.description is not None
-    played = _play(theirs, replace(schedule, outputs=None, details=replace(schedule.details, trace_all=False)))
     other = _estimate(theirs, played)
-    comparison = _compare(estimate, other, theirs.name, _do_seeds_pair(ours, estimate))
+    comparison = decide_comparison(Evidence(estimate, other, theirs.name, _list_checks(schedule)))
     return replace(
         evaluation,
         against=comparison,
@@ -299,59 +358,56 @@ def _add_opponent(
     )
 
 
-def _do_seeds_pair(side: PlayerSetup, estimate: Estimate) -> bool:
-    """Test whether a seed repeats an episode, if the first observations are all alike and so cannot show it."""
-    is_scarce = exists_once(side.run, side.objects) or side.run.waits
-    is_users_code = registry.find_family(side.objects.env or side.run.env).wraps
-    if len({episode.start for episode in estimate.episodes}) > 1 or is_scarce or not is_users_code:
-        return True
-
-    def record(env: Environment) -> list[int]:
-        if side.policy is None:
-            player = side.make_player(env, np.random.default_rng(side.run.seed))
-        else:
-            player = players.make_policy_player(side.policy, True, env)
-        return record_checksums(player, TESTED_STEPS, env)
-
-    return check_seeding(lambda: side.open_environment(1), record).repeats  # each side has had new environments
-
-
-def _play_baselines(ours: PlayerSetup, schedule: Schedule, estimate: Estimate) -> dict[str, dict[str, float]]:
+def _add_baselines(evaluation: Evaluation, ours: PlayerSetup, schedule: Schedule, estimate: Estimate) -> Evaluation:
     assert ours.description is not None
     makers: dict[str, players.MakePlayer] = {players.RANDOM_PLAY: players.Player}
     for name, action in players.list_constant_actions(ours.description).items():
         makers[name] = functools.partial(players.ConstantPlayer, action)
+    checks = _list_checks(schedule)
     # A baseline may never reach the goal that ends an episode.
     longest = max(episode.length for episode in estimate.episodes)
     limit = min(schedule.max_steps, max(MIN_BASELINE_STEPS, 10 * longest))
     schedule = replace(schedule, outputs=None, max_steps=limit, details=Details())
     figures: dict[str, dict[str, float]] = {}
+    comparisons = []
     for name, make in makers.items():
-        played = _play(PlayerSetup(name, ours.run, ours.objects, make), schedule)
+        played = _play(PlayerSetup(name, ours.run, ours.objects, make, role=name), schedule)[name]
         row = figures[name] = {}
         if failures := len(played) - len(list_completed(played)):
             row["failures"] = failures
-        if failures == len(played):
-            continue
-        comparison = _compare(estimate, estimate_player(played), name)
-        row |= {key: value for key, value in vars(comparison).items() if isinstance(value, float)}
-        if comparison.withheld:
-            row["withheld"] = True
-        if not comparison.paired:
-            row["unpaired"] = True
+        if failures < len(played):
+            evidence = Evidence(estimate, estimate_player(played), name, checks, True, name == players.RANDOM_PLAY)
+            comparisons.append(decide_comparison(evidence))
+            row |= _tabulate_comparison(comparisons[-1])
         if any(episode.cut for episode in played):
             row["cut_at"] = limit
-    return figures
+    return replace(evaluation, baselines=figures, baseline_comparisons=comparisons)
 
 
-def _summarize(side: PlayerSetup, played: list[PlayedEpisode], estimate: Estimate, place: str) -> Evaluation:
+def _tabulate_comparison(comparison: Comparison) -> dict[str, float]:
+    row = {key: value for key, value in vars(comparison).items() if isinstance(value, float)}
+    if comparison.withheld:
+        row["withheld"] = True
+    if not comparison.paired:
+        row["unpaired"] = True
+    return row
+
+
+def _summarize(
+    side: PlayerSetup, played: list[PlayedEpisode], estimate: Estimate, place: str, schedule: Schedule
+) -> Evaluation:
     if isinstance(player := side.player, players.PolicyPlayer):
         name = player.policy.checkpoint.name
         evaluation = summarize_episodes(played, estimate, place, name, player.policy.steps, player.deterministic)
     else:
         evaluation = summarize_episodes(played, estimate, place, "", 0, True)
+    staging = schedule.control.staging
     return replace(
-        evaluation, env_kwargs={name: abbreviate_value(value) for name, value in side.run.env_kwargs.items()}
+        evaluation,
+        env_kwargs={name: abbreviate_value(value) for name, value in side.run.env_kwargs.items()},
+        worst_seed=evaluation.worst_seed if staging.repeats_by_seed else None,
+        seed=schedule.scenarios.seed,
+        remedy=staging.remedy,
     )
 
 
@@ -369,7 +425,8 @@ def compare_with_training(evaluation: Evaluation, run: Run, env: Description, re
 
 
 def measure(policy: Policy, options: Run, episodes: int, copies: int | None = None) -> Evaluation:
-    """Evaluate a loaded policy in the environment of `options`, without any output."""
+    """Evaluate a loaded policy in the environment of `options`, without a control experiment or any output."""
     side = _enter_policy(policy, options, policy.objects, None)
-    played = list(side.play(_plan_episodes(side, episodes, copies, MAX_EPISODE_STEPS, Details(ranges=True))))
-    return _summarize(side, played, _estimate(side, played), "")
+    schedule = _plan_episodes(side, episodes, copies, MAX_EPISODE_STEPS, Details(ranges=True), Scenarios(options.seed))
+    played = [episode for _, ended in side.play(schedule) for episode in ended]
+    return _summarize(side, played, _estimate(side, played), "", schedule)

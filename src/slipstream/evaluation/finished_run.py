@@ -5,8 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path
 from zlib import crc32
 
@@ -16,21 +15,12 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import description
-from slipstream.envs.controllers import Controller, is_controller, name_controller
 from slipstream.errors import ConfigError
-from slipstream.evaluation import players
+from slipstream.evaluation.opponents import Opponents
 from slipstream.evaluation.trend import Trend, find_trend
-from slipstream.policies.policy import Policy, exists_once
+from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import SavedPolicy
-
-
-@dataclass(frozen=True)
-class Opponent:
-    """A controller or a policy of the user's, with which the verdict compares. `controller` is None for a policy."""
-
-    make: players.MakePlayer
-    controller: Controller | None = None
 
 
 class FinishedRun:
@@ -47,10 +37,9 @@ class FinishedRun:
         self.run: Run = run_from_dict(self.state["config"])
         described = description.read_description(self.state["parts"])
         self.env = described and described.outer
-        self.base_name = f"the controller {name_controller(self.run.base)}" if self.run.base else ""
-        self.init_name = f"the controller {name_controller(self.run.init)}"
-        if self.run.clones_policy:
-            self.init_name = f"the policy {self.run.init}"
+        self.rules = Opponents(self.run, objects)
+        self.base_name = self.rules.base_name
+        self.init_name = self.rules.init_name
 
     @property
     def final_policy(self) -> SavedPolicy:
@@ -115,43 +104,27 @@ class FinishedRun:
         return {f"checkpoints/{name}": saved for name, saved in kept.items() if saved.state["version"] != final}
 
     @cached_property
-    def rules(self) -> dict[str, Opponent]:
-        """The user's own players by their names: the controller of `base`, that of `against`, and that of `init`."""
-        rules = {}
-        if self.run.base:
-            rules[self.base_name] = _make_controller_rule(self.objects.base or self.run.base)
-        against = self.objects.against.value or self.run.against
-        if isinstance(against, Policy):
-            stored = players.StoredPolicy(against.run, against.objects, against.snapshot(), against.deterministic)
-            rules[f"the policy {self.run.against}"] = Opponent(partial(players.ForeignPolicyPlayer, stored))
-        elif against and (is_controller(against) or not Path(against).is_absolute()):  # a path is absolute
-            name = f"the controller {name_controller(against)}"
-            if self.run.against != self.run.base or name_controller(against) == "<lambda>":
-                rules[name + " of against" * (name in rules)] = _make_controller_rule(against)
-        elif against:
-            rules[f"the policy {against}"] = Opponent(partial(players.ForeignPolicyPlayer, against))
-        teacher = self.objects.controller or self.run.init
-        if self.run.clones_policy:
-            rules[self.init_name] = Opponent(partial(players.ForeignPolicyPlayer, self.run.init))
-        elif self.run.teacher == "controller" and teacher != against:
-            if self.init_name in rules:
-                self.init_name += " of init"
-            rules[self.init_name] = _make_controller_rule(teacher)
-        return rules
+    def proof(self) -> SavedPolicy | None:
+        """The policy that has beaten the controller of `base` in an earlier test."""
+        return checkpoint.read_proof(self.directory) if self.run.base else None
 
-    def find_refusal(self) -> str:
-        """Say why the environment must not be stepped beyond training, if that is so."""
-        if self.run.env == EXTERNAL or self.objects.stand_in is not None:
-            return "only its own program can step the environment"
-        if exists_once(self.run, self.objects):
-            return "the environment exists once, and further steps could do harm"
-        if not self.run.verdict:
-            return "the option verdict is off"
-        return ""
+    @property
+    def earlier_proof(self) -> SavedPolicy | None:
+        """That policy, unless it is the final one."""
+        if self.proof is None or np.array_equal(self.proof.arrays["weights"], self.loaded.arrays["weights"]):
+            return None
+        return self.proof
 
 
-def _make_controller_rule(controller: Controller) -> Opponent:
-    return Opponent(partial(players.ControllerPlayer, controller), controller)
+def find_refusal(run: Run, objects: UserObjects) -> str:
+    """Say why the environment must not be stepped beyond training, if that is so."""
+    if run.env == EXTERNAL or objects.stand_in is not None:
+        return "only its own program can step the environment"
+    if exists_once(run, objects):
+        return "the environment exists once, and further steps could do harm"
+    if not run.verdict:
+        return "the option verdict is off"
+    return ""
 
 
 def _extract_policy(loaded: checkpoint.Loaded) -> SavedPolicy:

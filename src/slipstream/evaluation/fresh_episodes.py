@@ -1,31 +1,32 @@
-"""Chooses the players of a verdict, sizes their rounds, and plays them.
+"""Chooses the players of a verdict, and lets them play by the protocol.
 
-All players first play a few episodes. Then the delivered policy and the user's rules go on alone, if more episodes are
-worth their time.
+All players first play a few scenarios. Then the delivered policy and the user's own players go on alone, if more
+scenarios are worth their time.
 """
 
 from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
 import numpy as np
 
 from slipstream.assembly.architecture import is_value_based
-from slipstream.assembly.environment import find_spare_index
-from slipstream.assembly.user_objects import find_unsendable
 from slipstream.config.facts import DEAR_SECONDS
-from slipstream.config.machine import count_usable_cores
-from slipstream.envs import registry
-from slipstream.envs.controllers import is_copyable
+from slipstream.config.files import run_from_dict
+from slipstream.errors import ConfigError
 from slipstream.evaluation import players
+from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.finished_run import FinishedRun
-from slipstream.evaluation.observers import Details
+from slipstream.evaluation.layout import POLICY_EPISODES, choose_details, lay_out_test
+from slipstream.evaluation.protocol.claims import MIN_EQUAL_EPISODES, Checks
+from slipstream.evaluation.protocol.control import Control, join_controls, run_control
+from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS, Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
-from slipstream.evaluation.traces import MAX_PLOTTED_STEPS
+from slipstream.evaluation.verdict_file import read_scenarios
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.system.processes import START_SECONDS
 
@@ -33,17 +34,16 @@ DETERMINISTIC = "deterministic"
 SAMPLED = "sampled"
 CLONE = "clone"
 PEAK = "peak"
-POLICY_EPISODES = 100
+PROVEN = "proven"
 BASELINE_EPISODES = 32  # random play and constant actions are far from a useful policy
 MANY_EPISODES = 1_000  # these show a catastrophe that happens once in 300 with a probability of 96 %
 MIN_SAMPLED_EPISODES, MIN_BASELINE_EPISODES = 8, 24  # of a process, below which those players are left out
-MAX_COPIES = 16  # a larger round would lose more to the deadline than batching gains
-MAX_PROCESSES = 64
-MAX_EPISODE_STEPS = 100_000
 MIN_SECONDS = 0.3  # less would not even start the workers
 ASSURED_SECONDS = 1.0  # of the first rounds, which a slow start of the workers does not shorten
-MAX_TESTED_STEPS = 200  # of the test whether a seed determines an episode
-MIN_ROUNDS_FOR_TEST = 6  # the test resets each environment twice, which fewer rounds cannot afford
+CONTROL_FRACTION = 0.5  # of the time, for the episode of a control experiment
+RECHECK_FRACTION = 0.03  # of the time, in which lent copies repeat the control experiment
+MIN_RECHECKED_STEPS = 8
+LONG_EPISODE_FACTOR = 2  # times the longest known episode
 
 
 @dataclass(frozen=True)
@@ -56,6 +56,10 @@ class VerdictLimits:
         parallel_runs: like this one, whose environments were open at the same time.
         reserved: the time is set aside anyway, so the policy plays `MANY_EPISODES`.
         has_own_start: `init` is a policy that the same call has trained from random play.
+        control: the control experiment before training, if there was one.
+        seed: the user's, where the run is the winner of several.
+        validated_episodes: the most that a validation has played.
+        episodes: the user asks for a test of so many scenarios; 0: the time decides.
     """
 
     seconds: float
@@ -64,6 +68,10 @@ class VerdictLimits:
     reserved: bool = False
     should_stop: Callable[[], bool] = lambda: False
     has_own_start: bool = False
+    control: Control | None = None
+    seed: int | None = None
+    validated_episodes: int = 0
+    episodes: int = 0
 
 
 def list_own_players(finished: FinishedRun) -> dict[str, players.StoredPolicy]:
@@ -86,19 +94,24 @@ def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota
     own = list_own_players(finished)
     makers: dict[str, players.MakePlayer] = {name: make for name, make in own.items() if name != SAMPLED}
     makers |= {name: rule.make for name, rule in finished.rules.items()}
+    if (proof := finished.earlier_proof) is not None:  # it may be of another trial, with another encoding
+        stored = players.StoredPolicy(run_from_dict(proof.state["config"]), finished.objects, proof, True)
+        makers[PROVEN] = partial(players.ForeignPolicyPlayer, stored)
     makers |= own
     makers |= {name: _make_player(finished, saved) for name, saved in finished.kept_policies.items()}
     assert finished.env is not None
-    details = Details(trace_first=0 if finished.env.images else MAX_PLOTTED_STEPS)
-    quotas = {name: Quota(make, POLICY_EPISODES, details) for name, make in makers.items()}
+    wanted = limits.episodes or POLICY_EPISODES
+    quotas = {name: Quota(make, wanted, choose_details(finished.env.images)) for name, make in makers.items()}
     episodes = _count_affordable_episodes(finished, limits)
     if episodes < MIN_SAMPLED_EPISODES:
-        quotas.pop(SAMPLED, None)
+        quotas = {name: quota for name, quota in quotas.items() if name not in (SAMPLED, *finished.kept_policies)}
     # Random actions may harm what is being fine-tuned, and dear episodes say more of the policy and of the rules.
-    if (limits.has_own_start or not run.has_start) and episodes >= MIN_BASELINE_EPISODES:
-        quotas[players.RANDOM_PLAY] = Quota(players.Player, BASELINE_EPISODES)
+    is_free = not (limits.episodes and finished.rules)
+    if (limits.has_own_start or not run.has_start) and episodes >= MIN_BASELINE_EPISODES and is_free:
+        few = min(wanted, BASELINE_EPISODES)
+        quotas[players.RANDOM_PLAY] = Quota(players.Player, few)
         for name, action in players.list_constant_actions(finished.env).items():
-            quotas[name] = Quota(partial(players.ConstantPlayer, action), BASELINE_EPISODES)
+            quotas[name] = Quota(partial(players.ConstantPlayer, action), few)
     return quotas
 
 
@@ -110,72 +123,148 @@ def _count_affordable_episodes(finished: FinishedRun, limits: VerdictLimits) -> 
     return float(limits.seconds / step_seconds / np.mean(finished.state["lengths"]))
 
 
-def plan_rounds(finished: FinishedRun, limits: VerdictLimits, quotas: dict[str, Quota]) -> Scheduler | None:
-    """Size the rounds by the cost of training's steps; None if the time does not allow one episode."""
-    assert finished.env is not None
-    run = replace(finished.run, env_kwargs=finished.run.env_kwargs | finished.run.evaluate_env_kwargs)
-    objects = replace(finished.objects, spare_index=find_spare_index(run, finished.directory))
-    lengths = finished.state["lengths"]
-    usual_length = float(np.mean(lengths or 0))
-    step_seconds = max(1e-6, finished.summary.get("step_seconds", 0.0) * finished.env.agents)
-    affordable_steps = limits.seconds / step_seconds  # of one process
-    if limits.seconds < MIN_SECONDS or affordable_steps < usual_length:
-        return None
-    environments = run.worker_count * run.copies * limits.parallel_runs  # no more are opened than in training
-    rules = [finished.rules[name] for name in quotas if name in finished.rules]
-    if any(rule.controller and not is_copyable(rule.controller) for rule in rules):
-        environments = 1
-    if find_unsendable(objects, rules=rules):
-        run = replace(run, backend="thread")
-    processes = _count_processes(run.backend, bool(run.waits), environments)
-    steps_of_player = affordable_steps / len(quotas) / 2
-    wanted_copies = steps_of_player / usual_length if usual_length else 4 / processes
-    copies = int(np.clip(wanted_copies, 1, min(run.copies, environments // processes, MAX_COPIES)))
-    max_steps = min(MAX_EPISODE_STEPS, max(2 * max(lengths, default=1), int(steps_of_player / copies)))
-    tested_steps = 0
-    is_users_code = registry.find_family(objects.env or run.env).wraps
-    if is_users_code and affordable_steps >= MIN_ROUNDS_FOR_TEST * copies * usual_length:
-        tested_steps = int(np.clip(steps_of_player / copies / 4, 1, min(max_steps, MAX_TESTED_STEPS)))
-    return Scheduler(
-        run,
-        objects,
-        processes,
-        copies,
-        max_steps,
-        deadline=time.monotonic() + limits.seconds + START_SECONDS * (run.backend == "process"),
-        should_stop=limits.should_stop,
-        tested_steps=tested_steps,
-        least_seconds=min(limits.seconds, ASSURED_SECONDS),
-    )
+def choose_scenarios(finished: FinishedRun, limits: VerdictLimits) -> Scenarios:
+    """Return the scenarios of the user's seed."""
+    if limits.seed is None:
+        return read_scenarios(finished.directory, finished.run.seed)
+    return Scenarios(limits.seed)
 
 
-def _count_processes(backend: str, waits: bool, environments: int) -> int:
-    if waits:  # a simulator that waits needs no core
-        return min(environments, MAX_PROCESSES)
-    if backend == "thread":
-        return 1
-    return min(environments, count_usable_cores(), MAX_PROCESSES)
+class FreshEpisodes:
+    """The test of a finished run.
 
+    Attributes:
+        horizon: the steps after which an episode counts as whole.
+        played: the episodes so far.
+    """
 
-def play_first_rounds(scheduler: Scheduler, quotas: dict[str, Quota]) -> PlayedEpisodes:
-    """Play every player's quota; raises SlipstreamError if the environment or the policy fails."""
-    played = scheduler.play(quotas)
-    return scheduler.play_apart(quotas) if played.order == "in order" else played
+    def __init__(self, finished: FinishedRun, limits: VerdictLimits) -> None:
+        assert finished.env is not None
+        self.finished = finished
+        self.limits = limits
+        self.quotas = list_quotas(finished, limits)
+        self.step_seconds = max(1e-6, finished.summary.get("step_seconds", 0.0) * finished.env.agents)
+        self.usual_length = float(np.mean(finished.state["lengths"] or 0))
+        self.longest = max(finished.state["lengths"], default=1)
+        self.horizon = MAX_EPISODE_STEPS
+        self.control = Control()
+        self.played = PlayedEpisodes()
+        widest = lay_out_test(finished.run, finished.objects, finished.rules, finished.directory, limits.parallel_runs)
+        self.scheduler = replace(
+            widest,
+            scenarios=choose_scenarios(finished, limits),
+            deadline=time.monotonic() + limits.seconds + START_SECONDS * (widest.run.backend == "process"),
+            should_stop=limits.should_stop,
+            least_seconds=min(limits.seconds, ASSURED_SECONDS),
+        )
 
+    @property
+    def has_time(self) -> bool:
+        """Whether the time allows one episode."""
+        return self.limits.seconds >= max(MIN_SECONDS, self.usual_length * self.step_seconds)
 
-def play_further_rounds(scheduler: Scheduler, quotas: dict[str, Quota], played: PlayedEpisodes) -> None:
-    """Add episodes of these players to `played`, up to `MANY_EPISODES`; raises as `play_first_rounds`."""
-    is_complete = all(len(played.episodes.get(name, ())) >= quota.episodes for name, quota in quotas.items())
-    if not is_complete or scheduler.deadline - time.monotonic() < MIN_SECONDS or scheduler.should_stop():
-        return
-    further = {name: replace(quota, episodes=MANY_EPISODES) for name, quota in quotas.items()}
-    if played.order == "in order":  # a new environment begins with the first episode again
-        again = scheduler.play_apart(further)
-        count = min(len(again.episodes.get(name, ())) for name in quotas)
-        if count > POLICY_EPISODES:
-            played.episodes |= {name: again.episodes[name][:count] for name in quotas}
-        return
-    more = replace(scheduler, tested_steps=0, least_seconds=0.0).play(further, POLICY_EPISODES)
-    played.errors |= more.errors
-    for name in quotas:
-        played.episodes[name] += more.episodes.get(name, [])
+    def play_first_rounds(self) -> None:
+        """Make sure of the control experiment, and play every player's quota.
+
+        Raises:
+            SlipstreamError: the environment or the policy has failed.
+        """
+        self.scheduler = replace(self.scheduler, copies=self._count_copies())
+        self.control = control = self._complete_control()
+        if control.has_no_end and self.finished.run.time_limit:
+            self.horizon = self.finished.run.time_limit
+        self.longest = max(self.longest, 0 if control.has_no_end else control.episode_steps)
+        self.scheduler = self._follow_control()
+        self.quotas = {name: replace(quota, max_steps=self._limit_steps(name)) for name, quota in self.quotas.items()}
+        known = {
+            name: [each for each in episodes if not each.cut or each.length == self.quotas[name].max_steps]
+            for name, episodes in control.episodes.items()
+        }
+        self.played = self.scheduler.play(self.quotas, known)
+
+    def _count_copies(self) -> int:
+        steps_of_player = self.limits.seconds / self.step_seconds / len(self.quotas) / 2
+        wanted = steps_of_player / self.usual_length if self.usual_length else 4 / self.scheduler.processes
+        return int(np.clip(wanted, 1, self.scheduler.copies))
+
+    def _limit_steps(self, name: str) -> int:
+        """A player that may never reach the end must leave the others their time. Its cut episodes prove nothing."""
+        is_tested = name in self.finished.rules or (name in (DETERMINISTIC, PROVEN) and self.finished.run.base)
+        if is_tested and (self.limits.episodes or not self.control.has_no_end):
+            return self.horizon
+        affordable = self.limits.seconds / self.step_seconds / len(self.quotas) / 2 / self.scheduler.copies
+        return int(min(self.horizon, max(LONG_EPISODE_FACTOR * self.longest, affordable)))
+
+    def _complete_control(self) -> Control:
+        """Take the control experiment from before training if it still holds, or let a rule or the policy play it."""
+        control = self.limits.control
+        if control is not None and not control.holds_for(self.scheduler.run):
+            control = None
+        first_rule = next(iter(self.finished.rules), None)
+        if control is None and first_rule is not None:
+            try:
+                control = self._run_control(first_rule)
+            except ConfigError:  # the first rounds report it
+                control = None
+        if control is None:
+            return self._run_control(DETERMINISTIC)
+        if control.may_be_blind:
+            return join_controls(control, self._run_control(DETERMINISTIC))
+        return control
+
+    def _run_control(self, name: str) -> Control:
+        rules = self.finished.rules
+        seconds = CONTROL_FRACTION * self.limits.seconds
+        if name in rules:
+            is_controller = rules[name].controller is not None
+            return run_control(self.scheduler, name, self.quotas[name], rules.controllers, seconds, is_controller)
+        quota = replace(self.quotas[name], max_steps=self._limit_steps(name))
+        return run_control(self.scheduler, name, quota, rules.controllers, seconds)
+
+    def _follow_control(self) -> Scheduler:
+        control = self.control
+        scheduler = replace(self.scheduler.follow(control.staging), max_steps=self.horizon)
+        if control.reference is not None and scheduler.run.keep_open:
+            steps = RECHECK_FRACTION * self.limits.seconds / self.step_seconds / scheduler.copies
+            scheduler = replace(scheduler, reference=control.reference.shorten(max(MIN_RECHECKED_STEPS, int(steps))))
+        position = 0
+        if control.staging.can_skip and not self.finished.run.evaluate_env_kwargs:
+            position = self.limits.validated_episodes or scheduler.scenarios.first_position
+        return replace(scheduler, scenarios=replace(scheduler.scenarios, first_position=position))
+
+    def play_further_rounds(self, names: Sequence[str], episodes: int) -> None:
+        """Let these players go on to so many scenarios, and play those again that were cut; raises as the first."""
+        scheduler = replace(self.scheduler, least_seconds=0.0)
+        if scheduler.deadline - time.monotonic() < MIN_SECONDS or scheduler.should_stop():
+            return
+        before = {name: self.played.episodes[name] for name in names}
+        is_compared = len(names) > 1
+        quotas = {name: replace(self.quotas[name], episodes=episodes) for name in names}
+        known = before
+        if is_compared:
+            quotas = {name: replace(quota, max_steps=0) for name, quota in quotas.items()}
+            known = {name: [each for each in own if self._is_whole(each)] for name, own in before.items()}
+        if all(len(own) >= episodes for own in known.values()):
+            return
+        more = scheduler.play(quotas, known)
+        self.played.errors |= more.errors
+        if min(len(more.episodes.get(name, ())) for name in names) >= min(
+            MIN_EQUAL_EPISODES, *map(len, before.values())
+        ):
+            self.played.episodes |= more.episodes
+            self.played.unfinished = more.unfinished
+
+    def _is_whole(self, episode: PlayedEpisode) -> bool:
+        return not episode.cut or episode.length >= self.horizon
+
+    def keep_common_scenarios(self, names: Sequence[str]) -> None:
+        """Drop the episodes that one of these players has played beyond the others."""
+        count = min(len(self.played.episodes[name]) for name in names)
+        self.played.episodes = {name: own[:count] for name, own in self.played.episodes.items()}
+
+    def list_checks(self, names: Sequence[str]) -> Checks:
+        """Say what is known of the play of these players."""
+        lengths = [episode.length for name in names for episode in self.played.episodes.get(name, ())]
+        unfinished = max(self.played.unfinished.get(name, 0) for name in names)
+        is_unfinished = unfinished > LONG_EPISODE_FACTOR * max(lengths, default=0)
+        return Checks(self.control.staging, self.horizon, self.control.objection, is_unfinished)

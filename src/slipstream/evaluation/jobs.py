@@ -29,8 +29,11 @@ def run_jobs(
     threads: bool = False,
     should_stop: Callable[[], bool] = lambda: False,
     make_pool: Callable[[Path], ProcessPool] | None = None,
+    first_index: int = 0,
 ) -> Generator[Item, None, None]:
     """Yield the items of all jobs as they arrive, until the jobs have ended or `should_stop`.
+
+    `first_index` is the first job's among the workers, which decides the open environments that it borrows.
 
     Raises:
         SlipstreamError: what a job has raised.
@@ -39,7 +42,7 @@ def run_jobs(
         room, running = Path(place), len(jobs)
         pool = ThreadPool(room) if threads else make_pool(room) if make_pool else ProcessPool(room, None)
         try:
-            for index, job in enumerate(jobs):
+            for index, job in enumerate(jobs, first_index):
                 pool.start(index, _write_items, job, room, index)
             while running and not should_stop():
                 time.sleep(POLL_SECONDS)

@@ -1,49 +1,42 @@
-"""Judges a finished run: measures its policy beside other players, and decides whether it samples its actions."""
+"""Judges a finished run: measures its policy beside other players, and decides what is delivered."""
 
 from __future__ import annotations
 
-import json
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
 
-from slipstream.config.files import write_file
 from slipstream.config.run import EXTERNAL
+from slipstream.envs.core.generators import GeneratorStates
 from slipstream.errors import RunFailed, SlipstreamError, abbreviate_value, quote_shell_word
 from slipstream.evaluation import players, traces
 from slipstream.evaluation.advice import advise
-from slipstream.evaluation.against_base import beats_base, summarize_corrections, wins_only_episode
-from slipstream.evaluation.comparison import ONE_EPISODE, Comparison, compare_players
-from slipstream.evaluation.episodes import PlayedEpisode, list_completed, require_completed
-from slipstream.evaluation.estimate import (
-    Estimate,
-    estimate_player,
-    estimate_returns,
-    fails_more_often,
-    keep_finite,
-)
+from slipstream.evaluation.choice import choose_policy, estimate_players, rank_policies
+from slipstream.evaluation.comparison import Comparison
+from slipstream.evaluation.corrections import summarize_corrections
+from slipstream.evaluation.episodes import require_completed
+from slipstream.evaluation.estimate import Estimate, estimate_returns, keep_finite
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import (
     CLONE,
     DETERMINISTIC,
+    MANY_EPISODES,
     PEAK,
+    PROVEN,
     SAMPLED,
+    FreshEpisodes,
     VerdictLimits,
-    list_quotas,
-    plan_rounds,
-    play_first_rounds,
-    play_further_rounds,
+    choose_scenarios,
 )
-from slipstream.evaluation.repeats import count_distinct, drop_repeats, is_one_episode
-from slipstream.evaluation.scheduler import PlayedEpisodes
+from slipstream.evaluation.proof import settle_proof
+from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison, is_decisive
+from slipstream.evaluation.protocol.staging import Staging
+from slipstream.evaluation.repeats import count_distinct
 from slipstream.evaluation.verdict import Verdict
-from slipstream.store import checkpoint
+from slipstream.evaluation.verdict_file import write_verdict
 from slipstream.watch.wrong_behaviour import is_far_below
 
-FEW_EPISODES = 8
-MIN_SAMPLING_GAIN = 0.05  # of the larger return, for a policy to give up its deterministic actions
-MIN_SAMPLING_EFFECT = 0.1  # or of the standard deviation of its returns
 COMPARED_TRAINING_EPISODES = 20  # earlier ones are of an older policy
 NO_TIME = "that would have taken too much of the run's time"
 
@@ -70,28 +63,29 @@ def pass_verdict(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
             form=finished.run.residual.form if finished.run.base else "",
             rules=tuple(finished.rules),
         )
+        verdict = settle_proof(finished, verdict)
         verdict = replace(verdict, advice=advise(finished, verdict))
-    write_verdict(finished, verdict)
+    if verdict.seed is None:
+        scenarios = choose_scenarios(finished, limits)
+        verdict = replace(verdict, seed=scenarios.seed, first_position=scenarios.first_position)
+    write_verdict(finished.directory, verdict, finished.state["version"])
     return verdict
 
 
-def write_verdict(finished: FinishedRun, verdict: Verdict) -> None:
-    """Leave a verdict in the run's directory, where it decides which policy is loaded."""
-    with suppress(OSError):
-        kept = verdict.to_dict() | {"version": finished.state["version"]}
-        write_file(finished.directory / checkpoint.VERDICT_FILE, json.dumps(kept, indent=1).encode())
-
-
 def _measure_policy(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
-    reason = finished.find_refusal() or limits.refusal
-    if not reason and finished.env is not None:
+    if not limits.refusal and finished.env is not None:
+        generators = GeneratorStates()  # workers that are threads may seed the user's
         try:
             if verdict := _judge_fresh_episodes(finished, limits):
                 return verdict
         except SlipstreamError as error:
             verdict = _judge_training_episodes(finished, _describe_failure(error))
+            verdict = replace(verdict, is_incomplete=False)
             return replace(verdict, first_error=str(error)) if isinstance(error, RunFailed) else verdict
-    return _judge_training_episodes(finished, reason or NO_TIME)
+        finally:
+            if finished.run.backend == "thread":
+                generators.restore()
+    return _judge_training_episodes(finished, limits.refusal or NO_TIME)
 
 
 def _describe_failure(error: SlipstreamError) -> str:
@@ -101,134 +95,99 @@ def _describe_failure(error: SlipstreamError) -> str:
 
 def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdict | None:
     """Return None if the time has not allowed a round of the policy."""
-    quotas = list_quotas(finished, limits)
-    if (scheduler := plan_rounds(finished, limits, quotas)) is None:
+    test = FreshEpisodes(finished, limits)
+    if not test.has_time:
         return None
-    played = play_first_rounds(scheduler, quotas)
+    test.play_first_rounds()
+    played = test.played
+    staging = test.control.staging
     if DETERMINISTIC not in played.episodes:
         return None
-    estimates = estimate_players(finished, played)
+    estimates = estimate_players(finished, played.episodes, staging)
     if DETERMINISTIC not in estimates and CLONE not in estimates:
         require_completed(played.episodes[DETERMINISTIC], "the policy")
-    delivered = choose_policy(finished, played, estimates)
-    rules = [name for name in finished.rules if name in estimates]
-    is_worth_more = limits.reserved or rules or estimates[delivered].catastrophe is not None
-    if is_worth_more and not _is_one_episode(played):
-        play_further_rounds(scheduler, {name: quotas[name] for name in (delivered, *rules)}, played)
-        estimates = estimate_players(finished, played)
-    verdict = summarize_fresh_episodes(finished, played, estimates, delivered)
-    others = [name for name in quotas if name not in (DETERMINISTIC, SAMPLED, CLONE, PEAK, *finished.kept_policies)]
-    if players.RANDOM_PLAY not in others and finished.random_returns:
-        others.append(players.RANDOM_PLAY)
-    verdict = _add_comparisons(verdict, finished, played, estimates, estimates[delivered], others)
+    delivered = choose_policy(finished, estimates, staging)
+    tested = [delivered, *(name for name in (*finished.rules, PROVEN) if name in estimates)]
+    is_worth_more = limits.reserved or len(tested) > 1 or estimates[delivered].catastrophe is not None
+    if is_worth_more and not all(_has_met_all(estimates[name]) for name in tested):
+        test.play_further_rounds(tested, limits.episodes or MANY_EPISODES)
+    tested = [name for name in tested if name not in played.errors]
+    test.keep_common_scenarios(tested)
+    working = {name: episodes for name, episodes in played.episodes.items() if name not in played.errors}
+    estimates = estimate_players(finished, working, staging)
+    require_completed(played.episodes[delivered], "the policy")
+    checks = test.list_checks(tested)
+    if PROVEN in estimates and _is_proof_better(finished, estimates, checks):
+        delivered = PROVEN
+    verdict = summarize_fresh_episodes(finished, estimates, delivered, staging)
+    verdict = _add_comparisons(verdict, finished, test, estimates, delivered, checks)
+    verdict = _describe_test(verdict, finished, test, delivered)
+    _keep_curves(finished, test, delivered)
+    return _test_against_base(verdict, finished, estimates, delivered)
+
+
+def _has_met_all(player: Estimate) -> bool:
+    """Tell whether further scenarios would repeat those of its whole episodes."""
+    is_repeating = player.is_one_episode or len(player.episodes) < player.played
+    return is_repeating and not any(episode.cut for episode in player.episodes)
+
+
+def _is_proof_better(finished: FinishedRun, estimates: Mapping[str, Estimate], checks: Checks) -> bool:
+    """The newer policy replaces a proven one only if it wins its own test, and has no lower return."""
+    if (base := estimates.get(finished.base_name)) is None:
+        return True
+    newer, proven = (decide_comparison(Evidence(estimates[name], base, "", checks)) for name in (DETERMINISTIC, PROVEN))
+    return not newer.is_won or (proven.is_won and proven.difference > newer.difference)
+
+
+def _describe_test(verdict: Verdict, finished: FinishedRun, test: FreshEpisodes, delivered: str) -> Verdict:
+    """Add the data of the test, and what has cut its episodes or clipped its actions."""
+    episodes = test.played.episodes
     reported = [delivered, *(other.name for other in verdict.comparisons)]
-    if any(episode.cut for name in reported for episode in played.episodes.get(name, ())):
-        verdict = replace(verdict, cut_at=scheduler.max_steps)
-    clipped = [name for name in rules if any(episode.was_clipped for episode in played.episodes[name])]
-    verdict = replace(_test_against_base(verdict, finished, played, estimates, delivered), clipped=tuple(clipped))
-    plotted = {"policy": delivered} | {name: name for name in rules}
+    cuts = [episode.length for name in reported for episode in episodes.get(name, ()) if episode.cut]
+    rules = [name for name in finished.rules if name in episodes]
+    return replace(
+        verdict,
+        cut_at=min(cuts, default=0),
+        clipped=tuple(name for name in rules if any(episode.was_clipped for episode in episodes[name])),
+        env_kwargs={name: abbreviate_value(value) for name, value in finished.run.evaluate_env_kwargs.items()},
+        seed=test.scheduler.scenarios.seed,
+        first_position=test.scheduler.scenarios.first_position,
+        remedy=test.control.staging.remedy,
+    )
+
+
+def _keep_curves(finished: FinishedRun, test: FreshEpisodes, delivered: str) -> None:
     assert finished.env is not None
-    curves = {label: traces.extract_curves(played.episodes[name], finished.env) for label, name in plotted.items()}
+    episodes = test.played.episodes
+    plotted = {"policy": delivered} | {name: name for name in finished.rules if name in episodes}
+    curves = {label: traces.extract_curves(episodes[name], finished.env) for label, name in plotted.items()}
     traces.keep_curves(finished.directory, curves)
-    return verdict
 
 
 def _test_against_base(
-    verdict: Verdict, finished: FinishedRun, played: PlayedEpisodes, estimates: dict[str, Estimate], learned: str
+    verdict: Verdict, finished: FinishedRun, estimates: Mapping[str, Estimate], learned: str
 ) -> Verdict:
     """Deliver the controller of `base` unless the learned policy has beaten it."""
     name = finished.base_name
     if not name:
         return verdict
-    verdict = replace(verdict, corrections=summarize_corrections(played.episodes[learned]))
+    verdict = replace(verdict, corrections=summarize_corrections(estimates[learned].episodes))
+    if learned == PROVEN and finished.proof is not None:
+        newer = estimates[DETERMINISTIC].interval.mean if DETERMINISTIC in estimates else None
+        verdict = replace(verdict, proven_steps=finished.proof.state["steps"], deterministic_mean=newer)
     if name not in estimates:
         return verdict
-    is_better = beats_base(estimates[learned], estimates[name], played.order != "unseeded")
-    if is_better or wins_only_episode(played.episodes[learned], played.episodes[name]):
+    if next(other for other in verdict.comparisons if other.name == name).is_won:
         return replace(verdict, beats_base=True)
     of_base = _summarize_estimate(estimates[name])
     figures = {key: vars(of_base)[key] for key in ("mean", "margin", "low", "high", "catastrophe")}
-    if verdict.is_one_episode:
-        figures = {"mean": of_base.mean}
-    learned_mean = verdict.mean
-    for other in verdict.comparisons:
-        if other.name == name and other.paired and of_base.mean is not None:  # they may have played unequally many
-            learned_mean = of_base.mean + other.difference
-    return replace(verdict, **figures, base_mean=of_base.mean, learned_mean=learned_mean)
-
-
-def estimate_players(finished: FinishedRun, played: PlayedEpisodes) -> dict[str, Estimate]:
-    """Estimate each player that has a return. The catastrophes of training speak only against the run's policies."""
-    own = (DETERMINISTIC, SAMPLED, CLONE, PEAK, *finished.kept_policies)
-    earlier = dict.fromkeys(own, finished.earlier_returns)
-    earlier[finished.init_name] = [finished.cloning_returns.get("controller", [])]
-    return {
-        name: estimate_player(episodes, earlier.get(name, ()))
-        for name, episodes in _drop_later_cycles(played).items()
-        if list_completed(episodes) and name not in played.errors
-    }
-
-
-def _drop_later_cycles(played: PlayedEpisodes) -> dict[str, list[PlayedEpisode]]:
-    """Keep one cycle through the environment's data, also of players whose sampled actions hide that it repeats."""
-    deterministic = played.episodes[DETERMINISTIC]
-    cycle = len(drop_repeats(deterministic))
-    if played.order != "in order" or cycle == len(deterministic):
-        return played.episodes
-    return {name: episodes[:cycle] for name, episodes in played.episodes.items()}
-
-
-def _is_one_episode(played: PlayedEpisodes) -> bool:
-    others = [episodes for name, episodes in played.episodes.items() if name not in (SAMPLED, players.RANDOM_PLAY)]
-    return is_one_episode(played.episodes[DETERMINISTIC], *others)
-
-
-def choose_policy(finished: FinishedRun, played: PlayedEpisodes, estimates: dict[str, Estimate]) -> str:
-    """Choose among deterministic actions, sampled actions, the peak of training and the clone."""
-    if DETERMINISTIC not in estimates:
-        return CLONE
-    chosen = DETERMINISTIC
-    if SAMPLED in estimates and not _is_cut_short(estimates[DETERMINISTIC], estimates[SAMPLED]):
-        comparison = _compare_means(estimates[DETERMINISTIC], estimates[SAMPLED], played)
-        scale = max(abs(comparison.mean), abs(comparison.mean + comparison.difference))
-        least_gain = MIN_SAMPLING_GAIN * scale
-        if deviation := float(np.std(estimates[DETERMINISTIC].returns)):  # returns may have a large fixed part
-            least_gain = min(least_gain, MIN_SAMPLING_EFFECT * deviation)
-        if comparison.outcome == "worse" and -comparison.difference > least_gain:
-            chosen = SAMPLED
-    if PEAK in estimates and _compare_means(estimates[chosen], estimates[PEAK], played).outcome == "worse":
-        chosen = PEAK
-    if CLONE in estimates and _is_clone_better(finished, played, estimates[chosen], estimates[CLONE]):
-        return CLONE
-    return chosen
-
-
-def _is_cut_short(deterministic: Estimate, sampled: Estimate) -> bool:
-    """Tell whether the step limit has ended every episode of both, which then say nothing about whole ones."""
-    return all(episode.cut for side in (deterministic, sampled) for episode in side.episodes)
-
-
-def _compare_means(first: Estimate, second: Estimate, played: PlayedEpisodes) -> Comparison:
-    """Compare two policies of the run, which share the catastrophes of its training."""
-    first, second = (estimate_player(side.episodes) for side in (first, second))
-    return compare_players(first, second, "", played.order != "unseeded")
-
-
-def _is_clone_better(finished: FinishedRun, played: PlayedEpisodes, trained: Estimate, clone: Estimate) -> bool:
-    """Tell whether the clone is better. If few fresh episodes decide, those of training and cloning must agree."""
-    if fails_more_often(trained.failures, clone.failures):
-        return True
-    fresh = _compare_means(trained, clone, played)
-    if fresh.difference >= 0 or fails_more_often(clone.failures, trained.failures):
-        return False
-    of_training = finished.state["returns"][-FEW_EPISODES:]
-    of_clone = finished.cloning_returns.get("clone")
-    if fresh.episodes < FEW_EPISODES and fresh.outcome != "worse" and of_training and of_clone:
-        return bool(np.mean(of_training) < np.mean(of_clone))
-    return True
+    return replace(verdict, **figures, base_mean=of_base.mean, learned_mean=verdict.mean)
 
 
 def _summarize_estimate(own: Estimate) -> Verdict:
+    if own.is_one_episode:
+        return Verdict(mean=own.interval.mean, episodes=1)
     return Verdict(
         mean=own.interval.mean,
         margin=keep_finite(own.interval.margin),
@@ -240,7 +199,7 @@ def _summarize_estimate(own: Estimate) -> Verdict:
 
 
 def summarize_fresh_episodes(
-    finished: FinishedRun, played: PlayedEpisodes, estimates: dict[str, Estimate], delivered: str
+    finished: FinishedRun, estimates: Mapping[str, Estimate], delivered: str, staging: Staging
 ) -> Verdict:
     """Make the verdict of the delivered player alone."""
     own = estimates[delivered]
@@ -252,43 +211,42 @@ def summarize_fresh_episodes(
         deterministic=delivered != SAMPLED,
         deterministic_mean=means.get(DETERMINISTIC),
         sampled_mean=means.get(SAMPLED),
-        played=len(played.episodes[delivered]),
+        played=own.played,
         distinct=count_distinct(own.episodes),
-        order=played.order,
+        order=staging.order,
         failures=own.failures,
         first_error=own.first_error,
         successes=own.successes,
         worst_return=own.worst.total,
-        worst_seed=own.worst.seed if played.order == "seeded" and own.worst.is_repeatable else None,
-        env_kwargs={name: abbreviate_value(value) for name, value in finished.run.evaluate_env_kwargs.items()},
-        training_mean=_find_distant_training_mean(finished, estimates.get(SAMPLED)),
-        better_checkpoint=_find_better_checkpoint(finished, played, estimates, own),
+        worst_seed=own.worst.seed if staging.repeats_by_seed and own.worst.is_repeatable else None,
+        training_mean=_find_distant_training_mean(finished, own, estimates.get(SAMPLED)),
+        better_checkpoint=_find_better_checkpoint(finished, estimates, own, staging),
     )
     if delivered == PEAK and finished.peak is not None:
-        verdict = replace(verdict, peak_steps=finished.peak.state["steps"])
-    if _is_one_episode(played):
-        return replace(verdict, episodes=1, distinct=1, margin=None, low=None, high=None, catastrophe=None)
+        return replace(verdict, peak_steps=finished.peak.state["steps"])
     return verdict
 
 
-def _find_distant_training_mean(finished: FinishedRun, sampled: Estimate | None) -> float | None:
-    """Return the mean of the last training episodes if fresh ones with the same noise are far from it."""
+def _find_distant_training_mean(finished: FinishedRun, own: Estimate, sampled: Estimate | None) -> float | None:
+    """Return the mean of the last training episodes if the test data are far below it, or fresh ones far from it."""
     run = finished.run
     last = finished.last_returns[-COMPARED_TRAINING_EPISODES:]
-    if run.is_search:  # it perturbs the weights, and samples no action
+    if run.time_limit:
         return None
-    if sampled is None or run.time_limit or run.evaluate_env_kwargs:
+    if run.evaluate_env_kwargs:
+        is_distant = is_far_below(own.returns * own.played if len(own.returns) == 1 else own.returns, last)
+    elif sampled is None or run.is_search:  # a search perturbs the weights, and samples no action
         return None
-    if is_far_below(last, sampled.returns) or is_far_below(sampled.returns, last):
-        return float(np.mean(last))
-    return None
+    else:
+        is_distant = is_far_below(last, sampled.returns) or is_far_below(sampled.returns, last)
+    return float(np.mean(last)) if is_distant else None
 
 
 def _find_better_checkpoint(
-    finished: FinishedRun, played: PlayedEpisodes, estimates: dict[str, Estimate], own: Estimate
+    finished: FinishedRun, estimates: Mapping[str, Estimate], own: Estimate, staging: Staging
 ) -> Comparison | None:
     compared = [
-        replace(_compare_means(own, estimates[name], played), name=name)
+        replace(rank_policies(own, estimates[name], staging), name=name)
         for name in finished.kept_policies
         if name in estimates
     ]
@@ -298,46 +256,63 @@ def _find_better_checkpoint(
 def _add_comparisons(
     verdict: Verdict,
     finished: FinishedRun,
-    played: PlayedEpisodes,
-    estimates: dict[str, Estimate],
-    own: Estimate,
-    names: list[str],
+    test: FreshEpisodes,
+    estimates: Mapping[str, Estimate],
+    delivered: str,
+    checks: Checks,
 ) -> Verdict:
     """Compare the policy with the rules, random play and the best constant action; name those that have no return."""
     assert finished.env is not None
-    constants = players.list_constant_actions(finished.env)
-    stand_ins = {finished.init_name: finished.cloning_returns.get("controller")}
-    if not finished.run.time_limit:
-        stand_ins[players.RANDOM_PLAY] = list(finished.random_returns)
+    constants = [name for name in players.list_constant_actions(finished.env) if name in test.quotas]
+    names = [*finished.rules, *constants]
+    if players.RANDOM_PLAY in test.quotas or finished.random_returns:
+        names.insert(len(finished.rules), players.RANDOM_PLAY)
     compared = {}
     unmeasured = []
+    is_incomplete = False
     for name in names:
+        is_rule = name in finished.rules
         if name in estimates:
-            compared[name] = compare_players(own, estimates[name], name, played.order != "unseeded")
-        elif name in played.episodes:
+            samples = name == players.RANDOM_PLAY
+            evidence = Evidence(estimates[delivered], estimates[name], name, checks, not is_rule, samples)
+            compared[name] = decide_comparison(evidence)
+            is_incomplete |= is_rule and not is_decisive(compared[name], evidence)
+        elif name in test.played.errors:
+            unmeasured.append(f"{name} ({test.played.errors[name].removeprefix('controller: ')})")
+        elif name in test.played.episodes:
             unmeasured.append(f"{name} (all its episodes failed)")
-        elif (earlier := stand_ins.get(name)) and not finished.run.evaluate_env_kwargs:
-            compared[name] = compare_players(own, estimate_returns(earlier), name)
-        elif name in played.errors:
-            unmeasured.append(f"{name} ({played.errors[name].removeprefix('controller: ')})")
+        elif earlier := _list_earlier_returns(finished, name):
+            compared[name] = decide_comparison(
+                Evidence(estimates[delivered], estimate_returns(earlier), name, Checks())
+            )
+            is_incomplete |= is_rule
         else:
-            unmeasured.append(name)
+            unmeasured.append(f"{name} (the time was too short)" if is_rule else name)
+            is_incomplete |= is_rule
     best_constant = sorted((compared.pop(name) for name in constants if name in compared), key=lambda c: c.difference)
-    comparisons = [*compared.values(), *best_constant[:1]]
-    if _is_one_episode(played):
-        comparisons = [other.withhold(ONE_EPISODE) if other.outcome == "better" else other for other in comparisons]
-    return replace(verdict, comparisons=tuple(comparisons), unmeasured=tuple(unmeasured))
+    comparisons = (*compared.values(), *best_constant[:1])
+    return replace(verdict, comparisons=comparisons, unmeasured=tuple(unmeasured), is_incomplete=is_incomplete)
+
+
+def _list_earlier_returns(finished: FinishedRun, name: str) -> Sequence[float]:
+    """List a player's returns from before training, if they are of the same data."""
+    if finished.run.evaluate_env_kwargs:
+        return []
+    if name == players.RANDOM_PLAY and not finished.run.time_limit:
+        return finished.random_returns
+    return finished.cloning_returns.get("controller", []) if name == finished.init_name else []
 
 
 def _judge_training_episodes(finished: FinishedRun, reason: str) -> Verdict:
+    is_incomplete = bool(finished.rules) and finished.run.env != EXTERNAL
     if not finished.last_returns:
-        return Verdict(reason=f"no training episode has ended and {reason}")
+        return Verdict(reason=f"no training episode has ended and {reason}", is_incomplete=is_incomplete)
     own = estimate_returns(finished.last_returns, finished.earlier_returns)
     verdict = _summarize_estimate(own)
     cloning = finished.cloning_returns
     if cloning.get("clone"):
         clone = estimate_returns(cloning["clone"])
-        if compare_players(own, clone, CLONE, seeds_pair=False).outcome == "worse":
+        if rank_policies(own, clone, Staging("unseeded")).outcome == "worse":
             own = clone
             verdict = replace(_summarize_estimate(clone), delivers_clone=True, sampled_mean=verdict.mean)
     others: dict[str, list[float]] = {name: [] for name in finished.rules}
@@ -347,7 +322,7 @@ def _judge_training_episodes(finished: FinishedRun, reason: str) -> Verdict:
     else:
         others[finished.init_name if cloning else "the clone"] = cloning.get("controller", [])
     comparisons = [
-        compare_players(own, estimate_returns(returns), name, seeds_pair=False)
+        decide_comparison(Evidence(own, estimate_returns(returns), name, Checks()))
         for name, returns in others.items()
         if returns
     ]
@@ -357,4 +332,5 @@ def _judge_training_episodes(finished: FinishedRun, reason: str) -> Verdict:
         comparisons=tuple(comparisons),
         unmeasured=tuple(name for name, returns in others.items() if not returns),
         training_failures=finished.summary.get("environment_failures", 0),
+        is_incomplete=is_incomplete,
     )

@@ -2,23 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Sequence
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
 
 from slipstream.assembly.user_objects import find_unsendable
 from slipstream.config.run import Run, UserObjects
+from slipstream.envs.controllers import Controller
 from slipstream.envs.description import Description, describe
-from slipstream.envs.seeding import has_own_generators
-from slipstream.evaluation.episodes import ENDLESS, PlayedEpisode
+from slipstream.errors import ConfigError
+from slipstream.evaluation import players
+from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.observers import Details
-from slipstream.evaluation.players import MakePlayer, Player, PolicyPlayer, StoredPolicy, make_policy_player
-from slipstream.evaluation.scheduler import Quota, Scheduler
+from slipstream.evaluation.players import MakePlayer, Player, PolicyPlayer, StoredPolicy
+from slipstream.evaluation.protocol.control import Control, run_control
+from slipstream.evaluation.protocol.scenarios import Scenarios
+from slipstream.evaluation.protocol.staging import Staging
+from slipstream.evaluation.scheduler import PlayerError, Quota, Round, Scheduler
 from slipstream.policies.policy import Policy, check_spaces
 from slipstream.rollout import Environment
+
+OURS, THEIRS = "ours", "theirs"
 
 
 @dataclass(frozen=True)
@@ -26,18 +34,18 @@ class Schedule:
     """The episodes of an evaluation, which all of its players play.
 
     Attributes:
-        max_steps, paired: see `Scheduler`.
+        max_steps, paired, outputs: see `Scheduler`.
         simulators: the most environments that may be open; 0: one for each stream, in one batch.
-        outputs: the folder of the files that a simulator writes.
     """
 
     episodes: int
-    streams: int
+    scenarios: Scenarios
     max_steps: int
     details: Details
     simulators: int = 0
     paired: bool = False
     outputs: Path | None = None
+    control: Control = field(default_factory=lambda: Control(Staging()))
 
 
 @dataclass
@@ -46,8 +54,10 @@ class PlayerSetup:
 
     Attributes:
         description: of the environment; it is set once the player has played.
+        controllers: those that take part in its actions, by their names.
         is_shared: it is a controller that cannot be copied, so it plays one episode at a time.
-        has_clipped: see `Player`.
+        role: its name in a scheduler.
+        pristine: makes it as it was before the control experiment; None if it cannot be sent to a process.
     """
 
     name: str
@@ -55,56 +65,97 @@ class PlayerSetup:
     objects: UserObjects
     player: PolicyPlayer | MakePlayer
     description: Description | None = None
+    controllers: dict[str, Controller] = field(default_factory=dict)
     is_shared: bool = False
-    has_clipped: bool = False
+    role: str = OURS
+    pristine: MakePlayer | None = None
+    has_checked_spaces: bool = False
 
     @property
     def policy(self) -> Policy | None:
         """The policy, if the player is one."""
         return self.player.policy if isinstance(self.player, PolicyPlayer) else None
 
-    def open_environment(self, copies: int, outputs: Path | None = None) -> Environment:
-        """Open a batch in the calling thread."""
-        env = Scheduler(self.run, self.objects, 1, copies, ENDLESS).open_environment(outputs=outputs)
-        if self.policy is not None:
-            check_spaces(self.policy, env)
-        self.description = describe(env)
-        return env
-
     def make_player(self, env: Environment, rng: np.random.Generator) -> Player:
         """As `MakePlayer`, in the calling thread."""
+        self.description = describe(env)
+        if not isinstance(self.player, PolicyPlayer):
+            return self.player(env, rng)
+        if not self.has_checked_spaces:
+            check_spaces(self.player.policy, env)
+            self.has_checked_spaces = True
+        return players.make_policy_player(self.player.policy, self.player.deterministic, env)
+
+    def make_scheduler(self, schedule: Schedule) -> Scheduler:
+        """Return the widest scheduler. Several simulators get a process each, as in training."""
+        streams = schedule.scenarios.streams
+        count = 1 if self.is_shared else min(schedule.simulators, streams)
+        # A function that makes a vectorized environment decides its size itself.
+        copies = 1 if count > 1 or (count and not schedule.control.is_vectorized) or self.is_shared else streams
+        run = self.run
+        if count > 1 or self.controllers:
+            is_sendable = not find_unsendable(self.objects, player=self._make_sendable())
+            run = run if is_sendable else replace(run, backend="thread")
+        return Scheduler(
+            run,
+            self.objects,
+            schedule.scenarios,
+            max(1, count),
+            copies,
+            schedule.max_steps,
+            paired=schedule.paired,
+            is_here=count < 2,
+            outputs=schedule.outputs,
+        )
+
+    def _make_sendable(self) -> MakePlayer:
         if isinstance(self.player, PolicyPlayer):
-            return make_policy_player(self.player.policy, self.player.deterministic, env)
-        return self.player(env, rng)
+            return StoredPolicy(self.run, self.objects, self.player.policy.snapshot(), self.player.deterministic)
+        return self.player
 
-    def play(self, schedule: Schedule) -> Generator[PlayedEpisode, None, None]:
-        """Yield the schedule's episodes as they end. Several simulators get a process each, as in training."""
-        count = min(schedule.simulators, schedule.streams)
-        if count > 1:
-            yield from self._play_in_workers(schedule, count)
+    def keep_pristine(self) -> None:
+        """Keep the state of its controllers, which a control experiment in this process may change."""
+        if self.controllers and not find_unsendable(self.objects, player=self._make_sendable()):
+            self.pristine = players.PickledPlayer(self._make_sendable())
+
+    def make_quota(self, schedule: Schedule, scheduler: Scheduler) -> Quota:
+        """Return what a scheduler is to play of it."""
+        make: MakePlayer = self.make_player
+        if not scheduler.is_here:
+            make = self.pristine or self._make_sendable()
+        known = frozenset(episode.key for episode in schedule.control.episodes.get(self.role, ()))
+        return Quota(make, schedule.episodes, schedule.details, known=known)
+
+    def run_control(self, schedule: Schedule) -> Control:
+        """Play the control experiment; raises SlipstreamError if the environment or the player fails."""
+        scheduler = self.make_scheduler(schedule)
+        is_deterministic = not isinstance(self.player, PolicyPlayer) or self.player.deterministic
+        quota = self.make_quota(schedule, scheduler)
+        return run_control(scheduler, self.role, quota, self.controllers, is_deterministic=is_deterministic)
+
+    def play(self, schedule: Schedule, guest: PlayerSetup | None = None) -> Generator[Round, None, None]:
+        """Yield the schedule's episodes as they end, and those of a guest that takes turns in the same environments."""
+        sides = [self] if guest is None else [self, guest]
+        widest = replace(self, is_shared=any(side.is_shared for side in sides)).make_scheduler(schedule)
+        scheduler = widest.follow(schedule.control.staging)
+        quotas = {self.role: self.make_quota(schedule, scheduler)}
+        if guest is not None:
+            quota = guest.make_quota(replace(schedule, details=replace(schedule.details, trace_all=False)), scheduler)
+            if isinstance(guest.player, PolicyPlayer):  # the batch may have another encoding than its own
+                quota = replace(quota, make=partial(players.ForeignPolicyPlayer, guest._make_sendable()))  # type: ignore[arg-type]
+            quotas[guest.role] = quota
+        for side in sides:
+            yield Round(side.role, list(schedule.control.episodes.get(side.role, ())))
+        if all(len(quota.known) >= quota.episodes for quota in quotas.values()):
             return
-        if count:
-            with closing(self.open_environment(1, schedule.outputs)) as env:
-                if has_own_generators(env) or schedule.streams == 1:
-                    yield from self.play_here(env, schedule)
-                    return
-        with closing(self.open_environment(schedule.streams, schedule.outputs)) as env:
-            # A function that makes a vectorized environment decides its size itself.
-            yield from self.play_here(env, replace(schedule, streams=env.copies))
+        with closing(scheduler.stream(quotas)) as reports:
+            for report in reports:
+                if isinstance(report, PlayerError):
+                    raise ConfigError(report.text)
+                if isinstance(report, Round):
+                    yield report
 
-    def play_here(self, env: Environment, schedule: Schedule) -> Iterator[PlayedEpisode]:
-        """Play in an open batch, whose copies take the streams in turn."""
-        quota = Quota(self.make_player, schedule.episodes, schedule.details)
-        return self._make_scheduler(schedule, 1, env.copies).play_here(env, quota)
 
-    def _play_in_workers(self, schedule: Schedule, count: int) -> Iterator[PlayedEpisode]:
-        make = self.player
-        if isinstance(make, PolicyPlayer):
-            make = StoredPolicy(self.run, self.objects, make.policy.snapshot(), make.deterministic)
-        threads = self.run.backend == "thread" or bool(find_unsendable(self.objects, player=make))
-        quota = Quota(make, schedule.episodes, schedule.details)
-        return self._make_scheduler(schedule, count, 1).play_in_workers(quota, threads)
-
-    def _make_scheduler(self, schedule: Schedule, processes: int, copies: int) -> Scheduler:
-        scheduler = Scheduler(self.run, self.objects, processes, copies, schedule.max_steps)
-        return replace(scheduler, streams=schedule.streams, paired=schedule.paired)
+def sort_episodes(episodes: Sequence[PlayedEpisode]) -> list[PlayedEpisode]:
+    """Sort episodes by their scenarios."""
+    return sorted(episodes, key=lambda episode: episode.key)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import pickle
 from collections.abc import Callable
 from dataclasses import dataclass
 
+import cloudpickle
 import numpy as np
 from gymnasium import spaces
 
@@ -16,6 +18,7 @@ from slipstream.envs.own_values import OwnValues
 from slipstream.errors import ConfigError
 from slipstream.evaluation.corrected_player import CorrectedPlayer
 from slipstream.evaluation.player import Player as Player
+from slipstream.evaluation.player import Ranges
 from slipstream.nets import distributions
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, check_spaces
@@ -69,6 +72,17 @@ class StoredPolicy:
         policy.rng = rng
         check_spaces(policy, env)
         return make_policy_player(policy, self.deterministic, env)
+
+
+class PickledPlayer:
+    """Makes a player in the state that it had when this was made, whatever this process has done with it since."""
+
+    def __init__(self, make: MakePlayer) -> None:
+        self.data = cloudpickle.dumps(make)
+
+    def __call__(self, env: Environment, rng: np.random.Generator) -> Player:
+        make: MakePlayer = pickle.loads(self.data)
+        return make(env, rng)
 
 
 class ConstantPlayer(Player):
@@ -167,6 +181,10 @@ class ForeignPolicyPlayer(Player):
     def reset(self, row: int | None = None) -> None:
         """See `Player.reset`."""
         (self.corrected or self.policy).reset(row)
+
+    def get_corrections(self, row: int) -> Ranges:
+        """See `Player.get_corrections`."""
+        return {} if self.corrected is None else self.corrected.get_corrections(row)
 
     def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
         """See `Player.choose`."""

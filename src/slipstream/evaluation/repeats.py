@@ -9,11 +9,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 
-import numpy as np
-
-from slipstream.evaluation.episodes import PlayedEpisode, play_episodes
-from slipstream.evaluation.players import Player
-from slipstream.rollout import Environment
+from slipstream.evaluation.episodes import PlayedEpisode
 
 MAX_CHANCE = 0.01  # that independent episodes show the pattern
 
@@ -23,9 +19,9 @@ def count_distinct(episodes: Sequence[PlayedEpisode]) -> int:
     return len({episode.checksum for episode in episodes})
 
 
-def is_one_episode(*players: Sequence[PlayedEpisode]) -> bool:
-    """Tell whether each of these deterministic players has met one episode, again and again."""
-    return len(players[0]) > 1 and all(count_distinct(episodes) == 1 for episodes in players)
+def is_one_episode(episodes: Sequence[PlayedEpisode]) -> bool:
+    """Tell whether a player has met one episode, again and again."""
+    return len(episodes) > 1 and count_distinct(episodes) == 1
 
 
 def do_copies_repeat(episodes: Sequence[PlayedEpisode]) -> bool:
@@ -65,9 +61,3 @@ def _follows_pattern(pairs: Iterable[tuple[Hashable, Hashable]]) -> bool:
     count = frequencies.total()
     coincidence = sum((frequency / count) ** 2 for frequency in frequencies.values())
     return bool(coincidence ** (count - len(groups)) < MAX_CHANCE)
-
-
-def record_checksums(player: Player, steps: int, env: Environment) -> list[int]:
-    """Let a deterministic player play up to `steps` steps of one episode in every copy; a `Record` of `seeding.py`."""
-    episodes = play_episodes(player, env, np.ones(env.copies, int), steps)
-    return [episode.checksum for episode in sorted(episodes, key=lambda episode: episode.key)]

@@ -15,7 +15,7 @@ from slipstream.config.values import Json
 from slipstream.evaluation.comparison import Comparison
 from slipstream.evaluation.episodes import PlayedEpisode, list_completed, list_returns
 from slipstream.evaluation.estimate import Estimate, Rate, keep_finite
-from slipstream.evaluation.repeats import count_distinct, is_one_episode
+from slipstream.evaluation.repeats import count_distinct
 from slipstream.evaluation.traces import Curves, keep_curves
 from slipstream.store import checkpoint
 from slipstream.watch.intervals import bootstrap_iqm
@@ -53,6 +53,11 @@ class Evaluation:
         against_infos: for each number in `info`, its `mean` in an episode, the other side's `other_mean`, and their
             `difference` with the interval `low` to `high`.
         env_kwargs: the arguments of the environment, as text.
+        data: `test` if the run's `evaluate_env_kwargs` are among them, `training` if they are those of training, and
+            else empty.
+        seed: the seed of the scenarios.
+        remedy: what the control experiment has found, and how the episodes were made fair; empty if nothing.
+        baseline_comparisons: the comparison with each of the `baselines` that has a return.
     """
 
     run: str
@@ -91,6 +96,10 @@ class Evaluation:
     catastrophe: float | None = None
     against_infos: dict[str, dict[str, float | None]] = field(default_factory=dict)
     env_kwargs: dict[str, str] = field(default_factory=dict)
+    data: str = ""
+    seed: int | None = None
+    remedy: str = ""
+    baseline_comparisons: list[Comparison] = field(default_factory=list)
 
     def to_dict(self) -> Json:
         """Return the fields as a JSON-compatible dict, without the curves."""
@@ -139,7 +148,7 @@ def summarize_episodes(
         else None,
         catastrophe=estimate.catastrophe,
     )
-    if is_one_episode(played):
+    if estimate.is_one_episode:
         return replace(evaluation, counted=1, low=None, high=None, catastrophe=None)
     return evaluation
 

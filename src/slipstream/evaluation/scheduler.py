@@ -1,13 +1,10 @@
-"""Schedules the episodes of `evaluate`, of a verdict and of a validation on batches of environments.
+"""Lets players play a list of scenarios on batches of environments, for `evaluate`, a verdict and a validation.
 
-The episodes form streams, each with its own seeds, so they do not depend on the number of environments. In a round each
-environment plays one share of them, and the players take turns.
+In a round each environment plays one share of the scenarios, and the players take turns.
 
 - Without a deadline a share is a whole stream, so no environment waits for another one's episode.
-- With a deadline a share is one episode, and only whole rounds count. The limit thus does not favour short episodes.
-
-An environment that goes through its episodes in order would give each player other ones. There each player gets a new
-environment instead.
+- With a deadline a share is one scenario, and only those before the first missing one count. The limit thus does not
+  favour short episodes, and cuts none.
 """
 
 from __future__ import annotations
@@ -15,74 +12,92 @@ from __future__ import annotations
 import itertools
 import math
 import time
-from collections import defaultdict
-from collections.abc import Callable, Generator, Iterator
-from contextlib import closing
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 import numpy as np
 
 from slipstream.assembly.environment import make_environment, seed_worker
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, derive_seeds
+from slipstream.envs import registry
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.native_vector import Native
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.seeding import has_own_generators, set_episode_seeds
-from slipstream.errors import ConfigError
-from slipstream.evaluation.episodes import PlayedEpisode, divide_episodes, play_episodes, stop_at
+from slipstream.envs.wrappers.global_seeds import GlobalSeeds
+from slipstream.errors import ConfigError, RunFailed
+from slipstream.evaluation.episodes import Observer, PlayedEpisode, play_episodes
 from slipstream.evaluation.jobs import borrow_simulators, run_jobs
 from slipstream.evaluation.observers import Details
 from slipstream.evaluation.players import MakePlayer, Player
-from slipstream.evaluation.repeats import record_checksums
-from slipstream.examination.seeding import Order, SeedTest, classify_order, play_one_seed_twice
+from slipstream.evaluation.protocol.reference import Reference, replay_in_all_copies
+from slipstream.evaluation.protocol.scenarios import (
+    CONSTRUCTOR_SEEDS,
+    PLAYER_SEEDS,
+    STREAM_SEEDS,
+    TURN_SEEDS,
+    WORKER_SEEDS,
+    Key,
+    Scenarios,
+    Share,
+)
+from slipstream.evaluation.protocol.staging import Staging
+from slipstream.evaluation.stage import Stage
+from slipstream.processes.simulator_pool import find_open_pool
 from slipstream.rollout import Environment
 
-DEFAULT_STREAMS = 16
-STREAM_SEEDS, PLAYER_SEEDS, TEST_SEEDS, VALIDATION_SEEDS = 1, 2, 8, 9  # spawn keys under `Role.EVALUATION`
-WORKER_SEEDS = 2**20  # below the last two, beyond the index of any worker: global generators and sampled actions
+Item = TypeVar("Item")
 MAX_START_DELAY_SECONDS = 5.0  # by which workers that start late may postpone the deadline
+REPORTING_SECONDS = 0.2  # after the deadline, in which a worker tells of its unfinished episode
+MAX_SKIPPED_EPISODES = 100  # of a new environment for one episode; later scenarios begin again with the first
 
 
 @dataclass(frozen=True)
 class Quota:
-    """A player, and the episodes that are wanted of it."""
+    """A player, and the scenarios that are wanted of it.
+
+    Attributes:
+        max_steps: cuts its episodes before the scheduler's limit; 0: no.
+        known: the scenarios that it has played already.
+    """
 
     make: MakePlayer
     episodes: int
     details: Details = field(default_factory=Details)
+    max_steps: int = 0
+    known: frozenset[Key] = frozenset()
 
 
 @dataclass
 class PlayedEpisodes:
-    """The episodes of each player that has finished a round.
+    """The episodes of each player that has finished a round, in the order of their scenarios.
 
     Attributes:
         errors: why a player could not play, as a controller that raises.
-        order: what decides an episode: its seed, the episodes before it, or neither.
+        unfinished: the most steps that a player had made in an episode when the time ended.
     """
 
     episodes: dict[str, list[PlayedEpisode]] = field(default_factory=dict)
     errors: dict[str, str] = field(default_factory=dict)
-    order: Order = "seeded"
-
-
-class Share(NamedTuple):
-    """Successive episodes of one stream, from its episode `first` on."""
-
-    first: int
-    stream: int
-    episodes: int = 1
+    unfinished: dict[str, int] = field(default_factory=dict)
 
 
 class Round(NamedTuple):
     """One worker's part of a round. Without a deadline each episode is reported alone, as it ends."""
 
     player: str
-    number: int
     episodes: list[PlayedEpisode]
+
+
+class Unfinished(NamedTuple):
+    """The deadline has come after so many steps of a player's round."""
+
+    player: str
+    steps: int
 
 
 class PlayerError(NamedTuple):
@@ -98,7 +113,8 @@ class WorkerStarted(NamedTuple):
     deadline: float
 
 
-Reports = Generator[Round | PlayerError | SeedTest | WorkerStarted, None, None]
+Report = Round | Unfinished | PlayerError | WorkerStarted
+Reports = Generator[Report, None, None]
 
 
 @dataclass(frozen=True)
@@ -108,215 +124,341 @@ class Scheduler:
     Attributes:
         max_steps: truncates an episode.
         deadline: a time of `time.monotonic`.
-        tested_steps: the steps with which the first player tests whether a seed determines an episode; 0: no test.
-        is_validation: the episodes are others than those of `evaluate`, and depend on the layout of the workers.
+        reference: what a lent copy must repeat before it is used.
         least_seconds: that a worker plays in turns, even if a busy machine has started it just before the deadline.
         paired: a vectorized environment is reset for each round of episodes, as only then does it repeat their seeds.
+        is_here: the calling thread is the only worker.
+        outputs: the folder of the files that a simulator writes.
     """
 
     run: Run
     objects: UserObjects
+    scenarios: Scenarios
     processes: int
     copies: int
     max_steps: int
     deadline: float = math.inf
     should_stop: Callable[[], bool] = bool
-    streams: int = DEFAULT_STREAMS
-    tested_steps: int = 0
-    is_validation: bool = False
+    staging: Staging = field(default_factory=Staging)
+    reference: Reference | None = None
     least_seconds: float = 0.0
     paired: bool = False
+    is_here: bool = False
+    outputs: Path | None = None
 
     @property
     def has_deadline(self) -> bool:
         """Whether the time is limited."""
         return self.deadline < math.inf
 
-    def open_environment(self, index: int = 0, first_round: int = 0, outputs: Path | None = None) -> Environment:
-        """Open the batch of a worker; `outputs` is the folder of the files that a simulator writes."""
-        seeds = self._derive_worker_seeds(index, first_round) if self.has_deadline else self._derive_batch_seeds(index)
-        return make_environment(self.run, self.objects, self.copies, seeds, first=index * self.copies, outputs=outputs)
+    @property
+    def has_indexed_copies(self) -> bool:
+        """Whether the environments take an `env_index`, by which they may differ on purpose."""
+        return registry.takes_index(self.objects.env or self.run.env)
 
-    def play_here(self, env: Environment, quota: Quota) -> Iterator[PlayedEpisode]:
-        """Yield one player's episodes as they end, from an open batch of the calling thread."""
-        return _extract_episodes(self._play_turns(env, {"": quota}, 0, 0))
+    def follow(self, staging: Staging) -> Scheduler:
+        """Return the scheduler of a staging."""
+        return replace(
+            self,
+            staging=staging,
+            processes=1 if staging.is_serial else self.processes,
+            copies=1 if staging.is_alone or not staging.is_plain else self.copies,
+            is_here=self.is_here and not staging.has_new_processes,
+        )
 
-    def play_in_workers(self, quota: Quota, threads: bool) -> Iterator[PlayedEpisode]:
-        """Yield one player's episodes as they end in the workers, which are processes or else `threads`."""
-        jobs = [partial(self._work, {"": quota}, 0, index, not threads) for index in range(self.processes)]
-        return _extract_episodes(run_jobs(jobs, threads))
+    def detach(self) -> Scheduler:
+        """Leave out what cannot be sent to a worker."""
+        return replace(self, should_stop=bool)
 
-    def play(self, quotas: dict[str, Quota], first: int = 0) -> PlayedEpisodes:
-        """Play in turns from episode `first` on, until the deadline; the first player has priority.
+    def open_environment(self, index: int, seeds: np.random.SeedSequence) -> Environment:
+        """Seed the global generators of a worker's process, and open its batch."""
+        if not self.is_here:
+            seed_worker(self.run, self.objects, _copy_seeds(seeds))
+        first = index * self.copies
+        env = make_environment(self.run, self.objects, self.copies, _copy_seeds(seeds), False, first, self.outputs)
+        if self.staging.seeds_globals and not self.run.seed_globals and isinstance(env, Copies):
+            build = env.build
+            env.envs = [GlobalSeeds(each) for each in env.envs]
+            env.build = lambda: GlobalSeeds(build())
+        return env
 
-        An environment that is found to be in order ends the call at once.
+    def run_jobs(
+        self,
+        jobs: Sequence[Callable[[], Generator[Item, None, None]]],
+        should_stop: Callable[[], bool],
+        first_index: int = 0,
+    ) -> Generator[Item, None, None]:
+        """Yield the items of jobs that run where the workers do; raises SlipstreamError if one fails."""
+        if self.is_here:
+            return (item for job in jobs for item in job())
+        make_pool = borrow_simulators(self.run, self.objects, first_index + len(jobs), self.copies)
+        return run_jobs(jobs, self.run.backend == "thread", should_stop, make_pool, first_index)
+
+    def play(
+        self, quotas: Mapping[str, Quota], known: Mapping[str, Sequence[PlayedEpisode]] | None = None
+    ) -> PlayedEpisodes:
+        """Play in turns until the deadline. The `known` episodes are not played again, where the staging allows that.
 
         Raises:
             SlipstreamError: the environment or the first player has failed.
         """
-        jobs = [partial(self._detach()._work, quotas, first, index) for index in range(self.processes)]
-        return self._collect(jobs, self.processes)
-
-    def play_apart(self, quotas: dict[str, Quota]) -> PlayedEpisodes:
-        """Give each player one new environment, and its share of the time; raises as `play`."""
-        names = list(quotas)
-        groups = [names[index :: self.processes] for index in range(min(self.processes, len(names)))]
-        alone = replace(self._detach(), processes=1, copies=1, tested_steps=0)
-        jobs = [
-            partial(alone._work_one_by_one, {name: quotas[name] for name in group}, index)
-            for index, group in enumerate(groups)
-        ]
-        return replace(replace(self, least_seconds=0.0)._collect(jobs, 1), order="in order")
-
-    def _detach(self) -> Scheduler:
-        """Leave out what cannot be sent to a worker."""
-        return replace(self, should_stop=bool)
-
-    def _collect(self, jobs: list[partial[Reports]], parts_of_round: int) -> PlayedEpisodes:
         played = PlayedEpisodes()
-        tests: list[SeedTest] = []
-        parts: dict[tuple[int, str], list[list[PlayedEpisode]]] = {}
+        episodes = {name: list((known or {}).get(name, ())) for name in quotas}
+        quotas = {name: replace(quota, known=_list_keys(episodes[name])) for name, quota in quotas.items()}
+        for report in self.stream(quotas):
+            if isinstance(report, Round):
+                episodes[report.player] += report.episodes
+            elif isinstance(report, PlayerError):
+                played.errors.setdefault(report.player, report.text)
+            elif isinstance(report, Unfinished):
+                played.unfinished[report.player] = max(report.steps, played.unfinished.get(report.player, 0))
+        for name, own in episodes.items():
+            if name not in played.errors and (unbroken := self.scenarios.keep_unbroken(own)):
+                played.episodes[name] = unbroken[: quotas[name].episodes]
+        return played
+
+    def stream(self, quotas: Mapping[str, Quota]) -> Reports:
+        """Yield the workers' reports as they come; raises as `play`."""
+        if self.staging.has_new_processes:
+            yield from self._stream_from_new_processes(quotas)
+            return
+        detached = self.detach()
+        jobs = [partial(detached._work, quotas, index) for index in range(self.processes)]
+        if self.staging.renewal == "player":
+            names = list(quotas)
+            groups = [names[index :: self.processes] for index in range(min(self.processes, len(names)))]
+            jobs = [
+                partial(detached._work_one_by_one, {name: quotas[name] for name in group}, index, names[0])
+                for index, group in enumerate(groups)
+            ]
         deadlines: list[float] = []
 
         def should_stop() -> bool:
-            deadline = max(deadlines) if len(deadlines) == len(jobs) else self._get_latest_deadline()
-            return self.should_stop() or time.monotonic() > deadline or played.order == "in order"
+            deadline = max(deadlines) if len(deadlines) == len(jobs) else self.get_latest_deadline()
+            return self.should_stop() or time.monotonic() > deadline + REPORTING_SECONDS
 
-        make_pool = borrow_simulators(self.run, self.objects, len(jobs), self.copies)
-        for report in run_jobs(jobs, self.run.backend == "thread", should_stop, make_pool):
-            if isinstance(report, Round):
-                parts.setdefault((report.number, report.player), []).append(report.episodes)
-            elif isinstance(report, PlayerError):
-                played.errors.setdefault(report.player, report.text)
-            elif isinstance(report, WorkerStarted):
-                deadlines.append(report.deadline)
-            else:
-                tests.append(report)
-                if len(tests) == len(jobs):
-                    played.order = classify_order(tests)
-        for (_, name), of_round in sorted(parts.items()):
-            if len(of_round) == parts_of_round and name not in played.errors:
-                episodes = [episode for part in of_round for episode in part]
-                played.episodes.setdefault(name, []).extend(sorted(episodes, key=lambda episode: episode.key))
-        return played
+        with closing(self.run_jobs(jobs, should_stop)) as reports:
+            for report in reports:
+                if isinstance(report, WorkerStarted):
+                    deadlines.append(report.deadline)
+                yield report
 
-    def _get_latest_deadline(self) -> float:
-        return self.deadline + MAX_START_DELAY_SECONDS if self.least_seconds else self.deadline
-
-    def _derive_seeds(self, *key: int) -> np.random.SeedSequence:
-        return derive_seeds(self.run, Role.EVALUATION, *key)
-
-    def _derive_timed_seeds(self, *key: int) -> np.random.SeedSequence:
-        return self._derive_seeds(VALIDATION_SEEDS if self.is_validation else TEST_SEEDS, *key)
-
-    def _derive_worker_seeds(self, index: int, first_round: int, key: int = STREAM_SEEDS) -> np.random.SeedSequence:
-        if self.has_deadline:
-            return self._derive_timed_seeds(WORKER_SEEDS, index, first_round)
-        return self._derive_seeds(key, index)
-
-    def _derive_batch_seeds(self, number: int) -> np.random.SeedSequence:
-        """The children of the first batch's seeds are those of the streams."""
-        return self._derive_seeds(STREAM_SEEDS, number) if number else self._derive_seeds(STREAM_SEEDS)
-
-    def _find_first_round(self, first: int) -> int:
-        return math.ceil(first / (self.copies * self.processes))
-
-    def _work(self, quotas: dict[str, Quota], first: int, index: int, seeds_globals: bool = True) -> Reports:
-        deadline = min(self._get_latest_deadline(), max(self.deadline, time.monotonic() + self.least_seconds))
-        yield WorkerStarted(deadline)
-        first_round = self._find_first_round(first)
-        if seeds_globals:
-            seed_worker(self.run, self.objects, self._derive_worker_seeds(index, first_round))
-        with closing(self.open_environment(index, first_round)) as env:
-            yield from replace(self, deadline=deadline)._play_turns(env, quotas, first, index)
-
-    def _work_one_by_one(self, quotas: dict[str, Quota], index: int) -> Reports:
-        left = sum(quota.episodes for quota in quotas.values())
-        for name, quota in quotas.items():
-            now = time.monotonic()
-            deadline = now + (self.deadline - now) * quota.episodes / left
-            left -= quota.episodes
-            KEPT.close()
-            seeds = self._derive_worker_seeds(0, 0)  # the same for all players
-            seed_worker(self.run, self.objects, seeds)
-            try:
-                with closing(make_environment(self.run, self.objects, 1, seeds, first=index)) as env:
-                    yield from replace(self, deadline=deadline)._play_turns(env, {name: quota}, 0, 0)
-            except ConfigError as error:
-                yield PlayerError(name, str(error))
-
-    def _list_shares(self, episodes: int, is_by_episode: bool) -> list[Share]:
-        if is_by_episode:
-            return [Share(*divmod(index, self.streams)) for index in range(episodes)]
-        counts = divide_episodes(episodes, self.streams).tolist()
-        return [Share(0, stream, count) for stream, count in enumerate(counts)]
-
-    def _play_turns(self, env: Environment, quotas: dict[str, Quota], first: int, index: int) -> Reports:
-        """Play the shares of worker `index`. Only the first player's error is raised."""
-        first_round = self._find_first_round(first)
-        rng = np.random.default_rng(self._derive_worker_seeds(index, first_round, PLAYER_SEEDS))
-        leader = next(iter(quotas))
-        players = {leader: quotas[leader].make(env, rng)}
-        if self.tested_steps:
-            yield play_one_seed_twice(env, partial(record_checksums, players[leader], self.tested_steps))
-        is_by_episode = self.has_deadline or (self.paired and isinstance(env, Native))
-        shares = {name: self._list_shares(quota.episodes, is_by_episode) for name, quota in quotas.items()}
-        counters: dict[tuple[str, int], Iterator[int]] = defaultdict(partial(itertools.count, first_round))
-        starts = range(first, max(map(len, shares.values())), env.copies * self.processes)
-        for (number, start), (name, quota) in itertools.product(enumerate(starts, first_round), quotas.items()):
-            if start >= len(shares[name]):
-                continue
-            own = shares[name][start + index * env.copies :][: env.copies]
-            details = replace(quota.details, trace_first=0) if number or index else quota.details
-            self._seed_round(env, own, index, number, is_by_episode)
-            episodes = []
-            try:
-                if name not in players:
-                    players[name] = quota.make(env, rng)
-                for copy, episode in self._play_shares(players[name], env, own, details):
-                    episode.origin = (next(counters[name, copy]), index * env.copies + copy)
-                    if self.has_deadline:
-                        episodes.append(replace(episode, last_info={}))
-                    else:
-                        yield Round(name, number, [episode])
-            except ConfigError as error:
-                if name == leader:
-                    raise
-                shares[name] = []
-                yield PlayerError(name, str(error))
-                continue
-            if self.has_deadline:
-                if len(episodes) < len(own):
-                    return
-                yield Round(name, number, episodes)
-
-    def _seed_round(self, env: Environment, own: list[Share], index: int, number: int, is_by_episode: bool) -> None:
-        if self.has_deadline:
-            set_episode_seeds(env, self._derive_timed_seeds(index, number))
-        elif is_by_episode:
-            set_episode_seeds(env, self._derive_batch_seeds(number * self.processes + index))
-        if has_own_generators(env) and not self.is_validation:
-            for copy, share in enumerate(own):
-                generator = np.random.default_rng(self._derive_seeds(STREAM_SEEDS, share.stream))
-                generator.integers(2**31, size=share.first)  # the seeds of the stream's earlier episodes
-                vars(env)["rngs"][copy] = generator
-
-    def _play_shares(
-        self, player: Player, env: Environment, own: list[Share], details: Details
-    ) -> Iterator[tuple[int, PlayedEpisode]]:
-        """Play one share in each copy, and yield the episodes with their copies, until the deadline."""
-        if not own:
-            return
-        quota = np.zeros(env.copies, int)
-        quota[: len(own)] = [share.episodes for share in own]
-        observers = details.make_observers(env)
-        for episode in play_episodes(player, env, quota, self.max_steps, observers, stop_at(self.deadline)):
-            number, copy = episode.key
-            yield copy, replace(episode, key=(own[copy].first + number, own[copy].stream))
-
-
-def _extract_episodes(reports: Reports) -> Iterator[PlayedEpisode]:
-    with closing(reports):
-        for report in reports:
+    def play_here(self, env: Environment, quota: Quota) -> Iterator[PlayedEpisode]:
+        """Yield one player's episodes as they end, from an open batch of the calling thread."""
+        stage = Stage(self._make_player_rng(0, 0), env)
+        for report in self._play_turns(stage, {"": quota}, 0, ""):
             if isinstance(report, Round):
                 yield from report.episodes
+
+    def derive_batch_seeds(self, index: int, first_round: int = 0) -> np.random.SeedSequence:
+        """Derive the seeds of a worker's batch. The children of the first batch's are those of the streams."""
+        if self.has_deadline:
+            return self.scenarios.derive_own_seeds(WORKER_SEEDS, index, first_round)
+        return self.scenarios.derive_seeds(STREAM_SEEDS, *([index] if index else []))
+
+    def _make_player_rng(self, index: int, first_round: int) -> np.random.Generator:
+        if self.has_deadline:
+            return np.random.default_rng(self.derive_batch_seeds(index, first_round))
+        return np.random.default_rng(self.scenarios.derive_seeds(PLAYER_SEEDS, index))
+
+    def get_latest_deadline(self) -> float:
+        """Return the deadline of a worker that starts as late as it may."""
+        return self.deadline + MAX_START_DELAY_SECONDS if self.least_seconds else self.deadline
+
+    def _start_worker(self) -> Scheduler:
+        """Return the scheduler with the deadline of a worker that starts now."""
+        deadline = min(self.get_latest_deadline(), max(self.deadline, time.monotonic() + self.least_seconds))
+        return replace(self, deadline=deadline)
+
+    def _work(self, quotas: Mapping[str, Quota], index: int) -> Reports:
+        started = self._start_worker()
+        yield WorkerStarted(started.deadline)
+        first_round = min(len(quota.known) for quota in quotas.values()) // (self.copies * self.processes)
+        with closing(Stage(self._make_player_rng(index, first_round))) as stage:
+            if self.staging.is_plain:
+                self._open_checked_batch(stage, index, self.derive_batch_seeds(index, first_round))
+            yield from started._play_turns(stage, quotas, index, next(iter(quotas)))
+
+    def _open_checked_batch(self, stage: Stage, index: int, seeds: np.random.SeedSequence) -> None:
+        """Borrow the open copies, unless their use since the control experiment has changed them."""
+        open_batch = partial(self.open_environment, index, seeds)
+        if not self.staging.may_borrow:
+            stage.renew(open_batch)
+            return
+        is_lent = KEPT.enabled and KEPT.count_idle() > 0
+        stage.env = open_batch()
+        if not is_lent or self.reference is None or (self.has_indexed_copies and index + self.copies > 1):
+            return
+        with suppress(RunFailed):
+            if replay_in_all_copies(stage.env, self.reference) is None:
+                return
+        stage.renew(open_batch)
+
+    def _work_one_by_one(self, quotas: Mapping[str, Quota], index: int, leader: str) -> Reports:
+        """Give each player a new environment, which it walks through alone, and its share of the time."""
+        started = self._start_worker()
+        yield WorkerStarted(started.deadline)
+        left = sum(quota.episodes for quota in quotas.values())
+        open_batch = partial(self.open_environment, index, self.derive_batch_seeds(0))
+        with closing(Stage(self._make_player_rng(index, 0))) as stage:
+            for name, quota in quotas.items():
+                now = time.monotonic()
+                alone = replace(self, processes=1, deadline=now + (started.deadline - now) * quota.episodes / left)
+                left -= quota.episodes
+                stage.renew(open_batch, self.scenarios.first_position)
+                yield from alone._play_turns(stage, {name: replace(quota, known=frozenset())}, 0, leader)
+
+    def _stream_from_new_processes(self, quotas: Mapping[str, Quota]) -> Reports:
+        if self.run.max_envs and (pool := find_open_pool(self.run, self.objects)) is not None:
+            pool.close_idle_hosts()
+        started = self._start_worker()
+        leader = next(iter(quotas))
+        failed: set[str] = set()
+
+        def should_stop() -> bool:
+            return self.should_stop() or time.monotonic() > started.deadline + REPORTING_SECONDS
+
+        for start in range(0, max(quota.episodes for quota in quotas.values()), self.processes):
+            for name, quota in quotas.items():
+                shares = map(self.scenarios.get_share, range(start, min(start + self.processes, quota.episodes)))
+                shares_left = [share for share in shares if share.key not in quota.known and name not in failed]
+                if should_stop():
+                    return
+                work = partial(started.detach()._work_once, name, quota, leader)
+                jobs = [partial(work, share, index) for index, share in enumerate(shares_left)]
+                for report in run_jobs(jobs, should_stop=should_stop) if jobs else ():
+                    if isinstance(report, PlayerError):
+                        failed.add(name)
+                    yield report
+
+    def _work_once(self, name: str, quota: Quota, leader: str, share: Share, index: int) -> Reports:
+        with closing(Stage(self._make_player_rng(index, self.scenarios.get_index(share.key)))) as stage:
+            self._renew_for(stage, share, index)
+            yield from self._play_turn(stage, name, quota, [share], (0, index), leader)
+
+    def _renew_for(self, stage: Stage, share: Share, index: int) -> None:
+        """Open the new environment of one scenario, whose constructor gets the same seeds for all players."""
+        position = self.scenarios.get_index(share.key)
+        seeds = self.scenarios.derive_own_seeds(CONSTRUCTOR_SEEDS, position)
+        resets = self.scenarios.first_position + position % MAX_SKIPPED_EPISODES if self.staging.can_skip else 0
+        stage.renew(partial(self.open_environment, index, seeds), resets)
+
+    def _play_turns(self, stage: Stage, quotas: Mapping[str, Quota], index: int, leader: str) -> Reports:
+        """Play the shares of worker `index`. Only the leader's error is raised."""
+        copies = self.copies if stage.env is None else stage.env.copies
+        if copies != self.copies and not self.has_deadline and self.processes == 1:
+            # A function that makes a vectorized environment decides its size itself.
+            resized = replace(self, copies=copies, scenarios=replace(self.scenarios, streams=copies))
+            yield from resized._play_turns(stage, quotas, index, leader)
+            return
+        shares = {name: self._list_shares(stage, quota, len(quotas)) for name, quota in quotas.items()}
+        coin = np.random.default_rng(self.scenarios.derive_own_seeds(TURN_SEEDS, index))
+        starts = range(index * copies, max(map(len, shares.values())), copies * self.processes)
+        for number, start in enumerate(starts):
+            names = coin.permutation(list(quotas)).tolist() if self.staging.takes_turns else quotas
+            is_new = False
+            for name in names:
+                own = self._drop_known(stage, shares[name][start : start + copies], quotas[name])
+                if not own:
+                    continue
+                if self.staging.renewal == "episode" or (self.staging.renewal == "scenario" and not is_new):
+                    self._renew_for(stage, own[0], index)
+                    is_new = True
+                for report in self._play_turn(stage, name, quotas[name], own, (number, index), leader):
+                    yield report
+                    if isinstance(report, PlayerError):
+                        shares[name] = []
+                    elif isinstance(report, Unfinished):
+                        return
+
+    def _is_by_episode(self, stage: Stage, players: int) -> bool:
+        if self.has_deadline or not self.staging.is_plain:
+            return True
+        return (self.paired and isinstance(stage.env, Native)) or (players > 1 and self.staging.takes_turns)
+
+    def _list_shares(self, stage: Stage, quota: Quota, players: int) -> list[Share]:
+        if self._is_by_episode(stage, players):
+            return [self.scenarios.get_share(index) for index in range(quota.episodes)]
+        return self.scenarios.list_streams(quota.episodes, quota.known)
+
+    def _drop_known(self, stage: Stage, own: list[Share], quota: Quota) -> list[Share]:
+        """A vectorized environment has one seed for all of its copies, so it plays a round whole or not at all."""
+        left = [share for share in own if share.episodes and share.key not in quota.known]
+        is_vectorized = stage.env is not None and not has_own_generators(stage.env)
+        return own if left and is_vectorized else left
+
+    def _play_turn(
+        self, stage: Stage, name: str, quota: Quota, own: list[Share], place: tuple[int, int], leader: str
+    ) -> Reports:
+        """Play one share in each copy. `place` is the number of the round, and the index of the worker."""
+        env = stage.env
+        assert env is not None
+        number, index = place
+        begun = time.monotonic()
+        if self.has_deadline:
+            set_episode_seeds(env, self.scenarios.derive_own_seeds(index, number))
+        elif self.paired and isinstance(env, Native):
+            set_episode_seeds(env, self.derive_batch_seeds(number * self.processes + index))
+        steps = itertools.count()
+
+        def should_stop() -> bool:
+            next(steps)
+            return time.monotonic() > self.deadline
+
+        episodes = []
+        try:
+            player = stage.get_player(name, quota.make)
+            for copy, episode in self.play_shares(player, env, own, quota, should_stop):
+                episode.origin = self._locate(episode, own[copy], index * env.copies + copy, number)
+                if self.has_deadline:
+                    episodes.append(replace(episode, last_info={}))
+                else:
+                    yield Round(name, [episode])
+        except ConfigError as error:
+            if name == leader:
+                raise
+            yield PlayerError(name, str(error))
+            return
+        if self.has_deadline and len(episodes) < len(own):
+            yield Unfinished(name, next(steps))
+        elif self.has_deadline:
+            seconds = (time.monotonic() - begun) / len(episodes)
+            yield Round(name, [replace(episode, seconds=seconds) for episode in episodes])
+
+    def _locate(self, episode: PlayedEpisode, share: Share, copy: int, number: int) -> tuple[int, int]:
+        """Return `PlayedEpisode.origin`. Where the control experiment holds, the scenario takes its place."""
+        if self.staging.order == "in order":
+            return self.scenarios.get_index(episode.key), 0
+        if self.staging.takes_turns:
+            return number + episode.key[0] - share.first, copy
+        return episode.key
+
+    def play_shares(
+        self,
+        player: Player,
+        env: Environment,
+        own: Sequence[Share],
+        quota: Quota,
+        should_stop: Callable[[], bool],
+        observers: Sequence[Observer] = (),
+    ) -> Iterator[tuple[int, PlayedEpisode]]:
+        """Play one share in each copy, and yield the episodes with their copies."""
+        self.scenarios.seed_copies(env, own)
+        counts = np.zeros(env.copies, int)
+        counts[: len(own)] = [share.episodes for share in own]
+        details = quota.details if own[0].key == (0, 0) else replace(quota.details, trace_first=0)
+        max_steps = min(self.max_steps, quota.max_steps or self.max_steps)
+        observers = [*details.make_observers(env), *observers]
+        for episode in play_episodes(player, env, counts, max_steps, observers, should_stop):
+            number, copy = episode.key
+            key = own[copy].first + number, own[copy].stream
+            yield copy, replace(episode, key=key, origin=key)
+
+
+def _list_keys(episodes: Sequence[PlayedEpisode]) -> frozenset[Key]:
+    return frozenset(episode.key for episode in episodes)
+
+
+def _copy_seeds(seeds: np.random.SeedSequence) -> np.random.SeedSequence:
+    """A batch spawns from its seeds, which changes the next spawn."""
+    return np.random.SeedSequence(seeds.entropy, spawn_key=seeds.spawn_key)

@@ -30,8 +30,10 @@ def play_with_baselines(side: PlayerSetup, schedule: Schedule) -> tuple[list[Pla
     """Play a policy's episodes, and return them with the figures of every controller on the same traffic."""
     assert isinstance(side.player, PolicyPlayer)
     played, simulated = [], []
-    with closing(side.open_environment(1, outputs=schedule.outputs)) as env:
-        for episode in side.play_here(env, replace(schedule, streams=1)):
+    schedule = replace(schedule, scenarios=replace(schedule.scenarios, streams=1), simulators=1)
+    scheduler = side.make_scheduler(schedule)
+    with closing(scheduler.open_environment(0, scheduler.derive_batch_seeds(0))) as env:
+        for episode in scheduler.play_here(env, side.make_quota(schedule, scheduler)):
             played.append(episode)
             if not (episode.cut or episode.error):
                 simulated.append((vars(env)["seeds"][0], vars(env)["figures"]))

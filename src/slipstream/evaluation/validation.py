@@ -1,6 +1,6 @@
-"""Plays the policies of several runs on the same whole episodes, so that their returns can be compared in pairs.
+"""Plays the policies of several runs on the same scenarios, so that their returns can be compared in pairs.
 
-The episodes are of the training environment, on other seeds than those of a verdict.
+The scenarios are of the training environment, and have other seeds than those of a verdict.
 """
 
 from __future__ import annotations
@@ -12,12 +12,16 @@ from dataclasses import dataclass, replace
 
 from slipstream.assembly.user_objects import find_unsendable
 from slipstream.config.run import Run, UserObjects
-from slipstream.evaluation import judge
+from slipstream.evaluation import choice, judge
 from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import DETERMINISTIC, SAMPLED, list_own_players
 from slipstream.evaluation.players import MakePlayer
-from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
+from slipstream.evaluation.protocol.control import Control, run_control
+from slipstream.evaluation.protocol.scenarios import Scenarios
+from slipstream.evaluation.protocol.staging import Staging
+from slipstream.evaluation.scheduler import Quota, Scheduler
+from slipstream.evaluation.verdict_file import write_verdict
 
 CHOICE_FRACTION = 0.25  # of the episodes, which decide among a run's own players
 MIN_CHOICE_EPISODES = 5
@@ -42,59 +46,75 @@ class ValidationSet:
 
 
 class Validation:
-    """One validation in a run's environment."""
+    """One validation in a run's environment, in the staging of a control experiment."""
 
     def __init__(
-        self, run: Run, objects: UserObjects, episodes: ValidationSet, should_stop: Callable[[], bool]
+        self,
+        run: Run,
+        objects: UserObjects,
+        episodes: ValidationSet,
+        should_stop: Callable[[], bool],
+        staging: Staging | None = None,
     ) -> None:
         self.episodes = episodes
+        self.staging = staging or Staging()
         self.scheduler = Scheduler(
-            replace(run, seed=episodes.seed),
+            run,
             objects,
+            Scenarios(episodes.seed, episodes.processes * episodes.copies, validation_width=episodes.copies),
             episodes.processes,
             episodes.copies,
             episodes.max_steps,
             deadline=time.monotonic() + episodes.seconds,
             should_stop=should_stop,
-            streams=episodes.processes * episodes.copies,
-            is_validation=True,
+            least_seconds=LEAST_FRACTION * episodes.seconds,
         )
 
-    def play(self, make: MakePlayer) -> list[PlayedEpisode]:
-        """Play as many of the episodes as the time allows, in new environments.
+    def run_control(self, finished: FinishedRun) -> Control:
+        """Let a run's policy play the control experiment; raises as `play`."""
+        make = list_own_players(finished)[DETERMINISTIC]
+        scheduler = self._choose_backend(make)
+        quota = Quota(make, self.episodes.episodes)
+        return run_control(scheduler, DETERMINISTIC, quota, {}, LEAST_FRACTION * self.episodes.seconds)
+
+    def _choose_backend(self, make: MakePlayer) -> Scheduler:
+        if find_unsendable(self.scheduler.objects, player=make):
+            return replace(self.scheduler, run=replace(self.scheduler.run, backend="thread"))
+        return self.scheduler
+
+    def play(self, make: MakePlayer, known: list[PlayedEpisode] | None = None) -> list[PlayedEpisode]:
+        """Play as many of the episodes as the time allows, except for those that are `known`.
 
         Raises:
             SlipstreamError: the environment or the player has failed.
         """
-        scheduler = replace(self.scheduler, least_seconds=LEAST_FRACTION * self.episodes.seconds)
-        if find_unsendable(scheduler.objects, player=make):
-            scheduler = replace(scheduler, run=replace(scheduler.run, backend="thread"))
-        played = scheduler.play({"": Quota(make, self.episodes.episodes)})
-        return played.episodes.get("", [])[: self.episodes.episodes]
+        scheduler = self._choose_backend(make).follow(self.staging)
+        played = scheduler.play({"": Quota(make, self.episodes.episodes)}, {"": known or []})
+        return played.episodes.get("", [])
 
-    def play_policy(self, finished: FinishedRun) -> list[PlayedEpisode]:
+    def play_policy(self, finished: FinishedRun, known: list[PlayedEpisode] | None = None) -> list[PlayedEpisode]:
         """Play the policy that a verdict would deliver, and note that choice in the run; raises as `play`."""
         players = list_own_players(finished)
         # A search has no noise, and a single episode would not show that noise helps.
         if finished.run.is_search or self.episodes.episodes < MIN_CHOICE_EPISODES:
             players.pop(SAMPLED, None)
-        episodes = self.play(players[DETERMINISTIC])
-        if not episodes:
+        played = {DETERMINISTIC: self.play(players[DETERMINISTIC], known)}
+        if not played[DETERMINISTIC]:
             return []
         few = math.ceil(CHOICE_FRACTION * self.episodes.episodes)
-        others = {name: Quota(make, few) for name, make in players.items() if name != DETERMINISTIC}
-        played = self.scheduler.play(others) if others else PlayedEpisodes()
-        played.episodes[DETERMINISTIC] = episodes
-        estimates = judge.estimate_players(finished, played)
+        if others := {name: Quota(make, few) for name, make in players.items() if name != DETERMINISTIC}:
+            played |= replace(self.scheduler.follow(self.staging), least_seconds=0.0).play(others).episodes
+        estimates = choice.estimate_players(finished, played, self.staging)
         if not estimates.keys() - {SAMPLED}:  # every episode has failed
-            return episodes
-        chosen = judge.choose_policy(finished, played, estimates)
+            return played[DETERMINISTIC]
+        chosen = choice.choose_policy(finished, estimates, self.staging)
         if chosen not in estimates:
-            return episodes
-        if len(played.episodes[chosen]) < len(episodes):
-            again = Validation(finished.run, self.scheduler.objects, self.episodes, self.scheduler.should_stop)
-            played.episodes[chosen] = max(played.episodes[chosen], again.play(players[chosen]), key=len)
-            estimates = judge.estimate_players(finished, played)
-        verdict = judge.summarize_fresh_episodes(finished, played, estimates, chosen)
-        judge.write_verdict(finished, replace(verdict, env_kwargs={}))
-        return played.episodes[chosen][: self.episodes.episodes]
+            return played[DETERMINISTIC]
+        if len(played[chosen]) < len(played[DETERMINISTIC]):
+            self.scheduler = replace(self.scheduler, deadline=time.monotonic() + self.episodes.seconds)
+            played[chosen] = max(played[chosen], self.play(players[chosen], played[chosen]), key=len)
+            estimates = choice.estimate_players(finished, played, self.staging)
+        verdict = judge.summarize_fresh_episodes(finished, estimates, chosen, self.staging)
+        verdict = replace(verdict, seed=self.episodes.seed, training_mean=None)
+        write_verdict(finished.directory, verdict, finished.state["version"])
+        return played[chosen]

@@ -57,7 +57,8 @@ class Verdict:
         successes: the episodes with `is_success` in `info`, if the environment has that key.
         worst_return, worst_seed: the worst episode, and the seed of its `reset` if that repeats it.
         catastrophe: the worst rare return of training or evaluation, for which the interval is widened.
-        training_mean: the mean of the last training episodes, if fresh ones with the same noise are far from it.
+        training_mean: the mean of the last training episodes, if the policy is far below it on the test data, or
+            without such data, if fresh episodes with the same noise are far from it.
         better_checkpoint: a policy of the run that is better than the delivered one.
         env_kwargs: the arguments, as text, in which the environment differed from that of training.
         lacks_rule: the user has given no rule to compare with.
@@ -67,6 +68,10 @@ class Verdict:
         beats_base: the learned policy has won its paired test. Otherwise that controller is the run's policy.
         base_mean, learned_mean: the returns of both, if the controller is delivered after such a test.
         corrections: the minimum, mean and maximum by which the learned policy has changed each number.
+        seed, first_position: decide the scenarios; the latter in an environment that walks through its data.
+        remedy: what the control experiment has found, and how the test has been made fair; empty if nothing.
+        is_incomplete: the test against the user's own players lacked time; `slipstream judge` completes it.
+        proven_steps: the steps of an earlier policy that stays delivered, and which the figures are of; else 0.
     """
 
     mean: float | None = None
@@ -110,11 +115,21 @@ class Verdict:
     base_mean: float | None = None
     learned_mean: float | None = None
     corrections: dict[str, tuple[float, float, float]] = field(default_factory=dict, hash=False)
+    seed: int | None = None
+    first_position: int = 0
+    remedy: str = ""
+    is_incomplete: bool = False
+    proven_steps: int = 0
 
     @property
     def delivers_base(self) -> bool:
         """Whether the run's policy is the unchanged controller of `base`."""
         return bool(self.base) and not self.beats_base
+
+    @property
+    def overfits(self) -> bool:
+        """Whether the learned policy does far worse on the test data than in training."""
+        return bool(self.env_kwargs) and self.training_mean is not None
 
     @property
     def is_one_episode(self) -> bool:
@@ -162,12 +177,16 @@ class Verdict:
 def summarize_verdict(verdict: Verdict, policy: str, columns: int) -> str:
     """Give the cautions, and then a few rows: the kind of policy, its return, the comparison and one next step."""
     mean = verdict.base_mean if verdict.delivers_base else verdict.mean
-    if mean is None or not verdict.fresh or verdict.delivers_clone or verdict.peak_steps:
+    if mean is None or not verdict.fresh or verdict.delivers_clone or verdict.peak_steps or verdict.proven_steps:
         return f"{verdict}\npolicy: {policy}"
     cautions = _describe_clipping(verdict)
     figure = _describe_mean(verdict, mean)
     if verdict.delivers_base:
+        cautions = _join_sentences(cautions, _describe_repeats(verdict), _describe_gap_to_training(verdict))
+        figure += f" in {_describe_fresh_episodes(verdict)}"
         comparison = f"the learned policy ({format_figure(verdict.learned_mean or 0.0)}) has not beaten it"
+        if withheld := _get_base_comparison(verdict).withheld:
+            comparison += f", as {withheld}"
     else:
         cautions = _join_sentences(cautions, _list_cautions(verdict))
         figure += f" in {_describe_fresh_episodes(verdict)}{', with sampled actions' * (not verdict.deterministic)}"
@@ -205,22 +224,28 @@ def _join_sentences(*sentences: str) -> str:
     return " ".join(filter(None, sentences))
 
 
+def _get_base_comparison(verdict: Verdict) -> Comparison:
+    return next(other for other in verdict.comparisons if other.name == verdict.base)
+
+
 def _describe_delivered_base(verdict: Verdict) -> str:
     first = f"{verdict.base.capitalize()[:1]}{verdict.base[1:]} is delivered unchanged, as no policy has beaten it."
     if verdict.base_mean is None:
         reason = verdict.reason or "; ".join(verdict.unmeasured)
         second = f"The learned policy was not compared with it{', as' if verdict.reason else ':'} {reason}."
     else:
-        other = next(other for other in verdict.comparisons if other.name == verdict.base)
-        difference = ", ".join(
-            filter(None, [format_figure(other.difference), describe_interval(other.low, other.high)])
-        )
+        other = _get_base_comparison(verdict)
+        interval = "" if verdict.is_one_episode else describe_interval(other.low, other.high)
+        difference = ", ".join(filter(None, [format_figure(other.difference), interval]))
         second = (
             f"It returns {_describe_mean(verdict, verdict.base_mean)}, and the learned policy "
-            f"{format_figure(verdict.learned_mean or 0.0)}. The difference in {_count_episodes(other.episodes)} is "
+            f"{format_figure(verdict.learned_mean or 0.0)}. The difference in {_describe_fresh_episodes(verdict)} is "
             f"{difference}."
         )
-    lines = [first, _join_sentences(second, _describe_clipping(verdict)), verdict.advice]
+        if other.withheld:
+            second += f" That decides nothing, as {other.withheld}."
+    third = _join_sentences(_describe_repeats(verdict), _describe_gap_to_training(verdict))
+    lines = [first, _join_sentences(second, _describe_clipping(verdict)), third, verdict.advice]
     return "\n".join(filter(None, lines))
 
 
@@ -281,6 +306,11 @@ def _describe_return(verdict: Verdict, mean: float) -> str:
             f"policy was not evaluated, as {verdict.reason}."
         )
     where = _describe_fresh_episodes(verdict)
+    if verdict.proven_steps:
+        newer = "The newer policy has not been tested."
+        if verdict.deterministic_mean is not None:
+            newer = f"The newer policy returns {format_figure(verdict.deterministic_mean)}, and has not beaten it."
+        return f"The policy of step {verdict.proven_steps:,} stays delivered: it returns {value} in {where}. {newer}"
     if verdict.delivers_clone and verdict.deterministic_mean is None:
         return f"The clone is delivered: it returns {value} in {where}, and after RL every episode fails."
     other_mean = format_figure(verdict.deterministic_mean or 0.0)
@@ -303,6 +333,8 @@ def _describe_fresh_episodes(verdict: Verdict) -> str:
     elif verdict.played > verdict.episodes:
         kind = "distinct"
     notes = [f"{name}={value}" for name, value in verdict.env_kwargs.items()]
+    if verdict.first_position:
+        notes.append(f"after the {verdict.first_position} of validation")
     if verdict.cut_at:
         notes.append(f"cut at {verdict.cut_at:,} steps")
     text = _count_episodes(verdict.episodes, kind)
@@ -367,17 +399,23 @@ def _describe_risks(verdict: Verdict) -> str:
 
 def _describe_repeats(verdict: Verdict) -> str:
     risk = "if they replay data, the policy may have learned it by heart"
+    remedy = verdict.remedy or ORDERS[verdict.order]  # an earlier version has stored only the order
     if verdict.is_one_episode:
-        return f"All {verdict.played} episodes were the same one; {risk}."
+        return _join_sentences(f"All {verdict.played} episodes were the same one; {risk}.", verdict.remedy)
     if _has_few_distinct(verdict):
-        return _join_sentences(f"The episodes repeat {verdict.distinct} distinct ones; {risk}.", ORDERS[verdict.order])
+        return _join_sentences(f"The episodes repeat {verdict.distinct} distinct ones; {risk}.", remedy)
     counted = verdict.episodes if verdict.failures is None else verdict.failures.total
     if verdict.played > counted:
-        return _join_sentences(f"{verdict.played - counted} further episodes repeated these.", ORDERS[verdict.order])
-    return ORDERS[verdict.order]
+        return _join_sentences(f"{verdict.played - counted} further episodes repeated these.", remedy)
+    return remedy
 
 
 def _describe_gap_to_training(verdict: Verdict) -> str:
+    if verdict.training_mean is not None and verdict.overfits:
+        return (
+            f"On the test data the learned policy is far below the {format_figure(verdict.training_mean)} of its last "
+            "training episodes: that is overfitting, unless the test data are harder."
+        )
     if verdict.training_mean is None or verdict.sampled_mean is None:
         return ""
     side = "above" if verdict.sampled_mean > verdict.training_mean else "below"
@@ -391,6 +429,8 @@ def _describe_gap_to_training(verdict: Verdict) -> str:
 def _describe_trend(verdict: Verdict) -> str:
     if verdict.is_unchanged:
         return UNCHANGED
+    if verdict.proven_steps:
+        return ""
     if not verdict.trend_returns:
         return f"{TRENDS[verdict.trend]}."
     before, after = map(format_figure, verdict.trend_returns)

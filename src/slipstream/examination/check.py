@@ -31,6 +31,7 @@ from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.errors import ConfigError, SlipstreamError, abbreviate_value
 from slipstream.examination import probe, random_play, shared_state
+from slipstream.examination.copy_comparison import UNOPENED
 from slipstream.examination.planning import make_plan, make_request
 from slipstream.examination.precision import decide_precision
 from slipstream.examination.random_play import RandomPlay
@@ -195,7 +196,10 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck, algorithm: str | N
         found.problems += _check_random_play(longer, examination.goals)
         if facts.conflict:
             remedy = "keep state in instance attributes, use env_index for ports and files, or give workers=1, copies=1"
-            found.problems.append(Problem("error", facts.conflict, remedy))
+            severity = "error"
+            if facts.conflict_is_local and facts.conflict.startswith(UNOPENED):
+                severity, remedy = "warning", "none is needed, as each process then has one environment"
+            found.problems.append(Problem(severity, facts.conflict, remedy))
         if not longer.failures:
             seeding = _test_seeding(run, objects, longer)
             found.problems += _check_seeding(seeding)

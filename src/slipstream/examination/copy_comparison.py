@@ -13,6 +13,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.time_limits import get_time_limit
 from slipstream.envs import registry
+from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.remote import Local, Remote
 from slipstream.errors import RunFailed, SlipstreamError, format_one_line
 from slipstream.examination.probe_actions import make_act
@@ -68,11 +69,31 @@ def compare_copies(
     """
     if not needs_comparison(run, objects, env, facts.waits):
         return facts
+    is_remote = has_process_for_each_copy(run, facts.waits) and run.backend == "process"
+    found = _compare(run, objects, env, played, facts, note, is_remote, opened)
+    if not found.conflict or is_remote or run.backend != "process":
+        return found
+    # Some simulators allow one simulation in a process, and any number of processes.
+    note(found)
+    KEPT.close()
+    apart = _compare(run, objects, env, played, facts, lambda _: None, is_remote=True)
+    return replace(found, conflict_is_local=not (apart.conflict or "conflict" in apart.unmeasured))
+
+
+def _compare(
+    run: Run,
+    objects: UserObjects,
+    env: Environment,
+    played: RandomPlay,
+    facts: Facts,
+    note: Callable[[Facts], None],
+    is_remote: bool,
+    opened: Remote[SeededCopy] | None = None,
+) -> Facts:
     untested = replace(facts, unmeasured=facts.unmeasured | {"conflict": "the environment could not be stepped"})
     if played.failures or not played.steps:
         return untested
     make = partial(open_second_player, run, objects)
-    is_remote = has_process_for_each_copy(run, facts.waits) and run.backend == "process"
     note(untested)
     with ExitStack() as cleanup, suppress(RunFailed):  # training reports an environment that keeps raising
         repetition = Repetition(env, played.first_steps, facts.step_seconds)

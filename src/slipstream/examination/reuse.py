@@ -24,8 +24,7 @@ CHEAP_COPY_SECONDS = 0.05
 def add_reuse(run: Run, objects: UserObjects, env: Environment, played: RandomPlay, facts: Facts) -> Facts:
     """Add `Facts.is_reusable`: a used copy repeats the steps that the first copy has made when it was new.
 
-    Only then does a replay, which opens new copies, meet the episodes of training. A simulator that waits is another
-    program, which a new client would not renew either.
+    Only then does a replay, which opens new copies, meet the episodes of training.
     """
     first_steps = played.first_steps
     is_single = isinstance(env, Copies) and not (run.exclusive or facts.conflict)
@@ -34,8 +33,6 @@ def add_reuse(run: Run, objects: UserObjects, env: Environment, played: RandomPl
     facts = replace(facts, is_slow_to_open=True)
     if _has_only_slow_imports(played, facts):
         return facts
-    if facts.waits:
-        return replace(facts, is_reusable=True)
     count = min(len(first_steps.steps), count_compared_steps(facts.step_seconds))
     with ExitStack() as cleanup, suppress(RunFailed):
         if KEPT.count_idle():  # the second copy also shows what a constructor has drawn at random

@@ -38,7 +38,7 @@ from slipstream.system.processes import call_after_fork, die_with_parent, hold_s
 from slipstream.system.resources import list_allowed_cores, list_limits
 
 NEEDS_TORCH = signals.INTERRUPT
-JOB_MODULES = ("slipstream.evaluation.scheduler",)  # of higher layers, whose jobs must start quickly
+JOB_MODULES = ("slipstream.evaluation.protocol.control",)  # of higher layers, whose jobs must start quickly
 IDLE_SECONDS = 300.0  # after which a launcher without a run ends
 
 

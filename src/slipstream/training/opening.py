@@ -31,6 +31,7 @@ from slipstream.envs import registry
 from slipstream.envs.controllers import name_controller
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, TooManyCopies, explain_read_errors, quote_shell_word
+from slipstream.evaluation.proof import secure_proof
 from slipstream.examination import probe
 from slipstream.examination.planning import (
     describe_machine,
@@ -51,6 +52,7 @@ from slipstream.training.race.budget import TimeBudget
 from slipstream.training.race.ledger import Ledger, read_ledger
 from slipstream.training.segments import Segments, apply_overrides, choose_fastest_workers, join_cluster
 from slipstream.training.session.conclusion import TIME_FRACTION
+from slipstream.training.session.first_control import control_before_training, describe_single_test, refuse_unfair_test
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory, store_inputs
 from slipstream.watch.reader import read_metrics
@@ -151,6 +153,9 @@ def open_plan(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | No
     """Give a final plan its run directory and its first segment."""
     options = plan.run
     is_new = not (run and Path(run).exists())
+    if not parse_duration(options.time_budget):  # a budget makes its own, whose time it counts
+        segments.control = control_before_training(plan, objects, None)
+        refuse_unfair_test(segments.control)
     directory = make_directory(options, run)
     store_inputs(directory, options, objects)
     if segments.show in ("auto", "plain"):
@@ -159,8 +164,13 @@ def open_plan(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | No
                 print(line, flush=True)
     if parse_duration(options.time_budget):
         return Pending(_open_budget(plan, objects, directory, segments), is_new)
+    if segments.show in ("auto", "plain") and segments.control is not None:
+        for line in describe_single_test(plan, objects, directory, segments.control):
+            print(line, flush=True)
     if options.population > 1:
-        return Pending(Population(options, objects, directory, segments.show, segments.callbacks))
+        population = Population(options, objects, directory, segments.show, segments.callbacks)
+        population.control = segments.control
+        return Pending(population)
     segments.launcher = None if find_open_pool(options, objects) else reclaim(segments.launcher)
     return Pending(segments.start(options, objects, directory, plan), is_new)
 
@@ -209,6 +219,7 @@ def reopen_run(
     """Set up the next segment of a stored run from the arguments of `resume`, without training yet."""
     directory = Path(run)
     _require_run_directory(directory)
+    secure_proof(directory)
     given = UserObjects()
     if "against" in settings:
         settings["against"] = name_opponent(settings["against"], given)

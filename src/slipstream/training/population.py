@@ -30,6 +30,7 @@ from slipstream.config.search_ranges import get_changeable_ranges
 from slipstream.config.values import flatten_options, nest_options
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.evaluation.fresh_episodes import VerdictLimits
+from slipstream.evaluation.protocol.control import Control
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.system.files import copy_tree, replace_path
@@ -68,6 +69,7 @@ class Population:
         self.ranges = get_changeable_ranges(run)
         self.jobs = min(run.population, count_usable_cores())
         self.show = show
+        self.control: Control | None = None  # of the verdict's test, before training
         self.runner = TrialRunner(self.jobs, lambda name, text: self.view.warn(f"{name}, {text}"), self._save_all)
         self.results: dict[int, Result] = {}
         self.solved = False  # a target reached in an earlier segment does not stop this one
@@ -154,7 +156,8 @@ class Population:
                 self._write()
         self._write()
         result = dataclasses.replace(self._build_result(ranked[0]), given=self.objects)
-        return add_verdict(result, VerdictLimits(allot_seconds(result)), self.show)
+        limits = VerdictLimits(allot_seconds(result, self.control), control=self.control, seed=self.base.seed)
+        return add_verdict(result, limits, self.show)
 
     def _save_all(self) -> None:
         for config in self.directory.glob("*/**/config.yaml"):

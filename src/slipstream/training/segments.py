@@ -25,6 +25,7 @@ from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.evaluation.fresh_episodes import VerdictLimits
+from slipstream.evaluation.protocol.control import Control
 from slipstream.processes.launcher import Launcher
 from slipstream.processes.simulator_pool import SimulatorPool, find_open_pool
 from slipstream.store import checkpoint
@@ -55,6 +56,7 @@ class Segments:
     ) -> None:
         self.local_actor, self.deadline, self.begun = local_actor, deadline, time.monotonic()
         self.show, self.launcher, self.callbacks = show, launcher, callbacks
+        self.control: Control | None = None  # of the verdict's test, before training
 
     @property
     def directory(self) -> Path:
@@ -119,8 +121,9 @@ class Segments:
         facts = self.session.context.facts
         result, limit = self.run(), self.session.context.run.limits.max_seconds or math.inf
         end = self.begun + limit + max(MIN_TOLERANCE_SECONDS, TIME_TOLERANCE * limit) - START_SECONDS
-        seconds = min(allot_seconds(result), end - time.monotonic())
-        limits = VerdictLimits(seconds, "the run was asked to stop" if self.callbacks.progress.ending else "")
+        seconds = min(allot_seconds(result, self.control), end - time.monotonic())
+        refusal = "the run was asked to stop" if self.callbacks.progress.ending else ""
+        limits = VerdictLimits(seconds, refusal, control=self.control)
         return add_verdict(result, limits, self.show, facts.returns if facts else ())
 
 

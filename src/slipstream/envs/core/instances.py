@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import io
 import pickle
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -18,6 +19,7 @@ from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 
 BORROWED = "_slipstream_borrowed"  # attribute of an environment that its owner closes
+MAX_PYBULLET_CLIENTS = 1_024
 
 
 def is_instance(thing: object) -> bool:
@@ -41,6 +43,8 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         self.hollow, self.states = hollow, states
 
     def reducer_override(self, obj: object) -> Any:
+        if not self.hollow and _holds_pybullet_client(obj):
+            raise pickle.PicklingError("its world is in PyBullet, which a copy would share")
         if not (isinstance(obj, EzPickle) or (self.hollow and isinstance(obj, gym.Env))):
             return super().reducer_override(obj)
         if id(obj) not in self.states:
@@ -57,6 +61,18 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             _Pickler(io.BytesIO(), self.hollow, self.states).dump(value)
             return True
         return False
+
+
+def _holds_pybullet_client(obj: object) -> bool:
+    """Its handle is an integer, which pickles. So tell by the code of the object's class, which calls the library."""
+    pybullet = sys.modules.get("pybullet")
+    if pybullet is None or inspect.isclass(obj) or inspect.isfunction(obj) or inspect.ismodule(obj):
+        return False
+    methods = [member for kind in type(obj).__mro__ for member in vars(kind).values() if inspect.isfunction(member)]
+    used = (method.__globals__.get(name) for method in methods for name in method.__code__.co_names)
+    if not any(value is pybullet for value in used):
+        return False
+    return any(pybullet.isConnected(physicsClientId=client) for client in range(MAX_PYBULLET_CLIENTS))
 
 
 def _set_attributes(obj: Any, state: Json) -> None:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
@@ -36,6 +37,7 @@ class KeptEnvironments:
         self.enabled = False
         self.each: list[KeptEnvironment] = []
         self.is_constructing = False
+        self.lends = True
 
     def acquire(self, factory: object, arguments: Mapping[str, object], construct: Callable[[], Made]) -> Made:
         """Return an idle environment of this kind. A new one takes the place of an idle one of another kind."""
@@ -43,7 +45,7 @@ class KeptEnvironments:
             return construct()
         idle = [kept for kept in self.each if kept.is_idle]
         for kept in idle:
-            if kept.matches(factory, arguments):
+            if self.lends and kept.matches(factory, arguments):
                 kept.is_idle = False
                 return kept.env  # type: ignore[no-any-return]
         if idle:
@@ -56,6 +58,15 @@ class KeptEnvironments:
         if is_instance(env):
             self.each.append(KeptEnvironment(env, factory, dict(arguments)))
         return env
+
+    @contextmanager
+    def construct_new_ones(self) -> Iterator[None]:
+        """Lend no environment within this block."""
+        self.lends = False
+        try:
+            yield
+        finally:
+            self.lends = True
 
     def retain(self, env: object) -> bool:
         """Take back an environment that is out of use; return False if its user is to close it."""

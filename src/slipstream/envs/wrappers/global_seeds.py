@@ -6,15 +6,33 @@ import random
 
 import numpy as np
 
+from slipstream.envs.seeding import get_global_generators
 from slipstream.envs.wrappers.delegate import Delegate, Reset
 
 
 class GlobalSeeds(Delegate):
     """Seeds `random` and `numpy.random` before each reset, so that two players can meet the same episodes."""
 
+    global_seed: int | None = None
+
     def reset(self, **arguments: object) -> Reset:
         """Begin an episode."""
         if isinstance(seed := arguments.get("seed"), int | np.integer):
-            random.seed(int(seed) + 2**32)  # both are the same algorithm, and must not give the same numbers
-            np.random.seed(int(seed) % 2**32)  # noqa: NPY002
+            _seed_globals(int(seed))
+            self.global_seed = int(seed)
         return self.env.reset(**arguments)  # type: ignore[no-any-return]
+
+
+def _seed_globals(seed: int) -> None:
+    random.seed(seed + 2**32)  # both are the same algorithm, and must not give the same numbers
+    np.random.seed(seed % 2**32)  # noqa: NPY002
+
+
+def has_drawn_since_seed(env: object) -> bool:
+    """Tell whether anything has used the global generators since this wrapper has seeded them, which it does again."""
+    seed = getattr(env, "global_seed", None)  # other wrappers pass it on, if there is one within
+    if seed is None:
+        return False
+    now = get_global_generators()
+    _seed_globals(seed)
+    return now != get_global_generators()

@@ -32,6 +32,7 @@ LOG_LINES = 20
 DASH, MINUS = "\N{EN DASH}", "\N{MINUS SIGN}"
 e = html.escape
 WORK = {
+    "control": "the control experiment",
     "examination": "opening and examining the environment",
     "steps": "the environments' steps in training",
     "acting": "choosing actions",

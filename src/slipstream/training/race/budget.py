@@ -27,11 +27,12 @@ from slipstream.training.race.delivery import LOGS, format_command
 from slipstream.training.race.ledger import Ledger, TrialRecord
 from slipstream.training.race.reach import describe_reach
 from slipstream.training.race.referee import Referee
-from slipstream.training.race.reserve import allot_verdict_seconds, reserve_verdict_seconds
+from slipstream.training.race.reserve import allot_verdict_seconds, can_hold_test, reserve_verdict_seconds
 from slipstream.training.race.sharing import remove_step_log
 from slipstream.training.race.state import BudgetState, count_slots, resolve_trial
 from slipstream.training.race.trainer import SPEED_IS_KNOWN, Trainer
 from slipstream.training.session.conclusion import add_verdict
+from slipstream.training.session.first_control import control_before_training, explain_lack_of_time, refuse_unfair_test
 from slipstream.training.session.result import Result, from_summary
 
 MIN_REST_SECONDS, MIN_REST_FRACTION = 5.0, 0.15  # of a budget, for which a single trial is continued
@@ -65,11 +66,12 @@ class TimeBudget:
         state.view.say(
             f"run {self.directory}: {self.ledger.seconds - self.ledger.used:,.0f} s of the time budget are left"
         )
-        if line := describe_reach(self.plan, state.end_of_training - state.now):
-            state.view.say(line)
         with hold_directory(self.directory):
             try:
                 with state.runner:
+                    state.runner.call(self._run_control, state.poll)
+                    if line := describe_reach(self.plan, state.end_of_training - state.now):
+                        state.view.say(line)
                     self._make_trials()
             except Interrupted as error:
                 text = f"; `slipstream resume {quote_shell_word(self.directory)}` continues"
@@ -80,6 +82,25 @@ class TimeBudget:
                 state.view.close()
                 state.save()
             return self._conclude()
+
+    def _run_control(self) -> None:
+        """Measure the user's own players, and reserve the time of their test. A new budget refuses an unfair one."""
+        state = self.state
+        plan = self.plan
+        state.save()
+        state.control = control = control_before_training(
+            plan, self.objects, self.directory, self.ledger.seconds, should_stop=state.runner.stopping.is_set
+        )
+        if control is None:
+            return
+        if not self.ledger.trials:
+            refuse_unfair_test(control)
+        self.ledger.add_work("control", control.seconds * plan.machine.cores)
+        self._reserve_verdict()
+        if control.staging.remedy:
+            state.view.say(control.staging.remedy)
+        if not can_hold_test(state) or (control.has_no_end and not plan.run.time_limit):
+            state.view.say(explain_lack_of_time(plan, self.objects, self.directory, control))
 
     def _make_trials(self) -> None:
         state = self.state
@@ -236,7 +257,16 @@ class TimeBudget:
             summary["start_command"] = self._format_command(parent, state.locate(parent.number), parent.steps)
             state.view.say(f"This trains its start again:\n  {summary['start_command']}")
         seconds = allot_verdict_seconds(state)
-        limits = VerdictLimits(seconds, parallel_runs=ledger.slots, reserved=True, has_own_start=bool(best.parent))
+        limits = VerdictLimits(
+            seconds,
+            "" if can_hold_test(state) else "the time budget could not hold a fair test",
+            parallel_runs=ledger.slots,
+            reserved=True,
+            has_own_start=bool(best.parent),
+            control=state.control,
+            seed=self.plan.run.seed,
+            validated_episodes=ledger.validated_episodes,
+        )
         random_returns = self.plan.facts.returns if self.plan.facts else ()
         result = add_verdict(from_summary(summary, self.objects), limits, self.show, random_returns)
         remove_step_log(state)

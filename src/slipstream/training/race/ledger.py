@@ -140,6 +140,7 @@ class Ledger:
         busy_seconds: the core-seconds of all training and validation.
         work_seconds: the core-seconds of each kind of work.
         is_piloting: the first trial is still to measure the speed, by which `is_race` is decided.
+        validated_episodes: the most that any validation was to play.
     """
 
     request: Json
@@ -167,6 +168,7 @@ class Ledger:
     busy_seconds: float = 0.0
     work_seconds: dict[str, float] = field(default_factory=dict)
     is_piloting: bool = False
+    validated_episodes: int = 0
 
     @classmethod
     def for_plan(cls, plan: Plan, seconds: float) -> Ledger:

@@ -8,8 +8,8 @@ from slipstream.config.portfolio import classify_learner
 from slipstream.config.time_limits import estimate_speed
 from slipstream.errors import SlipstreamError
 from slipstream.evaluation.finished_run import FinishedRun
-from slipstream.evaluation.fresh_episodes import MAX_EPISODE_STEPS
 from slipstream.evaluation.players import StoredPolicy
+from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.validation import Validation, ValidationSet
 from slipstream.training.race.ledger import Ledger, TrialRecord
 from slipstream.training.race.schedule import TimeSlice
@@ -79,6 +79,8 @@ def measure_episode_steps(state: BudgetState, finished: FinishedRun) -> int:
     ledger = state.ledger
     if ledger.episode_steps and not state.plan.run.time_limit:
         return ledger.episode_steps
+    if state.control is not None and state.control.episode_steps and not state.control.has_no_end:
+        return state.control.episode_steps
     seconds = MEASURING_FRACTION * ledger.seconds
     steps = min(MAX_EPISODE_STEPS, int(seconds / (ledger.step_seconds + CALL_SECONDS)))
     one = ValidationSet(finished.run.seed, 1, 1, 1, max(1, steps), seconds + START_SECONDS)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from statistics import fmean
 
 from slipstream.assembly.environment import find_spare_index
@@ -15,6 +17,7 @@ from slipstream.config.values import Json
 from slipstream.errors import SlipstreamError, format_one_line
 from slipstream.evaluation.episodes import PlayedEpisode, list_returns
 from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.repeats import is_one_episode
 from slipstream.evaluation.validation import Validation, ValidationSet
 from slipstream.training.race import standings
@@ -47,6 +50,9 @@ class Referee:
         self.has_played_rules = False
         self.has_told_of_cut = False
         self.is_one_episode = False  # whatever its seed
+        self.episode_seconds: dict[Path, float] = {}  # of the whole episodes in each trial's last validation
+        self.staging: Staging | None = None
+        self.staging_lock = threading.Lock()
 
     def deliver_unvalidated(self, trial: TrialRecord) -> None:
         """Deliver a checkpoint at once, if there is nothing to compare it with."""
@@ -107,6 +113,7 @@ class Referee:
                 is_best = standings.is_undecided(returns, best_checkpoint.returns)
             if is_best:
                 self.crown(trial, result.summary, returns)
+                state.policy_seconds = self.episode_seconds.get(finished.directory, 0.0)
             state.tell_standing(_describe_validation(trial, bool(returns), is_best))
             must_play_rules = not (self.has_played_rules or state.is_stopping)
             self.has_played_rules = True
@@ -131,7 +138,31 @@ class Referee:
     def _open_validation(self, finished: FinishedRun) -> Validation:
         state = self.state
         objects = replace(add_step_log(state), spare_index=find_spare_index(finished.run, finished.directory))
-        return Validation(finished.run, objects, self._get_episodes(), self._make_stop_rule())
+        episodes = self._get_episodes()
+        self.ledger.validated_episodes = max(self.ledger.validated_episodes, episodes.episodes)
+        return Validation(finished.run, objects, episodes, self._make_stop_rule(), self.staging)
+
+    def _find_staging(self, finished: FinishedRun) -> list[PlayedEpisode]:
+        """Take the controller's staging if it is of the training data, or else let the first policy find one.
+
+        Returns that policy's episodes; raises SlipstreamError if it fails.
+        """
+        with self.staging_lock:
+            control = self.state.control
+            if self.staging is None and control is not None and control.holds_for(finished.run):
+                self.staging = control.staging
+            if self.staging is not None:
+                return []
+            own = self._open_validation(finished).run_control(finished)
+            if not own.holds_for(finished.run):  # the time has ended, and the next validation tries again
+                return []
+            self.staging = own.staging
+            if own.staging.remedy:
+                self.state.say(own.staging.remedy)
+            if control is not None and control.staging.has_new_processes:
+                self.staging = replace(own.staging, has_new_processes=True)
+                return []
+            return own.episodes.get(own.player, [])
 
     def _make_stop_rule(self) -> Callable[[], bool]:
         """A stop signal leaves a validation some seconds, and a second one none. It also ends with the budget."""
@@ -149,11 +180,14 @@ class Referee:
 
     def _play_policy(self, finished: FinishedRun, name: str) -> Returns:
         try:
-            episodes = self._open_validation(finished).play_policy(finished)
+            known = self._find_staging(finished)
+            episodes = self._open_validation(finished).play_policy(finished, known)
         except SlipstreamError as error:
             self.state.say(f"the validation of {name} has failed: {format_one_line(error)}")
             return []
         self._tell_of_cut(episodes)
+        if episodes and not any(episode.cut for episode in episodes):
+            self.episode_seconds[finished.directory] = fmean(episode.seconds for episode in episodes)
         if len(episodes) > 1 and is_one_episode(episodes) and self.state.has_dear_steps:
             self.is_one_episode = True
             self.ledger.validation = replace(self._get_episodes(), episodes=1)
@@ -165,6 +199,7 @@ class Referee:
             begun = self.state.now
             with suppress(SlipstreamError):
                 episodes = self._open_validation(finished).play(rule.make)
+                self._tell_of_cut(episodes)
                 if returns := list_returns(episodes):
                     with self.state.lock:
                         self.ledger.rules[name] = fmean(returns)

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
+from slipstream.evaluation.layout import POLICY_EPISODES
+from slipstream.evaluation.protocol.claims import MIN_EPISODES, MIN_EQUAL_EPISODES
+from slipstream.evaluation.protocol.control import Control
 from slipstream.training.race.state import BudgetState
 from slipstream.training.session.conclusion import TIME_FRACTION
+from slipstream.training.session.first_control import measure_duration
 
 MIN_FRACTION, MAX_FRACTION, EPISODES = 0.03, 0.08, 1_000
 AMPLE_SECONDS, AMPLE_FACTOR = 30.0, 5  # times the cost of its episodes
-PAIRED_EPISODES, MAX_PAIRED_FRACTION = 12, 0.15  # of each player in a comparison with a rule
-MAX_WHOLE_FRACTION = 0.4  # for one whole episode of the policy
+TEST_FRACTION = 0.16  # for the control experiment and the test against the user's own players together
+DECISIVE_FRACTION = 0.3  # for the scenarios that decide such a test
+MAX_TEST_FRACTION = 0.55  # for the fewest scenarios that can win it
+FEW_EPISODES = 12  # of a policy that has no such test
+MAX_WHOLE_FRACTION = 0.4  # for its control experiment and one whole episode
 MAX_FRACTION_OF_REST = 0.3  # where a budget is resumed near its end
 SAFETY = 1.3  # times the measured time of an episode
 START_SECONDS = 2.0  # for its workers to start and to stop
@@ -18,19 +25,45 @@ MIN_SECONDS = 1.0  # however late the training has ended
 
 def reserve_verdict_seconds(state: BudgetState) -> float:
     """Return the time for many episodes if they are cheap, and for some whole ones in any case."""
-    budget = state.ledger.seconds
-    rest = max(0.0, budget - state.used_before)
+    rest = max(0.0, state.ledger.seconds - state.used_before)
     usual = min(_reserve_many_episodes(state), MAX_FRACTION_OF_REST * rest)
+    if state.control is not None:
+        return _reserve_test(state, state.control, usual, rest) if can_hold_test(state) else 0.0
     run = state.plan.run
-    episode = SAFETY * state.ledger.episode_steps * state.ledger.step_seconds
+    episode = SAFETY * _estimate_policy_seconds(state)
     if episode > MAX_WHOLE_FRACTION * rest:  # training would have nothing left
         return usual
-    players = 1 + bool(run.against) + bool(run.teacher or run.base)
-    processes = run.worker_count if run.waits else min(state.plan.machine.cores, PAIRED_EPISODES)
-    paired = players * max(1.0, PAIRED_EPISODES / processes) * episode
-    most = MAX_FRACTION if players == 1 else MAX_PAIRED_FRACTION
-    whole = min(MAX_WHOLE_FRACTION * rest, players * episode)
-    return max(usual, min(most * rest, paired), whole)
+    processes = run.worker_count if run.waits else state.plan.machine.cores
+    few = min(MAX_FRACTION * rest, max(1.0, FEW_EPISODES / processes) * episode)
+    return max(usual, few, min(MAX_WHOLE_FRACTION * rest, 2 * episode))
+
+
+def can_hold_test(state: BudgetState) -> bool:
+    """Tell whether the budget has the time for a fair test against the user's own players."""
+    control = state.control
+    if control is None or control.has_no_end:  # parts of episodes are then played, up to `time_limit` if it is given
+        return True
+    rest = state.ledger.seconds - state.used_before
+    return measure_duration(state.plan, control).estimate_seconds(MIN_EPISODES) <= MAX_TEST_FRACTION * rest
+
+
+def _reserve_test(state: BudgetState, control: Control, usual: float, rest: float) -> float:
+    if control.has_no_end:
+        return max(usual, MAX_FRACTION * rest)
+    duration = measure_duration(state.plan, control, _estimate_policy_seconds(state))
+    wanted = min(duration.estimate_seconds(POLICY_EPISODES), TEST_FRACTION * rest - control.seconds)
+    decisive = duration.estimate_seconds(MIN_EQUAL_EPISODES)
+    if decisive > DECISIVE_FRACTION * rest:
+        decisive = min(duration.estimate_seconds(MIN_EPISODES), MAX_TEST_FRACTION * rest)
+    return max(min(usual, TEST_FRACTION * rest - control.seconds), wanted, decisive)
+
+
+def _estimate_policy_seconds(state: BudgetState) -> float:
+    """Until a validation has measured it, a correction takes at least as long as its controller."""
+    if state.policy_seconds:
+        return state.policy_seconds
+    seconds = state.ledger.episode_steps * state.ledger.step_seconds
+    return seconds if state.control is None else max(seconds, state.control.episode_seconds)
 
 
 def _reserve_many_episodes(state: BudgetState) -> float:

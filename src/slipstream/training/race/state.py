@@ -17,6 +17,7 @@ from slipstream.config.resolver import LAYOUT_OPTIONS, resolve_again
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import registry
+from slipstream.evaluation.protocol.control import Control
 from slipstream.examination.precision import decide_precision
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
@@ -44,6 +45,8 @@ class BudgetState:
         end_of_training: the rest of the budget is the verdict's.
         lock: guards the best checkpoint and the standings.
         progress: the steps and the training return of each running trial, by its number.
+        control: the control experiment of the user's own players, on the test data.
+        policy_seconds: of one episode of the best checkpoint, once a validation has measured it.
         board: shows the trials in a terminal; a log gets lines instead.
     """
 
@@ -59,6 +62,8 @@ class BudgetState:
         self.end_of_training = ledger.seconds
         self.runner = TrialRunner(max(ledger.slots, plan.machine.cores), self._warn, self._request_checkpoints)
         self.lock = threading.RLock()
+        self.control: Control | None = None
+        self.policy_seconds = 0.0
         self.progress: dict[int, tuple[int, float]] = {}
         self.next_progress = self.now + PROGRESS_SECONDS * (self.board is None)
 
@@ -158,7 +163,8 @@ def count_slots(state: BudgetState) -> int:
     """Count the trials that can run at the same time without opening more simulators than one would."""
     plan = state.plan
     scarce = plan.run.waits or plan.run.max_envs or registry.takes_index(state.objects.env or plan.run.env)
-    if scarce or plan.run.backend == "thread" or plan.run.device != "cpu" or (plan.facts and plan.facts.conflict):
+    has_conflict = plan.facts is not None and plan.facts.conflict and not plan.facts.conflict_is_local
+    if scarce or has_conflict or plan.run.backend == "thread" or plan.run.device != "cpu":
         return 1
     chosen = "workers" in plan.request.stated or plan.request.base is not None
     slots = plan.machine.cores // (plan.run.worker_count if chosen else 1)

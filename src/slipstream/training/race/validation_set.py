@@ -6,7 +6,8 @@ import math
 
 import numpy as np
 
-from slipstream.evaluation.fresh_episodes import MAX_COPIES, MAX_EPISODE_STEPS, MAX_PROCESSES
+from slipstream.evaluation.layout import MAX_COPIES, MAX_PROCESSES
+from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.validation import CHOICE_FRACTION, ValidationSet
 from slipstream.training.race.state import BudgetState
 

@@ -3,18 +3,27 @@
 from __future__ import annotations
 
 import json
+import math
 import shutil
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 
 from slipstream.assembly.features import list_features
 from slipstream.config.files import load_config, write_file
+from slipstream.config.machine import count_usable_cores
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
 from slipstream.errors import Interrupted
-from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.finished_run import FinishedRun, find_refusal
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.judge import pass_verdict
-from slipstream.evaluation.verdict import summarize_verdict
+from slipstream.evaluation.opponents import Opponents
+from slipstream.evaluation.protocol.claims import MIN_EQUAL_EPISODES
+from slipstream.evaluation.protocol.control import Control
+from slipstream.evaluation.protocol.duration import Duration
+from slipstream.evaluation.verdict import Verdict, summarize_verdict
 from slipstream.training.session.result import Result
 from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.watch.terminal import is_interactive
@@ -24,10 +33,11 @@ SHORT_RUN_SECONDS = 1.0  # a tenth of a run of a few seconds would measure nothi
 MIN_JUDGED_STEPS = 10_000  # a shorter run is a trial of the set-up
 CLOSE_SECONDS = 3.0  # a good rule or a target is close to the policy, so that comparison needs more episodes
 ANNOUNCED_SECONDS = 3.0
+MAX_TEST_SECONDS = 60.0  # or the time of training, if that is longer; `slipstream judge` plays a longer test
 
 
-def allot_seconds(result: Result) -> float:
-    """Return the time that a run's verdict may take."""
+def allot_seconds(result: Result, control: Control | None = None) -> float:
+    """Return the time that a run's verdict may take. `control` is the experiment before training."""
     run = load_config(result.directory / "config.yaml")
     least = 0.0
     is_trial = round(result.steps_per_second * result.seconds) < MIN_JUDGED_STEPS
@@ -37,31 +47,74 @@ def allot_seconds(result: Result) -> float:
         least = SHORT_RUN_SECONDS
     for feature in list_features(run):
         least = max(least, feature.get_least_verdict_seconds())
+    if Opponents(run, result.given):
+        needed = _estimate_test_seconds(result, run, control)
+        least = max(least, needed if needed <= max(MAX_TEST_SECONDS, result.seconds) else 0.0)
     return max(TIME_FRACTION * result.seconds, least)
 
 
+def _estimate_test_seconds(result: Result, run: Run, control: Control | None) -> float:
+    """Estimate the time of the least scenarios that decide a test. Without a control experiment, it includes one."""
+    policy_seconds = result.summary.get("step_seconds", 0.0) * result.summary.get("mean_length", 0.0)
+    scenarios = MIN_EQUAL_EPISODES
+    if control is None:
+        control = Control(episode_seconds=policy_seconds)
+        scenarios += 2
+    elif control.has_no_end:
+        return math.inf
+    processes = min(run.worker_count * run.copies, run.worker_count if run.waits else count_usable_cores())
+    return Duration(run, control, policy_seconds or control.episode_seconds, processes).estimate_seconds(scenarios)
+
+
 def add_verdict(result: Result, limits: VerdictLimits, show: str, random_returns: Sequence[float] = ()) -> Result:
-    """Judge a finished run, and return its result with the verdict.
+    """Judge a finished run, and return its result with the verdict; raises as `conclude_run`."""
+    return replace(
+        result, summary=conclude_run(result.directory, result.given, result.summary, limits, show, random_returns)
+    )
+
+
+def conclude_run(
+    directory: Path,
+    objects: UserObjects,
+    summary: Json,
+    limits: VerdictLimits,
+    show: str,
+    random_returns: Sequence[float] = (),
+) -> Json:
+    """Judge a run, and return its summary with the verdict.
 
     Raises:
         Interrupted: a signal has cut the evaluation short; the verdict has the episodes until then.
     """
-    finished = FinishedRun(result.directory, result.given, result.summary, random_returns)
+    finished = FinishedRun(directory, objects, summary, random_returns)
+    is_finished = bool(summary)  # else it was killed, and has no summary
     shown = show in ("auto", "plain")
-    if shown and limits.seconds > ANNOUNCED_SECONDS and not (limits.refusal or finished.find_refusal()):
+    if not limits.episodes:  # else the user asks for the test
+        limits = replace(limits, refusal=find_refusal(finished.run, finished.objects) or limits.refusal)
+    if shown and limits.seconds > ANNOUNCED_SECONDS and not (limits.refusal or limits.episodes):
         print(f"evaluating the policy, for at most {limits.seconds:.0f} s", flush=True)
     with catch_stop_signals() as signals:
         verdict = pass_verdict(finished, replace(limits, should_stop=lambda: bool(signals)))
-    summary = result.summary | {"verdict": verdict.to_dict()}
-    if verdict.delivers_base:
-        summary["policy"] = f"{verdict.base}, unchanged"
-    with suppress(OSError):
-        write_file(result.directory / "summary.json", json.dumps(summary, indent=1).encode())
+    summary = summary | {"verdict": verdict.to_dict()}
+    if verdict.base:
+        summary["learned_policy"] = summary.get("learned_policy", summary.get("policy"))
+        summary["policy"] = _describe_delivery(verdict, summary["learned_policy"])
+    if is_finished:
+        with suppress(OSError):
+            write_file(directory / "summary.json", json.dumps(summary, indent=1).encode())
     if is_interactive(show) and "attempts" in summary:
         columns = shutil.get_terminal_size().columns
         print(f"\n{summarize_verdict(verdict, str(summary['policy']), columns)}", flush=True)
     elif shown:
         print(f"\n{verdict}", flush=True)
     if signals:
-        raise Interrupted.by(signals[0], f" after training had finished; the policy is in {result.directory}")
-    return replace(result, summary=summary)
+        raise Interrupted.by(signals[0], f" after training had finished; the policy is in {directory}")
+    return summary
+
+
+def _describe_delivery(verdict: Verdict, learned: str) -> str:
+    if verdict.delivers_base:
+        return f"{verdict.base}, unchanged"
+    if verdict.proven_steps:
+        return f"{verdict.base} with the correction of step {verdict.proven_steps:,}"
+    return learned

@@ -1,0 +1,38 @@
+"""`slipstream judge`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from slipstream.cli.json_output import put
+from slipstream.cli.parsing import parse_options
+from slipstream.config.argument_types import RunPath
+from slipstream.tools.judge import judge
+
+
+@dataclass(frozen=True)
+class Judge:
+    """Complete the test of a run against its controller, and deliver the correction if it wins."""
+
+    run: RunPath
+    """A run directory."""
+    episodes: int | None = None
+    """Number of episodes of each player; default: 100, or as few as 12 if they take minutes."""
+    env: str | None = None
+    """The run's environment as `file.py:Name` or `module:Name`, if it cannot be imported."""
+    base: str | None = None
+    """Likewise the controller of --base."""
+    against: str | None = None
+    """Likewise the controller of --against."""
+    json: bool = False
+    """Print one JSON object."""
+
+
+def run_command(arguments: list[str]) -> int:
+    """Run `slipstream judge`, and return the exit code."""
+    asked = parse_options(Judge, arguments, "slipstream judge")
+    show = "none" if asked.json else "plain"
+    verdict = judge(asked.run, asked.episodes, env=asked.env, base=asked.base, against=asked.against, show=show)
+    if asked.json:
+        put(verdict.to_dict())
+    return 0

@@ -1,0 +1,77 @@
+"""The workers and environments of a run's test, and its control experiment before training."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+from slipstream.assembly.environment import find_spare_index
+from slipstream.assembly.user_objects import find_unsendable
+from slipstream.config.machine import count_usable_cores
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs.controllers import is_copyable
+from slipstream.errors import SlipstreamError
+from slipstream.evaluation.observers import Details
+from slipstream.evaluation.opponents import Opponents
+from slipstream.evaluation.protocol.control import Control, run_control
+from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS, Scenarios
+from slipstream.evaluation.scheduler import Quota, Scheduler
+from slipstream.evaluation.traces import MAX_PLOTTED_STEPS
+from slipstream.policies.policy import exists_once
+
+MAX_COPIES = 16  # a larger round would lose more to the deadline than batching gains
+MAX_PROCESSES = 64
+POLICY_EPISODES = 100
+CONTROL_SLOWNESS = 3  # times the limit of its episode, after which a control experiment hangs
+
+
+def lay_out_test(
+    run: Run, objects: UserObjects, opponents: Opponents, directory: Path | None, parallel_runs: int = 1
+) -> Scheduler:
+    """Return the widest scheduler of the test data, which opens no more environments than training."""
+    run = replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
+    objects = replace(objects, spare_index=find_spare_index(run, directory))
+    environments = run.worker_count * run.copies * parallel_runs
+    if exists_once(run, objects) or not all(map(is_copyable, opponents.controllers.values())):
+        environments = 1
+    if find_unsendable(objects, opponents=list(opponents.values())):
+        run = replace(run, backend="thread")
+    processes = _count_processes(run, environments)
+    copies = min(run.copies, environments // processes, MAX_COPIES)
+    return Scheduler(run, objects, Scenarios(run.seed), processes, copies, MAX_EPISODE_STEPS)
+
+
+def _count_processes(run: Run, environments: int) -> int:
+    if run.waits:  # a simulator that waits needs no core
+        return min(environments, MAX_PROCESSES)
+    if run.backend == "thread":
+        return 1
+    return min(environments, count_usable_cores(), MAX_PROCESSES)
+
+
+def choose_details(has_images: bool) -> Details:
+    """Trace the first episode for the report."""
+    return Details(trace_first=0 if has_images else MAX_PLOTTED_STEPS)
+
+
+def control_opponents(
+    scheduler: Scheduler,
+    opponents: Opponents,
+    has_images: bool,
+    episode_seconds: float,
+    should_stop: Callable[[], bool] = bool,
+) -> Control | None:
+    """Let the first opponent play the control experiment; return None if it fails, which the verdict reports."""
+    name, opponent = next(iter(opponents.items()))
+    hang_seconds = scheduler.run.limits.hang_seconds or math.inf
+    deadline = time.monotonic() + CONTROL_SLOWNESS * episode_seconds + hang_seconds
+    scheduler = replace(scheduler, deadline=deadline, should_stop=should_stop)
+    quota = Quota(opponent.make, POLICY_EPISODES, choose_details(has_images))
+    is_controller = opponent.controller is not None
+    try:
+        return run_control(scheduler, name, quota, opponents.controllers, episode_seconds, is_controller)
+    except SlipstreamError:
+        return None

@@ -1,0 +1,124 @@
+"""Replays observations on a controller, to find whether its actions depend on earlier episodes or on the clock."""
+
+from __future__ import annotations
+
+import datetime
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from copy import deepcopy
+from dataclasses import dataclass
+from types import FrameType
+
+import numpy as np
+
+from slipstream.envs.columns import flatten_value
+from slipstream.envs.controller_copies import list_controller_generators
+from slipstream.envs.controllers import ControlledEpisode, Controller, Situation, import_controller
+from slipstream.envs.core.generators import fix_generators
+from slipstream.envs.core.spaces import Actions
+from slipstream.errors import ConfigError
+from slipstream.evaluation.protocol.reference import ACTION_TOLERANCE
+from slipstream.rollout import Array
+
+CLOCKS = (time.time, time.monotonic, time.perf_counter, time.time_ns, time.monotonic_ns, time.perf_counter_ns)
+SHORT_PAUSES_SECONDS = 0.1  # between the observations of one replay, in all
+LONG_PAUSES_SECONDS = 1.2  # so that a controller that holds its output for a second shows it
+ROUNDING = 1e-6  # of the largest action
+SIMILARITY = 0.5  # the distance of two slow replays, as a fraction of that to a fast one
+
+
+@dataclass(frozen=True)
+class ControllerCheck:
+    """What a controller's actions depend on, beside the observations of its episode.
+
+    Attributes:
+        is_random: it draws from a random generator.
+        keeps_state: new episodes do not repeat its actions, although its generators do.
+        follows_clock: its actions depend on the time between its calls.
+        action_seconds: the time of one call.
+    """
+
+    is_random: bool = False
+    keeps_state: bool = False
+    follows_clock: bool = False
+    action_seconds: float = 0.0
+
+
+class _Replays:
+    """Asks the controller of a new episode for its actions in the same situations, with the same random numbers."""
+
+    def __init__(self, controller: Controller, decoder: Actions, situations: Sequence[Situation]) -> None:
+        self.controller = import_controller(controller)
+        self.decoder = decoder
+        self.situations = situations
+        self.is_random = False
+
+    def replay(self, pauses_seconds: float = 0.0) -> Array:
+        """Return the actions as rows; raises ConfigError if the controller fails."""
+        episode = ControlledEpisode(self.controller, self.decoder)
+        actions = []
+        with fix_generators(list_controller_generators(self.controller)) as shared:
+            function = episode.begin(self.situations[0])
+            with fix_generators(list_controller_generators(function)) as own:
+                for situation in self.situations:
+                    time.sleep(pauses_seconds / len(self.situations))
+                    action = episode.ask(situation._replace(obs=deepcopy(situation.obs)))
+                    actions.append(flatten_value(self.decoder.space, action))
+                self.is_random |= own.is_used()
+            self.is_random |= shared.is_used()
+        return np.array(actions, np.float64)
+
+    def follows_clock(self, fast: Sequence[Array]) -> bool:
+        """Tell whether two slow replays agree with each other, and not with the fast ones."""
+        is_frozen = all((actions == actions[0]).all() for actions in fast)
+        if not is_frozen and _measure_distance(self.replay(SHORT_PAUSES_SECONDS), fast[-1]) <= ROUNDING:
+            return False
+        slow = self.replay(LONG_PAUSES_SECONDS)
+        fast = [*fast, self.replay()]
+        to_fast = min(_measure_distance(slow, actions) for actions in fast)
+        if to_fast <= ROUNDING:
+            return False
+        return _measure_distance(slow, self.replay(LONG_PAUSES_SECONDS)) < SIMILARITY * to_fast
+
+
+def check_controller_on(controller: Controller, decoder: Actions, situations: Sequence[Situation]) -> ControllerCheck:
+    """Replay the situations several times. A controller that fails in them shows nothing."""
+    with suppress(ConfigError):
+        replays = _Replays(controller, decoder, situations)
+        first = replays.replay()  # it may import and compile
+        begun = time.perf_counter()
+        second = replays.replay()
+        seconds = (time.perf_counter() - begun) / len(situations)
+        with _watch_clocks() as calls:
+            third = replays.replay()
+        follows_clock = bool(calls) and replays.follows_clock([first, second, third])
+        keeps_state = max(_measure_distance(first, second), _measure_distance(first, third)) > ACTION_TOLERANCE
+        return ControllerCheck(replays.is_random, keeps_state and not follows_clock, follows_clock, seconds)
+    return ControllerCheck()
+
+
+def _measure_distance(first: Array, second: Array) -> float:
+    """Return the largest difference of two series of actions, relative to the largest size of that number."""
+    scale = np.maximum(np.abs(first), np.abs(second)).max(0)
+    return float((np.abs(first - second) / np.maximum(scale, np.finfo(float).tiny)).max())
+
+
+@contextmanager
+def _watch_clocks() -> Iterator[list[object]]:
+    """List this thread's calls of a clock. A controller holds the function itself, so patching would miss them."""
+    calls: list[object] = []
+
+    def note_call(frame: FrameType, event: str, function: object) -> None:
+        if event == "c_call" and (function in CLOCKS or getattr(function, "__self__", None) is datetime.datetime):
+            calls.append(function)
+
+    if sys.getprofile() is not None:  # the user's profiler stays, and any controller may then read a clock
+        yield [time.time]
+        return
+    sys.setprofile(note_call)
+    try:
+        yield calls
+    finally:
+        sys.setprofile(None)

@@ -1,0 +1,200 @@
+"""The jobs of the control experiment. Each runs where a worker of the test would."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Generator, Mapping
+from contextlib import closing, suppress
+from dataclasses import dataclass, field, replace
+from typing import TypeVar
+
+import numpy as np
+
+from slipstream.envs.controllers import Controller, reads_environment
+from slipstream.envs.core.kept_envs import KEPT
+from slipstream.envs.seeding import has_own_generators
+from slipstream.envs.wrappers.global_seeds import has_drawn_since_seed
+from slipstream.errors import RunFailed
+from slipstream.evaluation.episodes import PlayedEpisode, stop_at
+from slipstream.evaluation.protocol.controller_check import ControllerCheck, check_controller_on
+from slipstream.evaluation.protocol.reference import (
+    Divergence,
+    Recorder,
+    Reference,
+    replay_beside_player,
+    replay_in_all_copies,
+)
+from slipstream.evaluation.protocol.scenarios import CONTROL_SEEDS
+from slipstream.evaluation.scheduler import Quota, Scheduler
+from slipstream.policies.policy import exists_once
+from slipstream.processes.jobs import get_loading_seconds
+from slipstream.rollout import Environment
+
+Timed = TypeVar("Timed")
+MAX_TRIED_SCENARIOS = 3  # for an episode whose first step does not raise
+MIN_REPLAYED_STEPS = 8
+OVERLAP_SECONDS = 0.03  # for which all workers repeat a short episode, so that they play at the same time
+ALONE, BESIDE, RENEWED = range(3)  # spawn keys, as the constructors of each job are to draw other numbers
+
+
+@dataclass
+class FirstPlay:
+    """What a player has met alone in a new environment.
+
+    Attributes:
+        reference: so many of its steps as a replay may take; None for a vectorized environment.
+        episodes: those that have ended.
+        seconds, steps: of the last episode, as far as it was played; `step_seconds`: of one of its steps alone.
+        opening_seconds: of the environment, with the imports of a new process.
+        used: where the same environment has then left the reference.
+    """
+
+    reference: Reference | None = None
+    episodes: list[PlayedEpisode] = field(default_factory=list)
+    seconds: float = 0.0
+    steps: int = 0
+    step_seconds: float = 0.0
+    opening_seconds: float = 0.0
+    is_vectorized: bool = False
+    draws_from_globals: bool = False
+    checks: dict[str, ControllerCheck] = field(default_factory=dict)
+    used: Divergence | None = None
+
+
+@dataclass(frozen=True)
+class Replay:
+    """A replay in one worker, as the test would run it."""
+
+    divergence: Divergence | None
+    opening_seconds: float = 0.0
+
+
+@dataclass(frozen=True)
+class NewEnvironment:
+    """What a further new environment has shown, alone in its process.
+
+    Attributes:
+        can_skip: another new one, which was first reset without a step, has left the reference.
+        renewal_seconds, reset_seconds: of constructing that one, and of its reset.
+    """
+
+    divergence: Divergence | None
+    can_skip: bool
+    renewal_seconds: float
+    reset_seconds: float
+
+
+@dataclass(frozen=True)
+class Experiments:
+    """The jobs for one player.
+
+    Attributes:
+        controllers: those that are checked on its observations, by their names.
+        episode_seconds, replay_seconds: that its episode, and that one replay may take.
+    """
+
+    quota: Quota
+    controllers: Mapping[str, Controller]
+    episode_seconds: float
+    replay_seconds: float
+
+    def play_alone(self, scheduler: Scheduler, index: int) -> Generator[FirstPlay, None, None]:
+        """Play one scenario as in the user's own loop, and then replay its actions and its observations."""
+        begun = time.monotonic()
+        with KEPT.construct_new_ones():
+            env = scheduler.open_environment(index, scheduler.scenarios.derive_own_seeds(CONTROL_SEEDS, ALONE))
+        found = FirstPlay(opening_seconds=time.monotonic() - begun + get_loading_seconds())
+        found.is_vectorized = not has_own_generators(env)
+        with closing(env):
+            if self.controllers or not found.is_vectorized:
+                recorder = self._record_episode(scheduler, env, found)
+                is_once = exists_once(scheduler.run, scheduler.objects)
+                if recorder.reference.steps and not (found.is_vectorized or is_once):
+                    self._replay_in_used_environment(env, recorder.reference, found)
+                found.checks = self._check_controllers(env, recorder, is_once)
+        yield found
+
+    def _record_episode(self, scheduler: Scheduler, env: Environment, found: FirstPlay) -> Recorder:
+        player = self.quota.make(env, np.random.default_rng(scheduler.scenarios.derive_own_seeds(CONTROL_SEEDS)))
+        deadline = min(scheduler.deadline, time.monotonic() + self.episode_seconds)
+        for index in range(min(MAX_TRIED_SCENARIOS, self.quota.episodes)):
+            share = scheduler.scenarios.get_share(index)
+            recorder = Recorder(player, env, Reference(scheduler.scenarios, share))
+            begun = time.monotonic()
+            played = scheduler.play_shares(recorder.player, env, [share], self.quota, stop_at(deadline), [recorder])
+            ended = [episode for _, episode in played]
+            found.seconds = time.monotonic() - begun
+            found.episodes += [replace(episode, seconds=found.seconds) for episode in ended]
+            found.steps = recorder.steps
+            found.step_seconds = recorder.step_seconds / max(1, recorder.steps)
+            if recorder.reference.steps:
+                break
+        if not found.is_vectorized:
+            found.draws_from_globals = has_drawn_since_seed(vars(env)["envs"][0])
+            found.episodes = [replace(each, is_repeatable=not found.draws_from_globals) for each in found.episodes]
+        return recorder
+
+    def _replay_in_used_environment(self, env: Environment, reference: Reference, found: FirstPlay) -> None:
+        affordable = found.steps * min(1.0, self.replay_seconds / max(found.seconds, 1e-9))
+        found.reference = reference.shorten(max(MIN_REPLAYED_STEPS, int(affordable)))
+        found.used = replay_in_all_copies(env, found.reference)
+
+    def _check_controllers(self, env: Environment, recorder: Recorder, is_once: bool) -> dict[str, ControllerCheck]:
+        """A controller that reads the environment finds it at the start of an episode, which a real one is spared."""
+        situations = recorder.situations
+        checked = {name: each for name, each in self.controllers.items() if not (is_once and reads_environment(each))}
+        if not (situations and checked):
+            return {}
+        if any(map(reads_environment, checked.values())):
+            env.reset()
+        decoder = recorder.values.described.decoder
+        return {name: check_controller_on(controller, decoder, situations) for name, controller in checked.items()}
+
+    def replay_as_staged(
+        self, scheduler: Scheduler, reference: Reference, compares_player: bool, index: int
+    ) -> Generator[Replay, None, None]:
+        """Replay the reference in the first copy of a worker's batch, while the player acts in the others."""
+        begun = time.monotonic()
+        seeds = scheduler.scenarios.derive_own_seeds(CONTROL_SEEDS, BESIDE, index)
+        try:
+            with closing(self._open(scheduler, index, seeds)) as env:
+                opening = time.monotonic() - begun
+                player = self.quota.make(env, np.random.default_rng(0))
+                end = time.monotonic() + OVERLAP_SECONDS
+                divergence = replay_beside_player(env, reference, player, compares_player)
+                while divergence is None and time.monotonic() < end:
+                    divergence = replay_beside_player(env, reference, player, compares_player)
+        except RunFailed:  # so many copies cannot be open, or cannot play
+            yield Replay(Divergence())
+            return
+        yield Replay(divergence, opening)
+
+    def _open(self, scheduler: Scheduler, index: int, seeds: np.random.SeedSequence) -> Environment:
+        if scheduler.staging.may_borrow:
+            return scheduler.open_environment(index, seeds)
+        with KEPT.construct_new_ones():
+            return scheduler.open_environment(index, seeds)
+
+    def replay_in_new_environment(
+        self, scheduler: Scheduler, reference: Reference, compares_player: bool, index: int
+    ) -> Generator[NewEnvironment, None, None]:
+        """Replay the reference in a new environment, and in another one that has skipped an episode."""
+
+        def open_new(number: int) -> Environment:
+            return self._open(scheduler, index, scheduler.scenarios.derive_own_seeds(CONTROL_SEEDS, RENEWED, number))
+
+        with closing(open_new(0)) as env:
+            player = self.quota.make(env, np.random.default_rng(0))
+            divergence = replay_beside_player(env, reference, player, compares_player)
+        env, renewal = _time_call(lambda: open_new(1))
+        can_skip = False
+        reset = 0.0
+        with closing(env), suppress(RunFailed):
+            _, reset = _time_call(env.reset)
+            can_skip = replay_in_all_copies(env, reference.shorten(MIN_REPLAYED_STEPS)) is not None
+        yield NewEnvironment(divergence, can_skip, renewal, reset)
+
+
+def _time_call(function: Callable[[], Timed]) -> tuple[Timed, float]:
+    begun = time.monotonic()
+    return function(), time.monotonic() - begun

@@ -1,0 +1,112 @@
+"""Passes a stored run's verdict again, without a limit of time."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from numbers import Integral
+from pathlib import Path
+
+from slipstream.assembly.user_objects import capture_modules, load_user_objects, override_env_kwargs
+from slipstream.config.files import run_from_dict
+from slipstream.config.run import EXTERNAL, LocalValue, Run, UserObjects
+from slipstream.config.values import Json
+from slipstream.envs.controllers import Controller, name_controller
+from slipstream.errors import ConfigError, abbreviate_value, quote_shell_word
+from slipstream.evaluation.fresh_episodes import VerdictLimits
+from slipstream.evaluation.layout import POLICY_EPISODES
+from slipstream.evaluation.proof import secure_proof
+from slipstream.evaluation.protocol.claims import MIN_EPISODES
+from slipstream.evaluation.verdict import Verdict
+from slipstream.examination.planning import name_base, name_opponent
+from slipstream.policies.corrected import find_base
+from slipstream.policies.policy import exists_once
+from slipstream.store import checkpoint
+from slipstream.store.run_lock import hold_directory
+from slipstream.training.session.conclusion import conclude_run
+
+UNLIMITED_SECONDS = 1e7  # the scenarios end the test, in rounds that survive Ctrl-C
+FEW_EPISODES = 12
+USUAL_SECONDS = 600.0  # of one player's episodes, in which the default plays more than so few
+
+
+def judge(
+    run: str | os.PathLike[str],
+    episodes: int | None = None,
+    *,
+    env: object = None,
+    torso: Callable[..., object] | None = None,
+    base: Controller | None = None,
+    against: object = None,
+    show: str = "auto",
+) -> Verdict:
+    """Test a run's newest policy against its controller, and keep the new verdict. A correction that wins is delivered.
+
+    Args:
+        run: a run directory, or the result of `train`.
+        episodes: of each player. Default: 100, or as few as 12 if they take minutes.
+        env, torso, base, against: those of the run, where they cannot be imported.
+        show: `none` prints nothing.
+
+    Raises:
+        ConfigError: there is no such run, it is being trained, or one of its objects is missing.
+        Interrupted: Ctrl-C; the verdict has the scenarios until then.
+    """
+    if episodes is not None and not (isinstance(episodes, Integral) and episodes >= MIN_EPISODES):
+        raise ConfigError(f"episodes: {abbreviate_value(episodes)} is not a whole number of at least {MIN_EPISODES}")
+    directory = Path(run)
+    if directory.is_file() or checkpoint.find_run_directory(directory) != directory:
+        word = quote_shell_word(directory)
+        raise ConfigError(f"{directory} is one policy or checkpoint, not a run; `slipstream eval {word}` measures it")
+    loaded = checkpoint.load_newest(directory)
+    options = run_from_dict(loaded.state["config"])
+    if options.env == EXTERNAL:
+        raise ConfigError(f"{directory}: only its own program can step the environment, so it has no test")
+    objects = load_user_objects(run, env, torso, bool(options.exclusive))
+    _restore_opponents(options, objects, base, against)
+    override_env_kwargs(options, objects, directory)
+    capture_modules(options, objects)
+    summary = _read_summary(directory)
+    episodes = int(episodes or _choose_episodes(summary))
+    if show in ("auto", "plain"):
+        where = "the environment, which exists once" if exists_once(options, objects) else "fresh environments"
+        print(f"each player plays {episodes} episodes in {where}; Ctrl-C judges by those that have ended", flush=True)
+    with hold_directory(directory):
+        secure_proof(directory)
+        limits = VerdictLimits(UNLIMITED_SECONDS, episodes=episodes)
+        return Verdict.from_dict(conclude_run(directory, objects, summary, limits, show)["verdict"])
+
+
+def _restore_opponents(run: Run, objects: UserObjects, base: Controller | None, against: object) -> None:
+    """Take the players that the run cannot import; raises ConfigError if they are others, or its base is missing."""
+    for option, given, stored, adopt in (
+        ("base", base, run.base, name_base),
+        ("against", against, run.against, name_opponent),
+    ):
+        if given is None:
+            continue
+        name = adopt(given, objects)
+        if name_controller(name) != name_controller(stored):
+            was = f"has {name_controller(stored)}" if stored else "has none"
+            raise ConfigError(f"{option}: {name_controller(name)} is not the run's, which {was}; `eval` compares any")
+        if isinstance(given, str) and option == "base":
+            objects.base = name
+        elif isinstance(given, str):
+            objects.against = LocalValue(name)
+    if run.base:
+        find_base(run, objects)
+
+
+def _read_summary(directory: Path) -> Json:
+    with suppress(OSError, ValueError):
+        return dict(json.loads((directory / "summary.json").read_bytes()))
+    return {}  # of a run that was killed
+
+
+def _choose_episodes(summary: Json) -> int:
+    seconds = summary.get("step_seconds", 0.0) * summary.get("mean_length", 0.0)
+    if "mean_length" in summary and not summary["mean_length"]:  # training has seen no episode end
+        return FEW_EPISODES
+    return int(max(FEW_EPISODES, min(POLICY_EPISODES, USUAL_SECONDS / max(seconds, 1e-9))))

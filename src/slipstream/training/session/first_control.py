@@ -1,0 +1,89 @@
+"""The control experiment of the user's own players, which comes before training, so that no training is in vain."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from pathlib import Path
+
+from slipstream.config.plan import Plan
+from slipstream.config.run import UserObjects
+from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE, get_time_limit
+from slipstream.errors import ConfigError
+from slipstream.evaluation.advice import suggest_test
+from slipstream.evaluation.finished_run import find_refusal
+from slipstream.evaluation.layout import control_opponents, lay_out_test
+from slipstream.evaluation.opponents import Opponents
+from slipstream.evaluation.protocol.claims import MIN_EPISODES, NO_CONTROL
+from slipstream.evaluation.protocol.control import Control
+from slipstream.evaluation.protocol.duration import Duration
+from slipstream.training.session.conclusion import MAX_TEST_SECONDS
+
+EPISODE_FRACTION = 0.2  # of the time of training; a test of longer episodes would not fit anyway
+LIMITED_FRACTION = 0.05  # the same where `time_limit` gives an episode that does not end its length
+MIN_EPISODE_SECONDS = 1.0
+UNTIMED_EPISODE_SECONDS = 15.0  # the least, where no limit of time is given
+
+
+def control_before_training(
+    plan: Plan,
+    objects: UserObjects,
+    directory: Path | None,
+    seconds: float = math.inf,
+    parallel_runs: int = 1,
+    should_stop: Callable[[], bool] = bool,
+) -> Control | None:
+    """Play the experiment, if the run will be tested against a player of the user's. `seconds` are a budget's."""
+    run = plan.run
+    opponents = Opponents(run, objects)
+    if not opponents or find_refusal(run, objects) or (plan.facts is not None and plan.facts.game):
+        return None
+    fraction = LIMITED_FRACTION if run.time_limit else EPISODE_FRACTION
+    episode_seconds = max(MIN_EPISODE_SECONDS, fraction * min(seconds, get_time_limit(run)))
+    if math.isinf(episode_seconds):
+        training_seconds = run.total_steps * (plan.facts.step_seconds if plan.facts else 0.0) / plan.machine.cores
+        episode_seconds = fraction * max(training_seconds, UNTIMED_EPISODE_SECONDS / EPISODE_FRACTION)
+    scheduler = lay_out_test(run, objects, opponents, directory, parallel_runs)
+    has_images = plan.facts is None or plan.facts.images
+    return control_opponents(scheduler, opponents, has_images, episode_seconds, should_stop)
+
+
+def refuse_unfair_test(control: Control | None) -> None:
+    """Raise ConfigError if no time could make the test fair."""
+    if control is not None and control.objection not in ("", NO_CONTROL):
+        raise ConfigError(f"controller: {control.objection.removeprefix('the controller ')}")
+
+
+def measure_duration(plan: Plan, control: Control, policy_seconds: float = 0.0) -> Duration:
+    """Return the costs of a plan's test. Until a policy has played, its episodes are taken for the controller's."""
+    run = plan.run
+    processes = run.worker_count if run.waits else min(plan.machine.cores, run.max_envs or plan.machine.cores)
+    if run.backend == "thread" and not run.waits:
+        processes = 1
+    return Duration(run, control, policy_seconds or control.episode_seconds, processes)
+
+
+def explain_lack_of_time(plan: Plan, objects: UserObjects, directory: Path, control: Control) -> str:
+    """Say that the time cannot hold a fair test, and what follows from that."""
+    cause = f"an episode of {control.player} takes {control.episode_seconds:.3g} s"
+    if control.has_no_end:
+        cause = f"an episode of {control.player} has not ended in {control.episode_steps:,} steps"
+    delivery = "the controller will be delivered. Afterwards" if plan.run.base else "there will be none. Afterwards"
+    advice = suggest_test(plan.run, objects, directory)
+    return f"the time cannot hold a fair test, as {cause}, so {delivery} {advice}"
+
+
+def describe_single_test(plan: Plan, objects: UserObjects, directory: Path, control: Control) -> list[str]:
+    """Tell of the remedy of a run without a time budget, and whether its time allows the test."""
+    lines = [control.staging.remedy] if control.staging.remedy else []
+    limit = get_time_limit(plan.run)
+    allowed = max(MIN_TOLERANCE_SECONDS, TIME_TOLERANCE * limit)
+    if math.isinf(limit):
+        step_seconds = plan.facts.step_seconds if plan.facts else 0.0
+        allowed = max(MAX_TEST_SECONDS, plan.run.total_steps * step_seconds / plan.machine.cores)
+    is_endless = control.has_no_end and not plan.run.time_limit
+    if is_endless or (
+        not control.has_no_end and measure_duration(plan, control).estimate_seconds(MIN_EPISODES) > allowed
+    ):
+        lines.append(explain_lack_of_time(plan, objects, directory, control))
+    return lines
