@@ -101,6 +101,7 @@ nav:
       - Python API: reference/api.md
       - reference/defaults.md
       - reference/race.md
+      - reference/fair-test.md
       - reference/statistics.md
       - reference/platforms.md
       - What every policy can do: reference/policies.md

@@ -181,12 +181,11 @@ def tabulate_statistics() -> str:
         "its time": f"{format_percent(conclusion.TIME_FRACTION)} of the training time",
         "the least time with a rule or a met target": f"{conclusion.CLOSE_SECONDS:.0f} s",
         f"otherwise, from {conclusion.MIN_JUDGED_STEPS:,} steps on": f"{conclusion.SHORT_RUN_SECONDS:.0f} s",
-        "for the scenarios that decide a test, without a budget": f"up to {conclusion.MAX_TEST_SECONDS:.0f} s, or as long as training",
+        "the most for a test against your own player": f"{conclusion.MAX_TEST_SECONDS:.0f} s, or the time of training",
         "its part of a time budget": f"up to {format_percent(reserve.MAX_FRACTION)}",
-        "the same beside your own player, with the control experiment": f"up to {format_percent(reserve.TEST_FRACTION)}",
-        f"the same for {claims.MIN_EQUAL_EPISODES} slow scenarios": f"up to {format_percent(reserve.DECISIVE_FRACTION)}",
-        f"the same for {claims.MIN_EPISODES}, which are the fewest": f"up to {format_percent(reserve.MAX_TEST_FRACTION)}",
-        "an episode that never ends": f"{fresh.MAX_EPISODE_STEPS:,} steps",
+        "the same for such a test, with its control experiment": f"up to {format_percent(reserve.TEST_FRACTION)}",
+        f"the same for {claims.MIN_EQUAL_EPISODES} scenarios": f"up to {format_percent(reserve.DECISIVE_FRACTION)}",
+        f"the same for the fewest, {claims.MIN_EPISODES}": f"up to {format_percent(reserve.MAX_TEST_FRACTION)}",
     }
     return tabulate_thresholds(rows)
 

@@ -326,7 +326,7 @@ def trained(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     if kind.parent is not None:
         options["init"] = ss.train(kind.env, run=place / "parent", **options | kind.parent).directory
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("slipstream.training.segments.allot_seconds", lambda _: 30.0)
+        patch.setattr("slipstream.training.segments.allot_seconds", lambda *_: 30.0)
         result = ss.train(kind.env, run=place / "run", **options | kind.options)
     yield Trained(kind, result)
     shutil.rmtree(place)

@@ -155,14 +155,14 @@ def test_the_numbers_of_info_have_paired_intervals(capsys: pytest.CaptureFixture
     assert "difference 0.00, 95 % interval 0.0 to 0.0" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize(("days", "copies", "counted"), [(365, 16, 4), (365, None, 64), (5, None, 5), (1, 16, 1)])
+@pytest.mark.parametrize(("days", "copies", "counted"), [(365, 16, 64), (365, None, 64), (5, None, 5), (1, 16, 1)])
 @pytest.mark.heavy
 def test_only_distinct_episodes_count(days: int, copies: int | None, counted: int) -> None:
     evaluation = ss.evaluate(name_sign, 64, env=partial(Calendar, days), copies=copies, against=lambda obs: 0)
     assert (evaluation.episodes, evaluation.counted) == (64, counted)
     assert evaluation.mean == pytest.approx(10 + (counted - 1) / 2)
     assert bool(evaluation.warning) == (counted < 64)
-    assert evaluation.worst_seed is None or counted in (1, 64)
+    assert evaluation.worst_seed is None or days == 1
     assert (evaluation.low is None) == (evaluation.against.outcome != "better") == (days == 1)
 
 

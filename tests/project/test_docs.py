@@ -369,13 +369,8 @@ def test_options_named_exist(page: str) -> None:
     every |= {f"--{name.replace('_', '-')}" for name in Federation.__dataclass_fields__}
     every |= {f"--{name.replace('_', '-')}" for name in Searching.__dataclass_fields__}
     every |= {f"--{name.replace('_', '-')}" for name in Comparing.__dataclass_fields__}
-    every |= {
-        "--run-config",
-        "--insecure",
-        "--head",
-        "--address",
-        "--disable-usage-stats",
-    }  # of Flower's and Ray's commands
+    every |= {"--run-config", "--insecure", "--head", "--address"}  # of Flower's and Ray's commands
+    every |= {"--disable-usage-stats"}
     every |= {f"--{n}" for n in ("from", "worker", "critical-batch", "dump", "pdb", "stochastic")}
     every |= {f"--no-{f[2:]}" for f in flags | {"--preset"}} | {"--shm-size", "--logdir"}
     for option in re.findall(r"--[a-z][\w.-]*", " ".join(named(page))):

@@ -62,6 +62,8 @@ def format_returns(returns: list[float], controller: list[float]) -> str:
     mean = float(np.mean(returns))
     if not math.isfinite(mean):
         return "" if math.isnan(mean) else "diverged"
+    if np.ptp(returns) == np.ptp(controller) == 0:  # it has no interval
+        return f"{mean:.4g} (one episode)"
     differences = np.subtract(returns, controller)
     margin = stats.t.ppf(0.975, len(returns) - 1) * stats.sem(differences) + ROUNDING * abs(mean)
     is_worse = differences.mean() < -margin or max(returns) < min(controller)

@@ -15,6 +15,7 @@ from slipstream.policies.policy import exists_once
 from slipstream.watch.digits import format_figure
 
 WIDE_LEAD = 0.9  # of a baseline's return; where that diverges, few episodes give no useful interval
+MORE_DATA = "More steps on the same data will not help; train on more data, or on more varied data."
 
 
 def advise(finished: FinishedRun, verdict: Verdict) -> str:
@@ -23,8 +24,8 @@ def advise(finished: FinishedRun, verdict: Verdict) -> str:
         return "A larger total_steps continues the run."
     if verdict.is_incomplete:
         return f"{suggest_test(finished.run, finished.objects, finished.directory)}."
-    if verdict.overfits and not (verdict.beats_base or (finished.rules and _beats_rules(finished, verdict))):
-        return "More steps on the same data will not help; train on more data, or on more varied data."
+    if verdict.delivers_base and verdict.overfits:
+        return MORE_DATA
     if verdict.delivers_base:
         learned = quote_shell_word(finished.loaded.path)
         return f"{_suggest_budget(finished)}; `slipstream eval {learned}` measures the learned policy."
@@ -52,6 +53,8 @@ def _warn(finished: FinishedRun, verdict: Verdict) -> str:
     if (better := verdict.better_checkpoint) is not None:
         path = quote_shell_word(finished.directory / better.name)
         return f"{better.name} is better ({format_figure(better.mean)}); `slipstream eval {path}` measures it."
+    if verdict.overfits and not (verdict.beats_base or (finished.rules and _beats_rules(finished, verdict))):
+        return MORE_DATA
     lost = [other.name for other in verdict.comparisons if other.outcome == "worse" and other.name in finished.rules]
     if any(finished.rules[name].controller is not None for name in lost) and not finished.run.base:
         return (
@@ -118,6 +121,8 @@ def _beats_rules(finished: FinishedRun, verdict: Verdict) -> bool:
 
 def _suggest_improvement(finished: FinishedRun, verdict: Verdict) -> str:
     """Suggest more steps only outside a race, as they would continue its best checkpoint alone."""
+    if verdict.overfits:
+        return "More varied data may improve it"
     if verdict.trend == "improving" and "race_seconds" not in finished.summary:
         return _suggest_steps(finished)
     return _suggest_budget(finished)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 import numpy as np
 
@@ -29,11 +30,10 @@ def estimate_players(finished: FinishedRun, played: Episodes, staging: Staging) 
     earlier[finished.init_name] = [finished.cloning_returns.get("controller", [])]
     if finished.proof is not None:
         earlier[PROVEN] = [checkpoint.unpack_returns(finished.proof.state)]
-    if staging.order == "in order":
-        played = _drop_later_cycles(played)
+    counted = _drop_later_cycles(played) if staging.order == "in order" else played
     return {
-        name: estimate_player(episodes, earlier.get(name, ()))
-        for name, episodes in played.items()
+        name: replace(estimate_player(episodes, earlier.get(name, ())), played=len(played[name]))
+        for name, episodes in counted.items()
         if list_completed(episodes)
     }
 

@@ -265,13 +265,13 @@ class Scheduler:
         """Return the deadline of a worker that starts as late as it may."""
         return self.deadline + MAX_START_DELAY_SECONDS if self.least_seconds else self.deadline
 
-    def _start_worker(self) -> Scheduler:
+    def start_worker(self) -> Scheduler:
         """Return the scheduler with the deadline of a worker that starts now."""
         deadline = min(self.get_latest_deadline(), max(self.deadline, time.monotonic() + self.least_seconds))
         return replace(self, deadline=deadline)
 
     def _work(self, quotas: Mapping[str, Quota], index: int) -> Reports:
-        started = self._start_worker()
+        started = self.start_worker()
         yield WorkerStarted(started.deadline)
         first_round = min(len(quota.known) for quota in quotas.values()) // (self.copies * self.processes)
         with closing(Stage(self._make_player_rng(index, first_round))) as stage:
@@ -296,7 +296,7 @@ class Scheduler:
 
     def _work_one_by_one(self, quotas: Mapping[str, Quota], index: int, leader: str) -> Reports:
         """Give each player a new environment, which it walks through alone, and its share of the time."""
-        started = self._start_worker()
+        started = self.start_worker()
         yield WorkerStarted(started.deadline)
         left = sum(quota.episodes for quota in quotas.values())
         open_batch = partial(self.open_environment, index, self.derive_batch_seeds(0))
@@ -311,7 +311,7 @@ class Scheduler:
     def _stream_from_new_processes(self, quotas: Mapping[str, Quota]) -> Reports:
         if self.run.max_envs and (pool := find_open_pool(self.run, self.objects)) is not None:
             pool.close_idle_hosts()
-        started = self._start_worker()
+        started = self.start_worker()
         leader = next(iter(quotas))
         failed: set[str] = set()
 

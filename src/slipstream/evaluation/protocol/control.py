@@ -15,7 +15,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeVar
 
-from slipstream.config.facts import DEAR_SECONDS
 from slipstream.config.files import run_to_dict
 from slipstream.config.run import Run
 from slipstream.envs import registry
@@ -35,6 +34,7 @@ USERS_FAMILIES = ("python", "gymnasium", "pettingzoo")  # the copies of the othe
 CONDITIONS = ("env_kwargs", "observation_offset", "observation_scale", "max_rows", "policies", "agent_id")
 REPLAY_FRACTION = 0.1  # of the time that the first episode may take, for each replay
 MAX_REPLAY_SECONDS = 2.0
+UNBATCHED_SECONDS = 1e-3  # of a step, from which a batch gains nothing, and only makes the rounds longer
 CHEAP_RENEWAL_SECONDS = 0.02  # or the time of an episode, if that is more
 PROCESS_SECONDS = 0.05 + START_SECONDS
 CLOCK = (
@@ -108,11 +108,10 @@ def join_controls(first: Control, second: Control) -> Control:
     )
     if staging.has_new_processes and staging.renewal == "scenario":
         staging = replace(staging, order="unseeded")
-    counts = staging.order == "seeded" and not staging.has_new_processes
     return replace(
         first,
         staging=staging,
-        episodes=first.episodes | second.episodes if counts else {},
+        episodes=first.episodes | second.episodes if staging.keeps_episodes else {},
         reference=first.reference if staging.is_plain and not staging.takes_turns else None,
         objection=first.objection or second.objection,
         is_vectorized=first.is_vectorized or second.is_vectorized,
@@ -173,14 +172,15 @@ class _Investigation:
             return Control(AS_IT_IS if self.is_once else Staging(), is_vectorized=not is_users)
         alone = scheduler.follow(Staging(is_alone=True, seeds_globals=not self.is_once))
         (first,) = self._run([partial(self.experiments.play_alone, alone.detach(), self.index)], alone, self.index)
+        if not (first.steps or first.episodes or first.is_vectorized):
+            raise _TimeIsOver
         self.compares_player &= not any(check.is_random for check in first.checks.values())
         staging = AS_IT_IS if first.reference is None else self._stage_environment(first, first.reference)
         staging, objection = self._stage_controllers(staging, first.checks)
         if staging.has_new_processes:
             self.renewal_seconds = PROCESS_SECONDS + first.opening_seconds
-        is_seeded = staging.order == "seeded" and not (first.is_vectorized or scheduler.has_indexed_copies)
-        # A process that has served other episodes may have left its state in the controller.
-        counts = (is_seeded and not staging.has_new_processes) or (self.is_once and not first.is_vectorized)
+        is_reusable = staging.keeps_episodes and not scheduler.has_indexed_copies
+        counts = (is_reusable or self.is_once) and not first.is_vectorized
         return Control(
             staging=staging,
             episodes={self.player: first.episodes} if counts and first.episodes else {},
@@ -209,8 +209,7 @@ class _Investigation:
         return found
 
     def _stage_environment(self, first: FirstPlay, reference: Reference) -> Staging:
-        # A batch gains nothing where steps are dear, and its rounds take longer.
-        is_alone = self.scheduler.copies == 1 or first.step_seconds >= DEAR_SECONDS
+        is_alone = self.scheduler.copies == 1 or first.step_seconds >= UNBATCHED_SECONDS
         usual = Staging(is_alone=is_alone, seeds_globals=first.draws_from_globals)
         staged = None
         if first.used is None:

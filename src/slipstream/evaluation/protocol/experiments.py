@@ -32,7 +32,7 @@ from slipstream.rollout import Environment
 
 Timed = TypeVar("Timed")
 MAX_TRIED_SCENARIOS = 3  # for an episode whose first step does not raise
-MIN_REPLAYED_STEPS = 8
+MIN_REPLAYED_STEPS = 3
 OVERLAP_SECONDS = 0.03  # for which all workers repeat a short episode, so that they play at the same time
 ALONE, BESIDE, RENEWED = range(3)  # spawn keys, as the constructors of each job are to draw other numbers
 
@@ -116,7 +116,7 @@ class Experiments:
 
     def _record_episode(self, scheduler: Scheduler, env: Environment, found: FirstPlay) -> Recorder:
         player = self.quota.make(env, np.random.default_rng(scheduler.scenarios.derive_own_seeds(CONTROL_SEEDS)))
-        deadline = min(scheduler.deadline, time.monotonic() + self.episode_seconds)
+        deadline = min(scheduler.start_worker().deadline, time.monotonic() + self.episode_seconds)
         for index in range(min(MAX_TRIED_SCENARIOS, self.quota.episodes)):
             share = scheduler.scenarios.get_share(index)
             recorder = Recorder(player, env, Reference(scheduler.scenarios, share))
@@ -126,8 +126,8 @@ class Experiments:
             found.seconds = time.monotonic() - begun
             found.episodes += [replace(episode, seconds=found.seconds) for episode in ended]
             found.steps = recorder.steps
-            found.step_seconds = recorder.step_seconds / max(1, recorder.steps)
-            if recorder.reference.steps:
+            found.step_seconds = float(np.median(recorder.step_seconds or [0.0]))
+            if recorder.reference.steps or not ended:
                 break
         if not found.is_vectorized:
             found.draws_from_globals = has_drawn_since_seed(vars(env)["envs"][0])

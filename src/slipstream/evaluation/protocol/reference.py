@@ -67,7 +67,7 @@ class Recorder(Observer):
 
     Attributes:
         situations: what a controller could read at the steps 0, 1, 2, 4, 8 and so on.
-        steps, step_seconds: the number of all steps, and their time in the environment.
+        steps: the number of all steps; `step_seconds`: the time of each in the environment.
     """
 
     def __init__(self, player: Player, env: Environment, reference: Reference) -> None:
@@ -77,7 +77,7 @@ class Recorder(Observer):
         self.reference = reference
         self.steps = 0
         self.situations: list[Situation] = []
-        self.step_seconds = 0.0
+        self.step_seconds: list[float] = []
         self.chosen_at = 0.0
 
     def see_state(self, loop: EpisodeLoop) -> None:
@@ -88,7 +88,7 @@ class Recorder(Observer):
 
     def see_step(self, loop: EpisodeLoop, action: Array, step: Step) -> None:
         """See `Observer.see_step`."""
-        self.step_seconds += time.perf_counter() - self.chosen_at
+        self.step_seconds.append(time.perf_counter() - self.chosen_at)
         if 0 in loop.open and self.reference.steps < len(self.reference.raw):
             self.reference.checksums.append(_hash_outcome(step, 0, self.agents))
 

@@ -49,6 +49,11 @@ class Staging:
         return self.order == "seeded" and self.renewal == "never"
 
     @property
+    def keeps_episodes(self) -> bool:
+        """Whether an episode in the control experiment's environment is one of the test."""
+        return self.order == "seeded" and self.is_plain
+
+    @property
     def shares_environments(self) -> bool:
         """Whether the players must meet the same environment objects."""
         return self.takes_turns or self.renewal == "scenario"

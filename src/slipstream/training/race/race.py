@@ -92,6 +92,7 @@ class Race:
         self.cores = state.plan.machine.cores
         self.node_cores = count_node_cores(state.plan)
         self.first_error: SlipstreamError | None = None
+        self.lacks_copies = False
 
     def run(self) -> None:
         """Race until the end of training, or until nothing improves any more.
@@ -260,8 +261,11 @@ class Race:
                 raise
             except (ConfigError, RunFailed) as error:
                 if isinstance(error, TooManyCopies) and not self.ledger.best:  # the call goes on with fewer
+                    self.lacks_copies = True
                     raise
                 self._note_failure(trial, error)
+                return
+            if self.lacks_copies:  # the error has stopped this trial, which is not to become the best one
                 return
             self.referee.validate(trial, result)
             state.end_of_training = min(state.end_of_training, self.ledger.seconds - reserve_verdict_seconds(state))
