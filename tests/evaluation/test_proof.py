@@ -102,6 +102,15 @@ def test_a_fair_test_that_it_loses_withdraws_a_proof_and_keeps_its_file(proven: 
     assert ss.load(proven / "proof" / f"policy-{before.steps}.safetensors").act(OBS) == before.act(OBS)
 
 
+def test_a_smaller_or_a_failed_test_leaves_the_verdict(proven: Path) -> None:
+    before = (proven / "verdict.json").read_text()
+    with pytest.raises(ss.ConfigError, match="episodes: 5 cannot replace the run's test of 20"):
+        ss.judge(proven, 5)
+    with pytest.raises(ss.RunFailed, match="the earlier verdict stays, as its evaluation failed"):
+        ss.judge(proven, 20, env=partial(Shifted, seconds=-1), show="none")
+    assert (proven / "verdict.json").read_text() == before
+
+
 def test_the_next_winner_of_a_race_leaves_the_proven_policy(proven: Path, untested: Path) -> None:
     assert not deliver(untested, proven)
     assert not checkpoint.read_verdict(checkpoint.load_newest(proven))["beats_base"]
@@ -112,6 +121,7 @@ def test_the_next_winner_of_a_race_leaves_the_proven_policy(proven: Path, untest
     ("arguments", "message"),
     [
         (["--episodes", "2"], "episodes: 2 is not a whole number of at least 3"),
+        (["--env", "plants:Valve"], "env: Valve is not the run's, which has Shifted"),
         (["--base", "plants:open_valve"], "open_valve is not the run's, which has open_too_far"),
     ],
 )

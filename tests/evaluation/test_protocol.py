@@ -35,6 +35,8 @@ REMEDIES = {
     "SeededWeeks": "each player has a new environment",
     "OwnGenerator": "each player has a new environment",
     "Wearing": "each player has a new environment",
+    "Months": "each player has a new environment",
+    "TwoModels": "constructor draws",
     "HiddenMass": "constructor draws",
     "GlobalMass": "constructor draws",
     "NoisyWeeks": "not paired",
@@ -143,7 +145,9 @@ def test_an_evaluation_has_the_oracles_mean_in_any_environment(env: str, tmp_pat
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("kind", [kind for kind in controllers.CONTROLLERS if "generator" not in kind])
+@pytest.mark.parametrize(
+    "kind", [kind for kind in controllers.CONTROLLERS if "generator" not in kind and kind != "rare state"]
+)
 def test_an_evaluation_has_the_oracles_returns_for_any_controller(kind: str) -> None:
     controllers.forget_state()
     found = ss.evaluate(controllers.CONTROLLERS[kind](), 13, env=Weeks, against=controllers.do_nothing)
@@ -154,6 +158,53 @@ def test_an_evaluation_has_the_oracles_returns_for_any_controller(kind: str) -> 
     assert not found.warning
     assert found.returns == pytest.approx(cells.play_plainly(Weeks, cells.begin_controller(kind), 13), rel=1e-4)
     assert ("a process of its own" in found.remedy) == (kind in ("nested function", "global variable"))
+
+
+@pytest.mark.heavy
+def test_state_that_only_later_episodes_change_is_found_after_the_test() -> None:
+    controllers.forget_state()
+    found = ss.evaluate(controllers.PI, 16, env=Plain, against=controllers.Tripping)
+    assert "Tripping keeps state" in found.remedy
+    assert found.against.difference == 0
+
+
+NOISE = np.random.default_rng(0)
+calls = 0
+
+
+def dither_and_drift(obs: np.ndarray) -> np.ndarray:
+    global calls
+    calls += 1
+    return np.float32([-0.01 * calls + NOISE.normal(0, 0.1)])
+
+
+@pytest.mark.heavy
+def test_a_controller_in_new_processes_does_not_repeat_its_random_numbers() -> None:
+    found = ss.evaluate(dither_and_drift, 4, env=ENVIRONMENTS["OneStorm"])
+    assert "a process of its own" in found.remedy
+    assert found.distinct == 4
+
+
+class Finite(Weeks):
+    def draw_start(self) -> tuple[float, float]:
+        if self.week == 7:
+            raise IndexError("the data have ended")
+        return super().draw_start()
+
+
+def test_a_walk_through_data_ends_where_the_environment_raises() -> None:
+    found = ss.evaluate(controllers.PI, 12, env=Finite)
+    assert found.returns == pytest.approx(cells.play_plainly(Finite, cells.begin_controller("class"), 8), rel=1e-4)
+    assert "the data have ended" in found.warning
+
+
+@pytest.mark.trains
+def test_episodes_that_never_end_are_cut_at_the_time_limit_everywhere(tmp_path: Path) -> None:
+    options = {"env_kwargs": {"length": -1}, "time_limit": 20, "total_steps": 1_000, "workers": 1, "show": "none"}
+    run = ss.train(Match, against=name_sign, run=tmp_path, **options)
+    rule = run.verdict.comparisons[0]
+    assert (run.verdict.cut_at, rule.mean, rule.withheld) == (20, 20, "")
+    assert ss.evaluate(run, 4).length == 20
 
 
 @pytest.mark.heavy

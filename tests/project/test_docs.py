@@ -361,6 +361,7 @@ def test_options_named_exist(page: str) -> None:
         "--save",
         "--baselines",
         "--training-data",
+        "--max-episode-steps",
         "--deterministic",
         "--opset",
         "--host",

@@ -13,7 +13,7 @@ import numpy as np
 
 import slipstream as ss
 from benchmarks.learning.fair_test import controllers
-from benchmarks.learning.fair_test.environments import ENVIRONMENTS
+from benchmarks.learning.fair_test.environments import ENVIRONMENTS, make_environment
 from benchmarks.learning.fair_test.oracle import Begin, begin_controller, begin_policy, play_plainly
 from slipstream.watch.intervals import estimate_margin
 
@@ -141,13 +141,13 @@ def measure_training(env: str, controller: str, door: str, folder: Path, seed: i
 def train_correction(folder: Path) -> Path:
     """Train one correction of the proportional controller, without a verdict; all environments have its spaces."""
     options = {"base": controllers.proportional, "total_steps": 6_000, "workers": 1, "verdict": False}
-    return ss.train(ENVIRONMENTS["Plain"], run=folder / "correction", show="none", **options).directory
+    return ss.train(make_environment, run=folder / "correction", show="none", **options).directory
 
 
 def count_deliveries(env: str, run: Path, folder: Path, errors: float, episodes: int, repeats: int) -> int:
     """Let a fee make the correction's true gain so many standard errors, and count the tests that deliver it."""
     kind = ENVIRONMENTS[env]
-    make = partial(kind, str(folder), "test")
+    make = partial(make_environment, env, folder=str(folder), part="test")
     count = episodes if kind.WALKS and env != "OwnGenerator" else 2_000
     gains = play_plainly(make, begin_policy(ss.load(run, "last")), count)
     gains -= play_plainly(make, begin_controller("function"), count)

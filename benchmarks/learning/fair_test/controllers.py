@@ -73,6 +73,20 @@ class WithClassState:
         return self.shared(obs)
 
 
+class Tripping(PI):
+    """Its class counts the episodes with the highest loads, and gives up after the first."""
+
+    trips = 0
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.has_tripped = Tripping.trips > 0
+
+    def __call__(self, obs: np.ndarray, dt: float = 1.0) -> np.ndarray:
+        Tripping.trips += bool(obs[1] > 0.7)
+        return do_nothing(obs) if self.has_tripped else super().__call__(obs)
+
+
 class Dithering(PI):
     """It draws from the global generator."""
 
@@ -130,6 +144,7 @@ def forget_state() -> None:
     """Leave this module as a new process has it."""
     global integral
     integral = 0.0
+    Tripping.trips = 0
     for loop in (*LOOPS, *CASCADE.values()):
         loop.reset()
 
@@ -143,6 +158,7 @@ CONTROLLERS: dict[str, Callable[[], Any]] = {
     "nested function": lambda: nested,
     "global variable": lambda: with_global,
     "class attribute": lambda: WithClassState,
+    "rare state": lambda: Tripping,
     "global generator": lambda: Dithering,
     "unseeded generator": lambda: Shooting,
     "reads the environment": lambda: clairvoyant,

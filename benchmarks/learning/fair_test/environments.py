@@ -106,6 +106,17 @@ class WeeksThatEnd(Weeks):
         return reward
 
 
+class Months(Plain):
+    """An episode is a day, and the load changes with the month."""
+
+    WALKS = True
+    day = -1
+
+    def draw_start(self) -> tuple[float, float]:
+        self.day += 1
+        return self.np_random.uniform(-1, 1), LOADS[-1 - self.day // 30 * 6 % len(LOADS)]
+
+
 class SeededWeeks(Weeks):
     """The week follows its order, and the noise the seed."""
 
@@ -149,6 +160,13 @@ class HiddenMass(Plain):
 
     def construct(self) -> None:
         self.mass = np.random.default_rng().uniform(0.5, 3)
+
+
+class TwoModels(Plain):
+    """Its constructor draws the heavy model once in three times."""
+
+    def construct(self) -> None:
+        self.mass = np.random.default_rng().choice([1, 1, 4])
 
 
 class GlobalMass(Plain):
@@ -291,3 +309,8 @@ class Split(Plain):
 ENVIRONMENTS: dict[str, type[Plain]] = {
     kind.__name__: kind for kind in list(globals().values()) if isinstance(kind, type) and issubclass(kind, Plain)
 }
+
+
+def make_environment(name: str = "Plain", **arguments: Any) -> Plain:
+    """Make any of them; a run that was trained with this function can be judged in all."""
+    return ENVIRONMENTS[name](**arguments)

@@ -11,6 +11,7 @@ from slipstream.evaluation import traffic_baselines
 from slipstream.evaluation.comparison import Comparison
 from slipstream.evaluation.estimate import describe_interval, describe_seed
 from slipstream.evaluation.evaluate import evaluate
+from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.result import Evaluation, keep_evaluation
 from slipstream.watch.digits import format_figure
 
@@ -34,6 +35,8 @@ class Eval:
     """The most parallel environments; default: 16, but no more simulators than training had."""
     seed: int | None = None
     """Seed of the episodes; default: the one that the run was given."""
+    max_episode_steps: int = MAX_EPISODE_STEPS
+    """Truncate an episode after this many steps; by default at the run's time_limit, if its verdict did."""
     env: str | None = None
     """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
     env_kwargs: Mapping = field(default_factory=dict)
@@ -61,6 +64,7 @@ def run_command(arguments: list[str]) -> int:
         deterministic=False if asked.sample else asked.deterministic or None,
         copies=asked.copies,
         seed=asked.seed,
+        max_episode_steps=asked.max_episode_steps,
         env=asked.env,
         save=asked.save,
         env_kwargs=asked.env_kwargs,
@@ -95,11 +99,10 @@ def _format_returns(e: Evaluation) -> list[str]:
         if e.catastrophe is not None:
             interval += f", which allows for rare returns as low as {format_figure(e.catastrophe)}"
         lines.append(f"mean    {interval}")
-    lines += [
-        f"IQM     {format_figure(e.iqm, 2)}  (95 % bootstrap interval {format_figure(e.iqm_low, 2)} "
-        f"to {format_figure(e.iqm_high, 2)})",
-        f"length  mean {e.length:.1f}",
-    ]
+    if e.counted > 1:
+        ends = f"{format_figure(e.iqm_low, 2)} to {format_figure(e.iqm_high, 2)}"
+        lines.append(f"IQM     {format_figure(e.iqm, 2)}  (95 % bootstrap interval {ends})")
+    lines.append(f"length  mean {e.length:.1f}")
     if e.worst_seed is not None and e.counted > 1:
         lines.append(f"worst   {format_figure(e.minimum, 2)}{describe_seed(e.worst_seed)}")
     if e.successes is not None:

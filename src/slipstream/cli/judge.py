@@ -17,7 +17,8 @@ class Judge:
     run: RunPath
     """A run directory."""
     episodes: int | None = None
-    """Number of episodes of each player; default: 100, or as few as 12 if they take minutes."""
+    """Number of episodes of each player; default: 100, or as few as 12 if they take minutes. Never fewer than the
+    run's complete test had."""
     env: str | None = None
     """The run's environment as `file.py:Name` or `module:Name`, if it cannot be imported."""
     base: str | None = None

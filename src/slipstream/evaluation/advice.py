@@ -57,9 +57,7 @@ def _warn(finished: FinishedRun, verdict: Verdict) -> str:
         return MORE_DATA
     lost = [other.name for other in verdict.comparisons if other.outcome == "worse" and other.name in finished.rules]
     if any(finished.rules[name].controller is not None for name in lost) and not finished.run.base:
-        return (
-            "Do not use this policy yet. --base (base=) keeps your controller in the policy, and never delivers less."
-        )
+        return "Do not use this policy yet. --base (base=) keeps your controller unless a correction beats it."
     if verdict.delivers_clone:
         return f"RL has not improved on the clone. {_suggest_budget(finished)}."
     if finished.run.traits.design_feedback and _has_model_failed(finished, verdict):

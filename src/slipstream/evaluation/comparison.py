@@ -94,6 +94,8 @@ class Comparison:
             figures = f"(return {format_figure(self.mean)}) by {format_figure(self.difference)}"
             return f"above {self.name} {figures} in one episode, as {ONE_EPISODE}"
         kind = "paired episodes" if self.paired else "episodes that are not paired"
+        if self.episodes == 1:
+            kind = "episode"
         text = f"{self.relation} {self.name} (mean return {format_figure(self.mean)}) with {self.episodes} {kind}: "
         text += f"difference {format_figure(self.difference)}"
         if interval := describe_interval(self.low, self.high):

@@ -10,7 +10,7 @@ from slipstream.envs.controllers import Situation, is_copyable, name_controller
 from slipstream.envs.own_values import OwnValues
 from slipstream.errors import ConfigError
 from slipstream.evaluation.player import Player, Ranges
-from slipstream.policies.corrected import CorrectedEpisode
+from slipstream.policies.corrected import CorrectedEpisode, find_base
 from slipstream.policies.policy import Policy
 from slipstream.rollout import Array, Environment
 
@@ -95,6 +95,10 @@ class CorrectedPlayer(Player):
             self.ranges[row].add(values)
         else:
             self.ranges[row] = CorrectionRange(values, values.copy(), values.copy())
+
+    def list_controllers(self) -> list[object]:
+        """See `Player.list_controllers`."""
+        return [find_base(self.policy.run, self.policy.objects)]
 
     def get_corrections(self, row: int) -> Ranges:
         """See `Player.get_corrections`."""

@@ -81,6 +81,11 @@ class PlayedEpisode:
     was_clipped: bool = False
     seconds: float = 0.0
 
+    @property
+    def has_raised(self) -> bool:
+        """Whether its environment has raised, and was replaced."""
+        return self.error not in ("", NOT_FINITE)
+
 
 class Observer:
     """Follows the loop. These methods do nothing; an observer overrides what it needs."""

@@ -43,14 +43,15 @@ from slipstream.evaluation import players, traces, traffic_baselines
 from slipstream.evaluation.comparison import Comparison, compare_infos
 from slipstream.evaluation.episodes import PlayedEpisode, list_completed, list_returns, require_completed
 from slipstream.evaluation.estimate import Estimate, estimate_player
+from slipstream.evaluation.layout import BASELINE_LENGTH_FACTOR, MIN_BASELINE_STEPS
 from slipstream.evaluation.observers import Details
-from slipstream.evaluation.player_setup import OURS, THEIRS, PlayerSetup, Schedule, sort_episodes
+from slipstream.evaluation.player_setup import OURS, THEIRS, ControllerChanged, PlayerSetup, Schedule, sort_episodes
 from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison
 from slipstream.evaluation.protocol.control import Control, join_controls
 from slipstream.evaluation.protocol.scenarios import DEFAULT_STREAMS, MAX_EPISODE_STEPS, Scenarios
 from slipstream.evaluation.repeats import do_copies_repeat
 from slipstream.evaluation.result import Evaluation, list_caveats, summarize_episodes, summarize_info
-from slipstream.evaluation.verdict_file import read_scenarios
+from slipstream.evaluation.verdict_file import read_horizon, read_scenarios
 from slipstream.policies.corrected import find_base
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, exists_once
@@ -58,7 +59,6 @@ from slipstream.store import checkpoint
 from slipstream.watch.digits import format_figure
 from slipstream.watch.wrong_behaviour import explain_evaluation_gap
 
-MIN_BASELINE_STEPS = 2_000
 FIRST_PROGRESS_SECONDS = 5.0
 PROGRESS_SECONDS = 10.0
 Subject = str | os.PathLike[str] | Policy | Controller
@@ -108,7 +108,7 @@ def evaluate(
         copies: the most parallel environments. Default: 16, but no more simulators than training had, and one for a
             controller.
         seed: the seed of the episodes; default: the one that the run was given.
-        max_episode_steps: truncates an episode.
+        max_episode_steps: truncates an episode; by default at the run's `time_limit`, if its verdict did.
         env: replaces the run's environment; anything that `train` takes.
         torso: the torso's factory, for a run trained with a callable.
         save: a .csv or .npz file for every step of the episodes; `init` and `replay.demonstrations` read both.
@@ -125,7 +125,9 @@ def evaluate(
     """
     if env is None and (isinstance(episodes, str) or callable(episodes) or instances.is_instance(episodes)):
         env, episodes = episodes, None
-    for name, value in (("episodes", 1 if episodes is None else episodes), ("copies", 1 if copies is None else copies)):
+    for name, value in (("episodes", episodes), ("copies", copies), ("max_episode_steps", max_episode_steps)):
+        if value is None:
+            continue
         if not isinstance(value, Integral):
             raise ConfigError(f"{name}: {abbreviate_value(value)} is not int")
         if int(value) < 1:
@@ -145,12 +147,13 @@ def evaluate(
     scenarios = Scenarios(ours.run.seed) if home is None else read_scenarios(home, ours.run.seed)
     if seed is not None:
         scenarios = replace(scenarios, seed=run_from_dict({"seed": seed}, ours.run).seed)
+    if home is not None and max_episode_steps == MAX_EPISODE_STEPS:
+        max_episode_steps = read_horizon(home, ours.run)
     theirs = None if against is None else _enter_opponent(against, ours, deterministic, torso)
     file = None if save is None else Path(save)
     if file is not None:
         traces.check_destination(file, ours.description)
-    plotted = 0 if ours.description and ours.description.images else traces.MAX_PLOTTED_STEPS
-    details = Details(ranges=True, trace_all=file is not None, trace_first=plotted)
+    details = Details(ranges=True, trace_all=file is not None, trace_first=traces.MAX_PLOTTED_STEPS)
     schedule = replace(
         _plan_episodes(ours, episodes, copies, max_episode_steps, details, scenarios),
         paired=baselines or theirs is not None,
@@ -159,13 +162,18 @@ def evaluate(
     place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
     needs_torch = any(side and side.policy and not side.policy.compiled for side in (ours, theirs))
     with use_one_thread(needs_torch=needs_torch), _keep_global_generators():
-        schedule = replace(schedule, control=_run_controls(ours, theirs, schedule))
+        with _show_progress(ours.name, [], schedule):
+            schedule = replace(schedule, control=_run_controls(ours, theirs, schedule))
         figures: dict[str, dict[str, float]] = {}
         if baselines and policy is not None and scenes.owns(ours.objects.env or ours.run.env):
             own, figures = traffic_baselines.play_with_baselines(ours, schedule)
             played = {OURS: own} | ({} if theirs is None else _play_opponent(theirs, schedule))
         else:
-            played = _play_both(ours, theirs, schedule)
+            try:
+                played = _play_both(ours, theirs, schedule)
+            except ControllerChanged as change:
+                schedule = replace(schedule, control=change.control)
+                played = _play_both(ours, theirs, schedule)
         if copies is None and schedule.control.is_vectorized and do_copies_repeat(played[OURS]):
             # One environment gets further in its data than many do.
             schedule = replace(schedule, scenarios=replace(schedule.scenarios, streams=1))
@@ -300,28 +308,34 @@ def _play_opponent(theirs: PlayerSetup, schedule: Schedule) -> dict[str, list[Pl
     return _play(theirs, _leave_out_files(schedule))
 
 
-def _play(side: PlayerSetup, schedule: Schedule, guest: PlayerSetup | None = None) -> dict[str, list[PlayedEpisode]]:
-    """Play the episodes, with lines of progress on standard error if that takes long."""
-    played: dict[str, list[PlayedEpisode]] = {each.role: [] for each in (side, guest) if each is not None}
-    own = played[side.role]
+@contextmanager
+def _show_progress(name: str, played: list[PlayedEpisode], schedule: Schedule) -> Iterator[None]:
+    """Print lines of progress on standard error, if the block takes long."""
     finished = threading.Event()
 
     def report_progress() -> None:
         wait = FIRST_PROGRESS_SECONDS
         while not finished.wait(wait):
             limit = f"an episode is cut after {schedule.max_steps:,} steps"
-            returns = list_returns(own[:])
+            returns = list_returns(played[:])
             state = f"mean return {format_figure(fmean(returns))}" if returns else limit
-            print(f"{side.name}: {len(own)} of {schedule.episodes} episodes; {state}", file=sys.stderr, flush=True)
+            print(f"{name}: {len(played)} of {schedule.episodes} episodes; {state}", file=sys.stderr, flush=True)
             wait = PROGRESS_SECONDS
 
     threading.Thread(target=report_progress, daemon=True).start()
     try:
-        with closing(side.play(schedule, guest)) as rounds:
+        yield
+    finally:
+        finished.set()
+
+
+def _play(side: PlayerSetup, schedule: Schedule, guest: PlayerSetup | None = None) -> dict[str, list[PlayedEpisode]]:
+    played: dict[str, list[PlayedEpisode]] = {each.role: [] for each in (side, guest) if each is not None}
+    try:
+        with _show_progress(side.name, played[side.role], schedule), closing(side.play(schedule, guest)) as rounds:
             for role, episodes in rounds:
                 played[role] += episodes
     finally:
-        finished.set()
         if side.policy is not None:
             side.policy.reset()
     return {role: sort_episodes(episodes) for role, episodes in played.items()}
@@ -366,7 +380,7 @@ def _add_baselines(evaluation: Evaluation, ours: PlayerSetup, schedule: Schedule
     checks = _list_checks(schedule)
     # A baseline may never reach the goal that ends an episode.
     longest = max(episode.length for episode in estimate.episodes)
-    limit = min(schedule.max_steps, max(MIN_BASELINE_STEPS, 10 * longest))
+    limit = min(schedule.max_steps, max(MIN_BASELINE_STEPS, BASELINE_LENGTH_FACTOR * longest))
     schedule = replace(schedule, outputs=None, max_steps=limit, details=Details())
     figures: dict[str, dict[str, float]] = {}
     comparisons = []

@@ -11,6 +11,7 @@ from zlib import crc32
 
 import numpy as np
 
+from slipstream.config.facts import Facts
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.values import Json
@@ -26,12 +27,13 @@ from slipstream.store.checkpoint import SavedPolicy
 class FinishedRun:
     """Reads the newest checkpoint of a run, and changes none of its weights."""
 
-    def __init__(self, directory: Path, objects: UserObjects, summary: Json, random_returns: Sequence[float] = ()):
-        """`random_returns` are those of random play before training, if there was any."""
+    def __init__(self, directory: Path, objects: UserObjects, summary: Json, facts: Facts | None = None) -> None:
+        """`facts` have the returns of random play or of the controller of `base` before training, if there were any."""
         self.directory = directory
         self.objects = objects
         self.summary = summary
-        self.random_returns = random_returns
+        self.random_returns = facts.returns if facts else ()
+        self.base_returns = facts.base.returns if facts and facts.base else ()
         self.loaded = checkpoint.load_newest(directory)
         self.state = self.loaded.state
         self.run: Run = run_from_dict(self.state["config"])

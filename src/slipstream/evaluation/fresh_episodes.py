@@ -21,9 +21,16 @@ from slipstream.errors import ConfigError
 from slipstream.evaluation import players
 from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.finished_run import FinishedRun
-from slipstream.evaluation.layout import POLICY_EPISODES, choose_details, lay_out_test
-from slipstream.evaluation.protocol.claims import MIN_EQUAL_EPISODES, Checks
-from slipstream.evaluation.protocol.control import Control, join_controls, run_control
+from slipstream.evaluation.layout import (
+    BASELINE_LENGTH_FACTOR,
+    MIN_BASELINE_STEPS,
+    PLOTTED,
+    POLICY_EPISODES,
+    count_endless_steps,
+    lay_out_test,
+)
+from slipstream.evaluation.protocol.claims import CHANGED, MIN_EQUAL_EPISODES, Checks
+from slipstream.evaluation.protocol.control import Control, join_controls, mend_leak, run_control
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS, Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
 from slipstream.evaluation.verdict_file import read_scenarios
@@ -101,7 +108,7 @@ def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota
     makers |= {name: _make_player(finished, saved) for name, saved in finished.kept_policies.items()}
     assert finished.env is not None
     wanted = limits.episodes or POLICY_EPISODES
-    quotas = {name: Quota(make, wanted, choose_details(finished.env.images)) for name, make in makers.items()}
+    quotas = {name: Quota(make, wanted, PLOTTED) for name, make in makers.items()}
     episodes = _count_affordable_episodes(finished, limits)
     if episodes < MIN_SAMPLED_EPISODES:
         quotas = {name: quota for name, quota in quotas.items() if name not in (SAMPLED, *finished.kept_policies)}
@@ -175,7 +182,10 @@ class FreshEpisodes:
             self.horizon = self.finished.run.time_limit
         self.longest = max(self.longest, 0 if control.has_no_end else control.episode_steps)
         self.scheduler = self._follow_control()
-        self.quotas = {name: replace(quota, max_steps=self._limit_steps(name)) for name, quota in self.quotas.items()}
+        self.quotas = {
+            name: replace(quota, max_steps=self._limit_steps(name), closing_check=control.closing_checks.get(name))
+            for name, quota in self.quotas.items()
+        }
         known = {
             name: [each for each in episodes if not each.cut or each.length == self.quotas[name].max_steps]
             for name, episodes in control.episodes.items()
@@ -193,6 +203,8 @@ class FreshEpisodes:
         if is_tested and (self.limits.episodes or not self.control.has_no_end):
             return self.horizon
         affordable = self.limits.seconds / self.step_seconds / len(self.quotas) / 2 / self.scheduler.copies
+        if self.limits.episodes:  # there is no limit of time
+            affordable = max(MIN_BASELINE_STEPS, BASELINE_LENGTH_FACTOR * self.longest)
         return int(min(self.horizon, max(LONG_EPISODE_FACTOR * self.longest, affordable)))
 
     def _complete_control(self) -> Control:
@@ -217,7 +229,8 @@ class FreshEpisodes:
         seconds = CONTROL_FRACTION * self.limits.seconds
         if name in rules:
             is_controller = rules[name].controller is not None
-            return run_control(self.scheduler, name, self.quotas[name], rules.controllers, seconds, is_controller)
+            quota = replace(self.quotas[name], max_steps=count_endless_steps(self.finished.run))
+            return run_control(self.scheduler, name, quota, rules.controllers, seconds, is_controller)
         quota = replace(self.quotas[name], max_steps=self._limit_steps(name))
         return run_control(self.scheduler, name, quota, rules.controllers, seconds)
 
@@ -248,11 +261,23 @@ class FreshEpisodes:
             return
         more = scheduler.play(quotas, known)
         self.played.errors |= more.errors
+        self.played.leaks |= more.leaks
         if min(len(more.episodes.get(name, ())) for name in names) >= min(
             MIN_EQUAL_EPISODES, *map(len, before.values())
         ):
             self.played.episodes |= more.episodes
             self.played.unfinished = more.unfinished
+
+    def mend_leak(self) -> VerdictLimits | None:
+        """Return the limits of another test, if the episodes have changed a controller. Without time, object."""
+        if not self.played.leaks:
+            return None
+        mended = mend_leak(self.control, next(iter(self.finished.rules.controllers)), self.scheduler.run)
+        left = self.scheduler.deadline - time.monotonic()
+        if left > ASSURED_SECONDS and not (mended.objection or self.limits.should_stop()):
+            return replace(self.limits, seconds=left, control=mended)
+        self.control = replace(self.control, objection=mended.objection or CHANGED)
+        return None
 
     def _is_whole(self, episode: PlayedEpisode) -> bool:
         return not episode.cut or episode.length >= self.horizon

@@ -8,7 +8,6 @@ from dataclasses import replace
 import numpy as np
 
 from slipstream.config.run import EXTERNAL
-from slipstream.envs.core.generators import GeneratorStates
 from slipstream.errors import RunFailed, SlipstreamError, abbreviate_value, quote_shell_word
 from slipstream.evaluation import players, traces
 from slipstream.evaluation.advice import advise
@@ -35,10 +34,13 @@ from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.repeats import count_distinct
 from slipstream.evaluation.verdict import Verdict
 from slipstream.evaluation.verdict_file import write_verdict
+from slipstream.store.checkpoint import Loaded, SavedPolicy, read_verdict
 from slipstream.watch.wrong_behaviour import is_far_below
 
 COMPARED_TRAINING_EPISODES = 20  # earlier ones are of an older policy
 NO_TIME = "that would have taken too much of the run's time"
+STOPPED = "a signal has stopped its evaluation"
+HARDER_DATA = 0.5  # of the policy's loss on the test data; if the controller loses as much, that is not overfitting
 
 
 def pass_verdict(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
@@ -63,6 +65,8 @@ def pass_verdict(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
             form=finished.run.residual.form if finished.run.base else "",
             rules=tuple(finished.rules),
         )
+        if limits.episodes:
+            _require_larger_test(finished, verdict)
         verdict = settle_proof(finished, verdict)
         verdict = replace(verdict, advice=advise(finished, verdict))
     if verdict.seed is None:
@@ -72,9 +76,24 @@ def pass_verdict(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
     return verdict
 
 
+def count_tested_episodes(loaded: Loaded, proof: SavedPolicy | None) -> int:
+    """Count the scenarios of the largest complete test on which a run's delivery rests."""
+    stored = [read_verdict(saved) for saved in (loaded, proof) if saved is not None]
+    complete = [each for each in stored if each.get("fresh") and each.get("rules") and not each.get("is_incomplete")]
+    return max((int(each.get("played", 0)) for each in complete), default=0)
+
+
+def _require_larger_test(finished: FinishedRun, verdict: Verdict) -> None:
+    """A test that the user has asked for replaces the stored verdict only if it has got at least as far."""
+    if not verdict.fresh:
+        raise RunFailed(f"the earlier verdict stays, as {verdict.reason}")
+    tested = count_tested_episodes(finished.loaded, finished.proof)
+    if verdict.played < tested:
+        raise RunFailed(f"the earlier verdict of {tested} episodes stays, as this test has only {verdict.played}")
+
+
 def _measure_policy(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
     if not limits.refusal and finished.env is not None:
-        generators = GeneratorStates()  # workers that are threads may seed the user's
         try:
             if verdict := _judge_fresh_episodes(finished, limits):
                 return verdict
@@ -82,10 +101,7 @@ def _measure_policy(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
             verdict = _judge_training_episodes(finished, _describe_failure(error))
             verdict = replace(verdict, is_incomplete=False)
             return replace(verdict, first_error=str(error)) if isinstance(error, RunFailed) else verdict
-        finally:
-            if finished.run.backend == "thread":
-                generators.restore()
-    return _judge_training_episodes(finished, limits.refusal or NO_TIME)
+    return _judge_training_episodes(finished, limits.refusal or (STOPPED if limits.should_stop() else NO_TIME))
 
 
 def _describe_failure(error: SlipstreamError) -> str:
@@ -109,8 +125,10 @@ def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdi
     delivered = choose_policy(finished, estimates, staging)
     tested = [delivered, *(name for name in (*finished.rules, PROVEN) if name in estimates)]
     is_worth_more = limits.reserved or len(tested) > 1 or estimates[delivered].catastrophe is not None
-    if is_worth_more and not all(_has_met_all(estimates[name]) for name in tested):
+    if is_worth_more and not played.leaks and not all(_has_met_all(estimates[name]) for name in tested):
         test.play_further_rounds(tested, limits.episodes or MANY_EPISODES)
+    if (mended := test.mend_leak()) is not None:
+        return _judge_fresh_episodes(finished, mended)
     tested = [name for name in tested if name not in played.errors]
     test.keep_common_scenarios(tested)
     working = {name: episodes for name, episodes in played.episodes.items() if name not in played.errors}
@@ -219,7 +237,7 @@ def summarize_fresh_episodes(
         successes=own.successes,
         worst_return=own.worst.total,
         worst_seed=own.worst.seed if staging.repeats_by_seed and own.worst.is_repeatable else None,
-        training_mean=_find_distant_training_mean(finished, own, estimates.get(SAMPLED)),
+        training_mean=_find_distant_training_mean(finished, own, estimates),
         better_checkpoint=_find_better_checkpoint(finished, estimates, own, staging),
     )
     if delivered == PEAK and finished.peak is not None:
@@ -227,14 +245,20 @@ def summarize_fresh_episodes(
     return verdict
 
 
-def _find_distant_training_mean(finished: FinishedRun, own: Estimate, sampled: Estimate | None) -> float | None:
+def _find_distant_training_mean(
+    finished: FinishedRun, own: Estimate, estimates: Mapping[str, Estimate]
+) -> float | None:
     """Return the mean of the last training episodes if the test data are far below it, or fresh ones far from it."""
     run = finished.run
     last = finished.last_returns[-COMPARED_TRAINING_EPISODES:]
-    if run.time_limit:
+    sampled = estimates.get(SAMPLED)
+    if run.time_limit or not last:
         return None
     if run.evaluate_env_kwargs:
         is_distant = is_far_below(own.returns * own.played if len(own.returns) == 1 else own.returns, last)
+        if finished.base_returns and (base := estimates.get(finished.base_name)) is not None:
+            base_loss = np.mean(finished.base_returns) - base.interval.mean
+            is_distant &= bool(base_loss < HARDER_DATA * (np.mean(last) - own.interval.mean))
     elif sampled is None or run.is_search:  # a search perturbs the weights, and samples no action
         return None
     else:

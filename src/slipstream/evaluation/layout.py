@@ -25,6 +25,11 @@ from slipstream.policies.policy import exists_once
 MAX_COPIES = 16  # a larger round would lose more to the deadline than batching gains
 MAX_PROCESSES = 64
 POLICY_EPISODES = 100
+MIN_BASELINE_STEPS = 2_000  # after which a player that may never reach the goal is cut, where no time is limited
+BASELINE_LENGTH_FACTOR = 10  # or after so many times the longest episode, if that is more
+MIN_ENDLESS_STEPS = 10_000  # beyond the hours of a year
+ENDLESS_FACTOR = 100  # times the `time_limit`
+PLOTTED = Details(trace_first=MAX_PLOTTED_STEPS)  # the first episode, for the report
 CONTROL_SLOWNESS = 3  # times the limit of its episode, after which a control experiment hangs
 
 
@@ -52,15 +57,16 @@ def _count_processes(run: Run, environments: int) -> int:
     return min(environments, count_usable_cores(), MAX_PROCESSES)
 
 
-def choose_details(has_images: bool) -> Details:
-    """Trace the first episode for the report."""
-    return Details(trace_first=0 if has_images else MAX_PLOTTED_STEPS)
+def count_endless_steps(run: Run) -> int:
+    """Count the steps after which an episode is taken never to end. A `time_limit` then gives it its length."""
+    if not run.time_limit:
+        return MAX_EPISODE_STEPS
+    return min(MAX_EPISODE_STEPS, max(MIN_ENDLESS_STEPS, ENDLESS_FACTOR * run.time_limit))
 
 
 def control_opponents(
     scheduler: Scheduler,
     opponents: Opponents,
-    has_images: bool,
     episode_seconds: float,
     should_stop: Callable[[], bool] = bool,
 ) -> Control | None:
@@ -69,7 +75,7 @@ def control_opponents(
     hang_seconds = scheduler.run.limits.hang_seconds or math.inf
     deadline = time.monotonic() + CONTROL_SLOWNESS * episode_seconds + hang_seconds
     scheduler = replace(scheduler, deadline=deadline, should_stop=should_stop)
-    quota = Quota(opponent.make, POLICY_EPISODES, choose_details(has_images))
+    quota = Quota(opponent.make, POLICY_EPISODES, PLOTTED, count_endless_steps(scheduler.run))
     is_controller = opponent.controller is not None
     try:
         return run_control(scheduler, name, quota, opponents.controllers, episode_seconds, is_controller)

@@ -10,6 +10,7 @@ import numpy as np
 
 from slipstream.config.values import Json
 from slipstream.envs.columns import Cell, flatten_info
+from slipstream.envs.description import describe
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.envs.own_values import OwnValues
 from slipstream.evaluation.episodes import EpisodeLoop, Observer, PlayedEpisode, TracedStep
@@ -22,7 +23,8 @@ class Details:
 
     Attributes:
         ranges: `PlayedEpisode.ranges` and `looped`.
-        trace_all: every step of every episode is traced; else the first `trace_first` steps of the first episode.
+        trace_all: every step of every episode is traced; else the first `trace_first` steps of the first episode,
+            unless it has images.
     """
 
     ranges: bool = False
@@ -37,7 +39,8 @@ class Details:
             observers.append(InfoRanges())
         if self.ranges and has_one_agent:
             observers.append(LoopFinder())
-        if (self.trace_all or self.trace_first) and has_one_agent and not hasattr(env, "player"):
+        is_traced = self.trace_all or (self.trace_first and not describe(env).images)
+        if is_traced and has_one_agent and not hasattr(env, "player"):
             observers.append(Tracer(env, self))
         return observers
 

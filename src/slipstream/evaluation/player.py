@@ -25,6 +25,10 @@ class Player:
         """Choose the actions of all rows; a row that is not `acting` has ended, and ignores its action."""
         return sample_random_actions(self.head, len(obs), self.rng, mask)
 
+    def list_controllers(self) -> list[object]:
+        """List the user's controllers that take part in its actions."""
+        return []
+
     def get_corrections(self, row: int) -> Ranges:
         """Return by how much it has corrected a controller in the present episode of a row."""
         return {}

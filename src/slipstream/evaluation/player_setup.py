@@ -19,14 +19,21 @@ from slipstream.evaluation import players
 from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.observers import Details
 from slipstream.evaluation.players import MakePlayer, Player, PolicyPlayer, StoredPolicy
-from slipstream.evaluation.protocol.control import Control, run_control
+from slipstream.evaluation.protocol.control import Control, mend_leak, run_control
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.protocol.staging import Staging
-from slipstream.evaluation.scheduler import PlayerError, Quota, Round, Scheduler
+from slipstream.evaluation.scheduler import Leak, PlayerError, Quota, Round, Scheduler
 from slipstream.policies.policy import Policy, check_spaces
 from slipstream.rollout import Environment
 
 OURS, THEIRS = "ours", "theirs"
+
+
+class ControllerChanged(Exception):
+    """The episodes so far do not count. `control` has the remedy."""
+
+    def __init__(self, control: Control) -> None:
+        self.control = control
 
 
 @dataclass(frozen=True)
@@ -124,7 +131,8 @@ class PlayerSetup:
         if not scheduler.is_here:
             make = self.pristine or self._make_sendable()
         known = frozenset(episode.key for episode in schedule.control.episodes.get(self.role, ()))
-        return Quota(make, schedule.episodes, schedule.details, known=known)
+        closing_check = schedule.control.closing_checks.get(self.role)
+        return Quota(make, schedule.episodes, schedule.details, known=known, closing_check=closing_check)
 
     def run_control(self, schedule: Schedule) -> Control:
         """Play the control experiment; raises SlipstreamError if the environment or the player fails."""
@@ -134,7 +142,12 @@ class PlayerSetup:
         return run_control(scheduler, self.role, quota, self.controllers, is_deterministic=is_deterministic)
 
     def play(self, schedule: Schedule, guest: PlayerSetup | None = None) -> Generator[Round, None, None]:
-        """Yield the schedule's episodes as they end, and those of a guest that takes turns in the same environments."""
+        """Yield the schedule's episodes as they end, and those of a guest that takes turns in the same environments.
+
+        Raises:
+            ControllerChanged: the episodes have changed a controller.
+            SlipstreamError: a player or the environment has failed.
+        """
         sides = [self] if guest is None else [self, guest]
         widest = replace(self, is_shared=any(side.is_shared for side in sides)).make_scheduler(schedule)
         scheduler = widest.follow(schedule.control.staging)
@@ -152,6 +165,9 @@ class PlayerSetup:
             for report in reports:
                 if isinstance(report, PlayerError):
                     raise ConfigError(report.text)
+                if isinstance(report, Leak):
+                    side = next(side for side in sides if side.role == report.player)
+                    raise ControllerChanged(mend_leak(schedule.control, next(iter(side.controllers)), widest.run))
                 if isinstance(report, Round):
                     yield report
 

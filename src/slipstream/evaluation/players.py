@@ -146,6 +146,10 @@ class ControllerPlayer(Player):
         """See `Player.reset`."""
         self.episodes = {other: episode for other, episode in self.episodes.items() if row not in (None, other)}
 
+    def list_controllers(self) -> list[object]:
+        """See `Player.list_controllers`."""
+        return [self.controller]
+
     def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
         """See `Player.choose`."""
         raw = np.zeros((len(obs), *self.head.action_shape), self.head.action_dtype)
@@ -181,6 +185,10 @@ class ForeignPolicyPlayer(Player):
     def reset(self, row: int | None = None) -> None:
         """See `Player.reset`."""
         (self.corrected or self.policy).reset(row)
+
+    def list_controllers(self) -> list[object]:
+        """See `Player.list_controllers`."""
+        return [] if self.corrected is None else self.corrected.list_controllers()
 
     def get_corrections(self, row: int) -> Ranges:
         """See `Player.get_corrections`."""

@@ -16,6 +16,7 @@ from slipstream.evaluation.verdict import Verdict
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.system.files import replace_path
+from slipstream.watch.reader import read_json
 
 NOT_KEPT = ("files", "verdict")  # of a checkpoint's state
 
@@ -29,7 +30,10 @@ def settle_proof(finished: FinishedRun, verdict: Verdict) -> Verdict:
     if verdict.proven_steps and proof is not None:
         verdict = replace(verdict, form=proof.state["verdict"]["form"], is_unchanged=False, training_mean=None)
     if verdict.beats_base:
-        winner = proof if verdict.proven_steps and proof is not None else finished.final_policy
+        winner = finished.final_policy
+        if verdict.proven_steps and proof is not None:  # `eval` is to play the data of its latest test
+            data = {name: finished.state["config"].get(name, {}) for name in ("env", "seed", *KWARGS)}
+            winner = replace(proof, state=proof.state | {"config": proof.state["config"] | data})
         with suppress(OSError):  # without any proof, the verdict of the newest checkpoint decides
             keep_proof(finished.directory, winner, verdict.to_dict())
         return verdict
@@ -38,7 +42,7 @@ def settle_proof(finished: FinishedRun, verdict: Verdict) -> Verdict:
     proven = Verdict.from_dict(proof.state["verdict"])
     if _has_replaced(verdict, proven, finished):
         withdraw_proof(proof)
-        return replace(verdict, proven_steps=0)
+        return replace(verdict, proven_steps=proof.state["steps"])
     if finished.earlier_proof is None:
         return replace(proven, proven_steps=0, is_incomplete=False)
     newer = verdict.deterministic_mean
@@ -75,7 +79,7 @@ def withdraw_proof(proof: SavedPolicy) -> None:
 
 def secure_proof(directory: Path) -> None:
     """Before a run is trained further, keep a policy whose proof is only in the verdict of its newest checkpoint."""
-    if (directory / checkpoint.PROOF).exists() or not (directory / checkpoint.VERDICT_FILE).exists():
+    if (directory / checkpoint.PROOF).exists() or not read_json(directory / checkpoint.VERDICT_FILE).get("beats_base"):
         return
     with suppress(ConfigError):  # the resumption reports it
         loaded = checkpoint.load_newest(directory)

@@ -24,6 +24,8 @@ import numpy as np
 from slipstream.assembly.environment import make_environment, seed_worker
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
+from slipstream.envs.controller_copies import list_controller_generators
+from slipstream.envs.core.generators import GeneratorStates, seed_generators
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies
@@ -34,9 +36,10 @@ from slipstream.evaluation.episodes import Observer, PlayedEpisode, play_episode
 from slipstream.evaluation.jobs import borrow_simulators, run_jobs
 from slipstream.evaluation.observers import Details
 from slipstream.evaluation.players import MakePlayer, Player
-from slipstream.evaluation.protocol.reference import Reference, replay_in_all_copies
+from slipstream.evaluation.protocol.reference import Reference, replay_beside_player, replay_in_all_copies
 from slipstream.evaluation.protocol.scenarios import (
     CONSTRUCTOR_SEEDS,
+    CONTROLLER_SEEDS,
     PLAYER_SEEDS,
     STREAM_SEEDS,
     TURN_SEEDS,
@@ -63,6 +66,7 @@ class Quota:
     Attributes:
         max_steps: cuts its episodes before the scheduler's limit; 0: no.
         known: the scenarios that it has played already.
+        closing_check: what its controller must repeat after all its episodes.
     """
 
     make: MakePlayer
@@ -70,6 +74,7 @@ class Quota:
     details: Details = field(default_factory=Details)
     max_steps: int = 0
     known: frozenset[Key] = frozenset()
+    closing_check: Reference | None = None
 
 
 @dataclass
@@ -79,11 +84,13 @@ class PlayedEpisodes:
     Attributes:
         errors: why a player could not play, as a controller that raises.
         unfinished: the most steps that a player had made in an episode when the time ended.
+        leaks: the players whose episodes have changed their controllers.
     """
 
     episodes: dict[str, list[PlayedEpisode]] = field(default_factory=dict)
     errors: dict[str, str] = field(default_factory=dict)
     unfinished: dict[str, int] = field(default_factory=dict)
+    leaks: set[str] = field(default_factory=set)
 
 
 class Round(NamedTuple):
@@ -107,13 +114,19 @@ class PlayerError(NamedTuple):
     text: str
 
 
+class Leak(NamedTuple):
+    """A player's controller no longer repeats the actions of its control experiment."""
+
+    player: str
+
+
 class WorkerStarted(NamedTuple):
     """A worker has started, and plays until this deadline."""
 
     deadline: float
 
 
-Report = Round | Unfinished | PlayerError | WorkerStarted
+Report = Round | Unfinished | PlayerError | Leak | WorkerStarted
 Reports = Generator[Report, None, None]
 
 
@@ -190,9 +203,17 @@ class Scheduler:
     ) -> Generator[Item, None, None]:
         """Yield the items of jobs that run where the workers do; raises SlipstreamError if one fails."""
         if self.is_here:
-            return (item for job in jobs for item in job())
+            for job in jobs:
+                yield from job()
+            return
         make_pool = borrow_simulators(self.run, self.objects, first_index + len(jobs), self.copies)
-        return run_jobs(jobs, self.run.backend == "thread", should_stop, make_pool, first_index)
+        is_threaded = self.run.backend == "thread"
+        generators = GeneratorStates() if is_threaded and self.staging.seeds_globals else None
+        try:
+            yield from run_jobs(jobs, is_threaded, should_stop, make_pool, first_index)
+        finally:
+            if generators is not None:  # threads seed those of the user's own process
+                generators.restore()
 
     def play(
         self, quotas: Mapping[str, Quota], known: Mapping[str, Sequence[PlayedEpisode]] | None = None
@@ -210,6 +231,8 @@ class Scheduler:
                 episodes[report.player] += report.episodes
             elif isinstance(report, PlayerError):
                 played.errors.setdefault(report.player, report.text)
+            elif isinstance(report, Leak):
+                played.leaks.add(report.player)
             elif isinstance(report, Unfinished):
                 played.unfinished[report.player] = max(report.steps, played.unfinished.get(report.player, 0))
         for name, own in episodes.items():
@@ -278,6 +301,7 @@ class Scheduler:
             if self.staging.is_plain:
                 self._open_checked_batch(stage, index, self.derive_batch_seeds(index, first_round))
             yield from started._play_turns(stage, quotas, index, next(iter(quotas)))
+            yield from _find_leaks(stage, quotas)
 
     def _open_checked_batch(self, stage: Stage, index: int, seeds: np.random.SeedSequence) -> None:
         """Borrow the open copies, unless their use since the control experiment has changed them."""
@@ -306,7 +330,10 @@ class Scheduler:
                 alone = replace(self, processes=1, deadline=now + (started.deadline - now) * quota.episodes / left)
                 left -= quota.episodes
                 stage.renew(open_batch, self.scenarios.first_position)
-                yield from alone._play_turns(stage, {name: replace(quota, known=frozenset())}, 0, leader)
+                for report in alone._play_turns(stage, {name: replace(quota, known=frozenset())}, 0, leader):
+                    yield report
+                    if isinstance(report, Round) and any(episode.has_raised for episode in report.episodes):
+                        break  # the environment is constructed again, and would begin its sequence again
 
     def _stream_from_new_processes(self, quotas: Mapping[str, Quota]) -> Reports:
         if self.run.max_envs and (pool := find_open_pool(self.run, self.objects)) is not None:
@@ -334,6 +361,11 @@ class Scheduler:
     def _work_once(self, name: str, quota: Quota, leader: str, share: Share, index: int) -> Reports:
         with closing(Stage(self._make_player_rng(index, self.scenarios.get_index(share.key)))) as stage:
             self._renew_for(stage, share, index)
+            with suppress(ConfigError):  # its turn reports that
+                controllers = stage.get_player(name, quota.make).list_controllers()
+                # Each new process has the generators of a controller in the same state.
+                generators = [each for controller in controllers for each in list_controller_generators(controller)]
+                seed_generators(self.scenarios.derive_own_seeds(CONTROLLER_SEEDS, *share.key), generators)
             yield from self._play_turn(stage, name, quota, [share], (0, index), leader)
 
     def _renew_for(self, stage: Stage, share: Share, index: int) -> None:
@@ -355,7 +387,7 @@ class Scheduler:
         coin = np.random.default_rng(self.scenarios.derive_own_seeds(TURN_SEEDS, index))
         starts = range(index * copies, max(map(len, shares.values())), copies * self.processes)
         for number, start in enumerate(starts):
-            names = coin.permutation(list(quotas)).tolist() if self.staging.takes_turns else quotas
+            names = coin.permutation(list(quotas)).tolist() if self.staging.takes_turns and number else quotas
             is_new = False
             for name in names:
                 own = self._drop_known(stage, shares[name][start : start + copies], quotas[name])
@@ -453,6 +485,17 @@ class Scheduler:
             number, copy = episode.key
             key = own[copy].first + number, own[copy].stream
             yield copy, replace(episode, key=key, origin=key)
+
+
+def _find_leaks(stage: Stage, quotas: Mapping[str, Quota]) -> Iterator[Leak]:
+    """A controller may keep state that only some episodes change, such as a count of its trips."""
+    for name, player in stage.players.items():
+        reference = quotas[name].closing_check
+        if reference is not None and stage.env is not None:
+            with suppress(ConfigError, RunFailed):  # the episodes have reported such failures
+                divergence = replay_beside_player(stage.env, reference, player, compares_player=True)
+                if divergence is not None and divergence.is_of_player:
+                    yield Leak(name)
 
 
 def _list_keys(episodes: Sequence[PlayedEpisode]) -> frozenset[Key]:

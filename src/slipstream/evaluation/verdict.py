@@ -71,7 +71,8 @@ class Verdict:
         seed, first_position: decide the scenarios; the latter in an environment that walks through its data.
         remedy: what the control experiment has found, and how the test has been made fair; empty if nothing.
         is_incomplete: the test against the user's own players lacked time; `slipstream judge` completes it.
-        proven_steps: the steps of an earlier policy that stays delivered, and which the figures are of; else 0.
+        proven_steps: those of a policy that has won an earlier test, if the figures are of it; else 0. It stays
+            delivered if `beats_base`, and otherwise its proof is withdrawn.
     """
 
     mean: float | None = None
@@ -230,6 +231,8 @@ def _get_base_comparison(verdict: Verdict) -> Comparison:
 
 def _describe_delivered_base(verdict: Verdict) -> str:
     first = f"{verdict.base.capitalize()[:1]}{verdict.base[1:]} is delivered unchanged, as no policy has beaten it."
+    if verdict.proven_steps:
+        first += f" The policy of step {verdict.proven_steps:,} has lost its proof in this test."
     if verdict.base_mean is None:
         reason = verdict.reason or "; ".join(verdict.unmeasured)
         second = f"The learned policy was not compared with it{', as' if verdict.reason else ':'} {reason}."
@@ -253,7 +256,7 @@ def _describe_defeat(verdict: Verdict) -> str:
     lost = [other for other in verdict.comparisons if other.name in verdict.rules and other.outcome == "worse"]
     if not lost:
         return ""
-    how = ": every episode is worse than all of its episodes" if lost[0].is_separated else ""
+    how = ": every episode is worse than all of that player's" if lost[0].is_separated else ""
     return f"The policy loses to {lost[0].name}{how}."
 
 

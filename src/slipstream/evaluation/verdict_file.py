@@ -7,9 +7,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from slipstream.config.files import write_file
-from slipstream.evaluation.protocol.scenarios import Scenarios
+from slipstream.config.run import Run
+from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS, Scenarios
 from slipstream.evaluation.verdict import Verdict
 from slipstream.store import checkpoint
+from slipstream.watch.reader import read_json
 
 OF_SEVERAL_RUNS = ("budget.json", "population.json")
 
@@ -24,7 +26,13 @@ def write_verdict(directory: Path, verdict: Verdict, version: int) -> None:
 def read_scenarios(directory: Path, seed: int) -> Scenarios:
     """Return the scenarios of a run with this seed. The winner of several runs has another seed than the user's."""
     if any((directory / name).exists() for name in OF_SEVERAL_RUNS):
-        with suppress(OSError, ValueError, LookupError, TypeError):
-            verdict = json.loads((directory / checkpoint.VERDICT_FILE).read_bytes())
+        with suppress(ValueError, LookupError, TypeError):
+            verdict = read_json(directory / checkpoint.VERDICT_FILE)
             return Scenarios(int(verdict["seed"]), first_position=int(verdict["first_position"]))
     return Scenarios(seed)
+
+
+def read_horizon(directory: Path, run: Run) -> int:
+    """Return the steps after which the run's episodes are cut: its `time_limit`, if the verdict has seen none end."""
+    is_endless = run.time_limit and read_json(directory / checkpoint.VERDICT_FILE).get("cut_at") == run.time_limit
+    return run.time_limit if is_endless else MAX_EPISODE_STEPS

@@ -13,9 +13,11 @@ from slipstream.assembly.user_objects import capture_modules, load_user_objects,
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import EXTERNAL, LocalValue, Run, UserObjects
 from slipstream.config.values import Json
+from slipstream.envs import registry
 from slipstream.envs.controllers import Controller, name_controller
 from slipstream.errors import ConfigError, abbreviate_value, quote_shell_word
 from slipstream.evaluation.fresh_episodes import VerdictLimits
+from slipstream.evaluation.judge import count_tested_episodes
 from slipstream.evaluation.layout import POLICY_EPISODES
 from slipstream.evaluation.proof import secure_proof
 from slipstream.evaluation.protocol.claims import MIN_EPISODES
@@ -46,13 +48,15 @@ def judge(
 
     Args:
         run: a run directory, or the result of `train`.
-        episodes: of each player. Default: 100, or as few as 12 if they take minutes.
+        episodes: of each player. Default: 100, or as few as 12 if they take minutes; never fewer than the run's
+            complete test had.
         env, torso, base, against: those of the run, where they cannot be imported.
         show: `none` prints nothing.
 
     Raises:
         ConfigError: there is no such run, it is being trained, or one of its objects is missing.
-        Interrupted: Ctrl-C; the verdict has the scenarios until then.
+        RunFailed: the test has failed; the earlier verdict stays.
+        Interrupted: Ctrl-C; the scenarios until then give the verdict, unless the earlier one had more.
     """
     if episodes is not None and not (isinstance(episodes, Integral) and episodes >= MIN_EPISODES):
         raise ConfigError(f"episodes: {abbreviate_value(episodes)} is not a whole number of at least {MIN_EPISODES}")
@@ -65,18 +69,36 @@ def judge(
     if options.env == EXTERNAL:
         raise ConfigError(f"{directory}: only its own program can step the environment, so it has no test")
     objects = load_user_objects(run, env, torso, bool(options.exclusive))
+    if env is not None:
+        _require_same_environment(options, objects)
     _restore_opponents(options, objects, base, against)
     override_env_kwargs(options, objects, directory)
     capture_modules(options, objects)
     summary = _read_summary(directory)
-    episodes = int(episodes or _choose_episodes(summary))
+    tested = count_tested_episodes(loaded, checkpoint.read_proof(directory))
+    if episodes is not None and episodes < tested:
+        command = f"slipstream eval {quote_shell_word(directory)} --episodes {episodes}"
+        raise ConfigError(
+            f"episodes: {episodes} cannot replace the run's test of {tested}; give at least so many, or use "
+            f"`{command}`, which changes nothing"
+        )
+    episodes = int(episodes or max(tested, _choose_episodes(summary)))
     if show in ("auto", "plain"):
         where = "the environment, which exists once" if exists_once(options, objects) else "fresh environments"
-        print(f"each player plays {episodes} episodes in {where}; Ctrl-C judges by those that have ended", flush=True)
+        print(f"each player plays {episodes} episodes in {where}", flush=True)
     with hold_directory(directory):
         secure_proof(directory)
         limits = VerdictLimits(UNLIMITED_SECONDS, episodes=episodes)
         return Verdict.from_dict(conclude_run(directory, objects, summary, limits, show)["verdict"])
+
+
+def _require_same_environment(run: Run, objects: UserObjects) -> None:
+    """The same class may be given as an object, by its module or by its file."""
+    assert objects.env is not None
+    given = objects.env if isinstance(objects.env, str) else registry.get_env_name(objects.env)
+    name, stored = (text.rpartition(":")[2] for text in (given, run.env))
+    if name != stored and stored not in ("<lambda>", "callable"):  # those have no name
+        raise ConfigError(f"env: {name} is not the run's, which has {stored}; `eval` plays any environment")
 
 
 def _restore_opponents(run: Run, objects: UserObjects, base: Controller | None, against: object) -> None:

@@ -124,7 +124,7 @@ class Segments:
         seconds = min(allot_seconds(result, self.control), end - time.monotonic())
         refusal = "the run was asked to stop" if self.callbacks.progress.ending else ""
         limits = VerdictLimits(seconds, refusal, control=self.control)
-        return add_verdict(result, limits, self.show, facts.returns if facts else ())
+        return add_verdict(result, limits, self.show, facts)
 
 
 def _choose_stored_device(run: Run, objects: UserObjects, parts: Json) -> str:

@@ -43,6 +43,11 @@ def seed_copies(seeds: np.random.SeedSequence, envs: Iterable[object]) -> None:
     _reseed([layer for env in envs for layer in list_layers(env)], _make_seed_source(seeds, 1))
 
 
+def seed_generators(seeds: np.random.SeedSequence, generators: list[Generator]) -> None:
+    """Give each of these generators numbers of its own."""
+    _reseed([*generators], _make_seed_source(seeds, 2))
+
+
 def list_generators(roots: list[object]) -> list[Generator]:
     """List the random generators among some objects and their attributes, each once."""
     return list({id(each): each for root in roots for each in _find_generators(root, MAX_DEPTH, set())}.values())

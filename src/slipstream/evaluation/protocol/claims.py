@@ -16,7 +16,8 @@ UNFINISHED = "the time ended within an episode that was far longer than the othe
 CUT = "episodes were cut before their end"
 TOO_FEW = "too few episodes were played"
 NO_CONTROL = "the time did not allow the control experiment"
-LACKS_OF_TIME = (UNFINISHED, CUT, TOO_FEW, NO_CONTROL)
+CHANGED = "the episodes have changed the controller, and no time was left to give each its own process"
+LACKS_OF_TIME = (UNFINISHED, CUT, TOO_FEW, NO_CONTROL, CHANGED)
 
 
 @dataclass(frozen=True)
@@ -59,12 +60,15 @@ def decide_comparison(evidence: Evidence) -> Comparison:
     difference = measure_difference(evidence.ours, evidence.theirs, order)
     outcome = _read_outcome(difference, evidence.is_weak)
     comparison = difference.to_comparison(evidence.name, evidence.theirs.failures.count)
+    is_one_episode = evidence.ours.is_one_episode and (evidence.samples or evidence.theirs.is_one_episode)
+    if is_one_episode and not evidence.samples:
+        comparison = replace(comparison, episodes=1, low=None, high=None)
     if outcome == "not distinguishable":
         return comparison
     if reason := _find_objection(evidence, outcome, difference):
         return comparison.withhold(reason)
-    is_separated = difference.separation != 0
-    if outcome == "better" and evidence.ours.is_one_episode and (evidence.samples or evidence.theirs.is_one_episode):
+    is_separated = difference.separation != 0 and not is_one_episode
+    if outcome == "better" and is_one_episode:
         is_shown = min(evidence.ours.played, evidence.theirs.played) >= MIN_EQUAL_EPISODES
         return replace(comparison.withhold(ONE_EPISODE), wins_only_episode=is_shown)
     return replace(comparison, outcome=outcome, is_separated=is_separated)
@@ -74,7 +78,8 @@ def is_decisive(comparison: Comparison, evidence: Evidence) -> bool:
     """Tell whether a test has had the time that it needs, whatever its outcome."""
     if comparison.is_won or comparison.outcome == "worse":
         return True
-    return comparison.withheld not in LACKS_OF_TIME and evidence.ours.played >= MIN_EQUAL_EPISODES
+    reasons = {comparison.withheld, evidence.checks.objection}
+    return reasons.isdisjoint(LACKS_OF_TIME) and evidence.ours.played >= MIN_EQUAL_EPISODES
 
 
 def _read_outcome(difference: Difference, is_weak: bool) -> Outcome:

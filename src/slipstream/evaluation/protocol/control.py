@@ -34,6 +34,7 @@ USERS_FAMILIES = ("python", "gymnasium", "pettingzoo")  # the copies of the othe
 CONDITIONS = ("env_kwargs", "observation_offset", "observation_scale", "max_rows", "policies", "agent_id")
 REPLAY_FRACTION = 0.1  # of the time that the first episode may take, for each replay
 MAX_REPLAY_SECONDS = 2.0
+CLOSING_SECONDS = 0.05  # of the replay after a test, which may come after its deadline
 UNBATCHED_SECONDS = 1e-3  # of a step, from which a batch gains nothing, and only makes the rounds longer
 CHEAP_RENEWAL_SECONDS = 0.02  # or the time of an episode, if that is more
 PROCESS_SECONDS = 0.05 + START_SECONDS
@@ -52,6 +53,7 @@ class Control:
         player: the one that has played, for `episode_steps` and `episode_seconds`.
         episodes: those that count for the test, by their players.
         reference: what a lent copy must repeat.
+        closing_checks: what each controller must still repeat after the test, by their players.
         objection: why no staging is fair.
         has_no_end: the episode has not ended by itself.
         action_seconds: of each controller.
@@ -65,6 +67,7 @@ class Control:
     player: str = ""
     episodes: dict[str, list[PlayedEpisode]] = field(default_factory=dict)
     reference: Reference | None = None
+    closing_checks: dict[str, Reference] = field(default_factory=dict)
     objection: str = ""
     is_vectorized: bool = False
     has_no_end: bool = False
@@ -113,6 +116,7 @@ def join_controls(first: Control, second: Control) -> Control:
         staging=staging,
         episodes=first.episodes | second.episodes if staging.keeps_episodes else {},
         reference=first.reference if staging.is_plain and not staging.takes_turns else None,
+        closing_checks=first.closing_checks | second.closing_checks if staging.is_plain else {},
         objection=first.objection or second.objection,
         is_vectorized=first.is_vectorized or second.is_vectorized,
     )
@@ -181,10 +185,16 @@ class _Investigation:
             self.renewal_seconds = PROCESS_SECONDS + first.opening_seconds
         is_reusable = staging.keeps_episodes and not scheduler.has_indexed_copies
         counts = (is_reusable or self.is_once) and not first.is_vectorized
+        reference = first.reference if staging.is_plain and not staging.takes_turns else None
+        closing_checks = {}
+        if reference is not None and self.compares_player and reference.actions[0] is not None:
+            steps = int(first.steps * CLOSING_SECONDS / max(first.seconds, 1e-9))
+            closing_checks[self.player] = reference.shorten(max(1, steps))
         return Control(
             staging=staging,
+            closing_checks=closing_checks,
             episodes={self.player: first.episodes} if counts and first.episodes else {},
-            reference=first.reference if staging.is_plain and not staging.takes_turns else None,
+            reference=reference,
             objection=objection,
             is_vectorized=first.is_vectorized,
             has_no_end=first.steps > 0 and all(episode.cut for episode in first.episodes),
@@ -212,13 +222,14 @@ class _Investigation:
         is_alone = self.scheduler.copies == 1 or first.step_seconds >= UNBATCHED_SECONDS
         usual = Staging(is_alone=is_alone, seeds_globals=first.draws_from_globals)
         staged = None
-        if first.used is None:
+        if first.used is None and first.renewed is None:
             staged = self._replay_as_staged(usual, reference)
             if staged is None:
                 return usual
         alone = self.scheduler.follow(replace(usual, is_alone=True, may_borrow=False)).detach()
         job = partial(self.experiments.replay_in_new_environment, alone, reference, self.compares_player, self.index)
         (new,) = self._run([job], self.scheduler, self.index)
+        new = replace(new, divergence=first.renewed or new.divergence)
         if new.divergence is not None and not new.divergence.is_of_player:
             self.renewal_seconds = new.renewal_seconds
             if first.used is not None:
@@ -226,7 +237,10 @@ class _Investigation:
             remedy = "The environment's constructor draws what the seed does not, so each scenario has a new one."
             return replace(usual, renewal="scenario", remedy=remedy)
         if staged is None:
-            remedy = "The seed does not determine an episode, so each player has a new environment of its own."
+            remedy = (
+                "The seed does not determine an episode, so each player has a new environment of its own, and the "
+                "figures hold for its first episodes."
+            )
             return replace(usual, order="in order", renewal="player", can_skip=new.can_skip, remedy=remedy)
         if new.divergence is not None:
             return replace(usual, has_new_processes=True)
@@ -279,13 +293,24 @@ class _Investigation:
         stateful = [name for name, check in checks.items() if check.keeps_state]
         if not (stateful or staging.has_new_processes) or self.is_once:  # its test is then the user's own loop
             return staging, ""
-        cause = STATE.format(stateful[0] if stateful else "the controller")
-        if self.scheduler.run.backend == "thread":
-            objection = f"{cause}, and no process can be given its own; give a class, or a method reset that clears it"
-            return replace(staging, has_new_processes=False), objection
-        remedy = f"{cause[0].upper()}{cause[1:]}, so each episode has a process of its own."
-        order = "unseeded" if staging.renewal == "scenario" else staging.order
-        return replace(staging, order=order, has_new_processes=True, takes_turns=False, remedy=remedy), ""
+        return isolate_controller(staging, stateful[0] if stateful else "the controller", self.scheduler.run)
+
+
+def isolate_controller(staging: Staging, name: str, run: Run) -> tuple[Staging, str]:
+    """Give each episode its own process, or return the objection that threads cannot."""
+    cause = STATE.format(name)
+    if run.backend == "thread":
+        objection = f"{cause}, and no process can be given its own; give a class, or a method reset that clears it"
+        return replace(staging, has_new_processes=False), objection
+    remedy = f"{cause[0].upper()}{cause[1:]}, so each episode has a process of its own."
+    order = "unseeded" if staging.renewal == "scenario" else staging.order
+    return replace(staging, order=order, has_new_processes=True, takes_turns=False, remedy=remedy), ""
+
+
+def mend_leak(control: Control, name: str, run: Run) -> Control:
+    """Return the control experiment of a controller that the test itself has changed."""
+    staging, objection = isolate_controller(control.staging, name, run)
+    return replace(control, staging=staging, objection=objection, episodes={}, reference=None, closing_checks={})
 
 
 def _shows_sequence(reference: Reference, used: Divergence | None, new: Divergence | None) -> bool:

@@ -39,6 +39,8 @@ class Duration:
             if control.episodes:
                 turns[0] -= players[1]
             seconds = max(turns)
+        if control.may_be_blind:  # the policy plays a control experiment too
+            seconds += 2 * self.policy_seconds
         is_lent = self.run.keep_open and staging.may_borrow and staging.is_plain and not self.run.evaluate_env_kwargs
         opening = control.opening_seconds if is_lent else max(control.opening_seconds, control.first_opening_seconds)
         return SAFETY * seconds + opening + START_SECONDS

@@ -33,8 +33,14 @@ from slipstream.rollout import Environment
 Timed = TypeVar("Timed")
 MAX_TRIED_SCENARIOS = 3  # for an episode whose first step does not raise
 MIN_REPLAYED_STEPS = 3
+REPLAYS_OF_CONTROLLER = 3
 OVERLAP_SECONDS = 0.03  # for which all workers repeat a short episode, so that they play at the same time
-ALONE, BESIDE, RENEWED = range(3)  # spawn keys, as the constructors of each job are to draw other numbers
+MAX_PROBE_SECONDS = 0.25
+PROBED_EPISODES = 32
+PROBED_RESETS = (7, 34, 331)  # one after another; no usual cycle of days divides their sums
+PROBED_CONSTRUCTIONS = 24
+PROBED_STEPS = 16
+ALONE, BESIDE, RENEWED, PROBED = range(4)  # spawn keys, as the constructors of each job are to draw other numbers
 
 
 @dataclass
@@ -46,7 +52,7 @@ class FirstPlay:
         episodes: those that have ended.
         seconds, steps: of the last episode, as far as it was played; `step_seconds`: of one of its steps alone.
         opening_seconds: of the environment, with the imports of a new process.
-        used: where the same environment has then left the reference.
+        used, renewed: the same environment, and one of many new ones, has then left the reference.
     """
 
     reference: Reference | None = None
@@ -59,6 +65,7 @@ class FirstPlay:
     draws_from_globals: bool = False
     checks: dict[str, ControllerCheck] = field(default_factory=dict)
     used: Divergence | None = None
+    renewed: Divergence | None = None
 
 
 @dataclass(frozen=True)
@@ -98,6 +105,11 @@ class Experiments:
     episode_seconds: float
     replay_seconds: float
 
+    @property
+    def probe_seconds(self) -> float:
+        """The time of each search for what a few replays would miss."""
+        return min(MAX_PROBE_SECONDS, self.replay_seconds)
+
     def play_alone(self, scheduler: Scheduler, index: int) -> Generator[FirstPlay, None, None]:
         """Play one scenario as in the user's own loop, and then replay its actions and its observations."""
         begun = time.monotonic()
@@ -111,7 +123,11 @@ class Experiments:
                 is_once = exists_once(scheduler.run, scheduler.objects)
                 if recorder.reference.steps and not (found.is_vectorized or is_once):
                     self._replay_in_used_environment(env, recorder.reference, found)
-                found.checks = self._check_controllers(env, recorder, is_once)
+                found.checks = self._check_controllers(env, recorder, found, is_once)
+        is_cheap = found.opening_seconds - get_loading_seconds() < self.probe_seconds
+        if found.reference is not None and is_cheap and not (scheduler.run.keep_open or scheduler.run.waits):
+            steps = int(np.clip(self.probe_seconds / max(found.step_seconds, 1e-9), MIN_REPLAYED_STEPS, PROBED_STEPS))
+            found.renewed = self._probe_constructor(scheduler, index, found.reference.shorten(steps))
         yield found
 
     def _record_episode(self, scheduler: Scheduler, env: Environment, found: FirstPlay) -> Recorder:
@@ -138,10 +154,45 @@ class Experiments:
         affordable = found.steps * min(1.0, self.replay_seconds / max(found.seconds, 1e-9))
         found.reference = reference.shorten(max(MIN_REPLAYED_STEPS, int(affordable)))
         found.used = replay_in_all_copies(env, found.reference)
+        if found.used is None:
+            found.used = self._age_environment(env, found.reference, found)
 
-    def _check_controllers(self, env: Environment, recorder: Recorder, is_once: bool) -> dict[str, ControllerCheck]:
+    def _age_environment(self, env: Environment, reference: Reference, found: FirstPlay) -> Divergence | None:
+        """Its data may advance only after many episodes or resets, as months do. So try as many as are cheap."""
+        for _ in range(min(PROBED_EPISODES, int(self.probe_seconds / max(found.seconds, 1e-9)))):
+            if (divergence := replay_in_all_copies(env, reference)) is not None:
+                return divergence
+        if found.step_seconds * PROBED_STEPS > self.probe_seconds:
+            reference = reference.shorten(MIN_REPLAYED_STEPS)
+        end = time.monotonic() + self.probe_seconds
+        for resets in PROBED_RESETS:
+            for _ in range(resets):
+                if time.monotonic() > end:
+                    return replay_in_all_copies(env, reference.shorten(PROBED_STEPS))
+                env.reset()
+            if (divergence := replay_in_all_copies(env, reference.shorten(PROBED_STEPS))) is not None:
+                return divergence
+        return None
+
+    def _probe_constructor(self, scheduler: Scheduler, index: int, reference: Reference) -> Divergence | None:
+        """A constructor may draw one of a few values, which a few new environments have in common by chance."""
+        end = time.monotonic() + self.probe_seconds
+        for number in range(PROBED_CONSTRUCTIONS):
+            seeds = scheduler.scenarios.derive_own_seeds(CONTROL_SEEDS, PROBED, number)
+            with closing(scheduler.open_environment(index, seeds)) as env:
+                if (divergence := replay_in_all_copies(env, reference)) is not None:
+                    return divergence
+            if time.monotonic() > end:
+                break
+        return None
+
+    def _check_controllers(
+        self, env: Environment, recorder: Recorder, found: FirstPlay, is_once: bool
+    ) -> dict[str, ControllerCheck]:
         """A controller that reads the environment finds it at the start of an episode, which a real one is spared."""
-        situations = recorder.situations
+        action_seconds = max(1e-9, found.seconds - sum(recorder.step_seconds)) / max(1, found.steps)
+        affordable = int(self.replay_seconds / REPLAYS_OF_CONTROLLER / action_seconds)
+        situations = recorder.situations[: max(MIN_REPLAYED_STEPS, affordable)]
         checked = {name: each for name, each in self.controllers.items() if not (is_once and reads_environment(each))}
         if not (situations and checked):
             return {}

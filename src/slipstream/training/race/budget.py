@@ -267,8 +267,7 @@ class TimeBudget:
             seed=self.plan.run.seed,
             validated_episodes=ledger.validated_episodes,
         )
-        random_returns = self.plan.facts.returns if self.plan.facts else ()
-        result = add_verdict(from_summary(summary, self.objects), limits, self.show, random_returns)
+        result = add_verdict(from_summary(summary, self.objects), limits, self.show, self.plan.facts)
         remove_step_log(state)
         ledger.finished = home == self.directory  # else `resume` delivers it
         state.save()

@@ -5,17 +5,17 @@ from __future__ import annotations
 import json
 import math
 import shutil
-from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 from slipstream.assembly.features import list_features
+from slipstream.config.facts import Facts
 from slipstream.config.files import load_config, write_file
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
-from slipstream.errors import Interrupted
+from slipstream.errors import Interrupted, RunFailed
 from slipstream.evaluation.finished_run import FinishedRun, find_refusal
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.judge import pass_verdict
@@ -66,11 +66,9 @@ def _estimate_test_seconds(result: Result, run: Run, control: Control | None) ->
     return Duration(run, control, policy_seconds or control.episode_seconds, processes).estimate_seconds(scenarios)
 
 
-def add_verdict(result: Result, limits: VerdictLimits, show: str, random_returns: Sequence[float] = ()) -> Result:
+def add_verdict(result: Result, limits: VerdictLimits, show: str, facts: Facts | None = None) -> Result:
     """Judge a finished run, and return its result with the verdict; raises as `conclude_run`."""
-    return replace(
-        result, summary=conclude_run(result.directory, result.given, result.summary, limits, show, random_returns)
-    )
+    return replace(result, summary=conclude_run(result.directory, result.given, result.summary, limits, show, facts))
 
 
 def conclude_run(
@@ -79,14 +77,15 @@ def conclude_run(
     summary: Json,
     limits: VerdictLimits,
     show: str,
-    random_returns: Sequence[float] = (),
+    facts: Facts | None = None,
 ) -> Json:
     """Judge a run, and return its summary with the verdict.
 
     Raises:
         Interrupted: a signal has cut the evaluation short; the verdict has the episodes until then.
+        RunFailed: a test that the user has asked for has not got as far as the stored one.
     """
-    finished = FinishedRun(directory, objects, summary, random_returns)
+    finished = FinishedRun(directory, objects, summary, facts)
     is_finished = bool(summary)  # else it was killed, and has no summary
     shown = show in ("auto", "plain")
     if not limits.episodes:  # else the user asks for the test
@@ -94,7 +93,12 @@ def conclude_run(
     if shown and limits.seconds > ANNOUNCED_SECONDS and not (limits.refusal or limits.episodes):
         print(f"evaluating the policy, for at most {limits.seconds:.0f} s", flush=True)
     with catch_stop_signals() as signals:
-        verdict = pass_verdict(finished, replace(limits, should_stop=lambda: bool(signals)))
+        try:
+            verdict = pass_verdict(finished, replace(limits, should_stop=lambda: bool(signals)))
+        except RunFailed as error:
+            if signals:
+                raise Interrupted.by(signals[0], f"; {error}") from None
+            raise
     summary = summary | {"verdict": verdict.to_dict()}
     if verdict.base:
         summary["learned_policy"] = summary.get("learned_policy", summary.get("policy"))

@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable
 from pathlib import Path
 
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.plan import Plan
 from slipstream.config.run import UserObjects
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE, get_time_limit
@@ -44,8 +45,7 @@ def control_before_training(
         training_seconds = run.total_steps * (plan.facts.step_seconds if plan.facts else 0.0) / plan.machine.cores
         episode_seconds = fraction * max(training_seconds, UNTIMED_EPISODE_SECONDS / EPISODE_FRACTION)
     scheduler = lay_out_test(run, objects, opponents, directory, parallel_runs)
-    has_images = plan.facts is None or plan.facts.images
-    return control_opponents(scheduler, opponents, has_images, episode_seconds, should_stop)
+    return control_opponents(scheduler, opponents, episode_seconds, should_stop)
 
 
 def refuse_unfair_test(control: Control | None) -> None:
@@ -57,7 +57,8 @@ def refuse_unfair_test(control: Control | None) -> None:
 def measure_duration(plan: Plan, control: Control, policy_seconds: float = 0.0) -> Duration:
     """Return the costs of a plan's test. Until a policy has played, its episodes are taken for the controller's."""
     run = plan.run
-    processes = run.worker_count if run.waits else min(plan.machine.cores, run.max_envs or plan.machine.cores)
+    cores = count_usable_cores() if run.cluster else plan.machine.cores  # the test runs on this machine
+    processes = run.worker_count if run.waits else min(cores, run.max_envs or cores)
     if run.backend == "thread" and not run.waits:
         processes = 1
     return Duration(run, control, policy_seconds or control.episode_seconds, processes)
