@@ -58,6 +58,7 @@ LATER = {
     "init.safetensors",
     "lower.safetensors",
     "bad/",
+    "proof/",
     "outputs/",
     "outputs/worker0/",
     "outputs/evaluation/",
