@@ -7,6 +7,7 @@ import json
 import os
 import re
 import time
+from collections import Counter
 from collections.abc import Iterator
 from importlib.util import find_spec
 from pathlib import Path
@@ -58,6 +59,19 @@ def mark_exhaustive_cases(items: list[pytest.Item]) -> None:
             cases[index].add_marker("slow")
 
 
+def mark_rotating_cases(items: list[pytest.Item]) -> None:
+    """Mark all but one in `every` of the cases with each costly value as slow; the values keep different cases."""
+    seen: Counter[tuple[str, object]] = Counter()
+    for item in items:
+        if marker := item.get_closest_marker("rotating"):
+            argument, costly = marker.args
+            value = item.callspec.params[argument]  # type: ignore[attr-defined]
+            key = item.nodeid.partition("[")[0], value
+            if value in costly and (seen[key] + costly.index(value)) % marker.kwargs["every"]:
+                item.add_marker("slow")
+            seen[key] += 1
+
+
 def is_in_first_tier(item: pytest.Item) -> bool:
     """Tell whether `make test` runs a test."""
     names = {marker.name for marker in item.iter_markers()}
@@ -68,6 +82,7 @@ def is_in_first_tier(item: pytest.Item) -> bool:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Ray's tests first and in one process: at the end the others would wait for them, and two Rays for each other."""
     mark_exhaustive_cases(items)
+    mark_rotating_cases(items)
     for item in items:
         if GUARANTEE.search(item.nodeid):
             item.add_marker("guarantee")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import gymnasium as gym
@@ -10,6 +11,7 @@ import pytest
 from own_envs import Corridor, Target
 
 import slipstream as ss
+from benchmarks.learning.fair_test.environments import ScratchFile
 from slipstream.cli import main as cli
 
 
@@ -50,7 +52,10 @@ class Raising(Corridor):
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_a_problem_comes_first_with_its_remedy(env: Any, severity: str, text: str) -> None:
+def test_a_problem_comes_first_with_its_remedy(
+    env: Any, severity: str, text: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("slipstream.examination.check.SLOW_STEPS_PER_SECOND", 0)  # a busy machine is no problem of it
     found = ss.check_env(env)
     assert (found.problems[0].severity, found.ok) == (severity, severity != "error")
     assert text in str(found).splitlines()[1]
@@ -69,8 +74,15 @@ def test_a_sound_environment_has_its_figures_and_the_configuration_of_train(tmp_
 
 
 @pytest.mark.trains
-def test_environments_that_share_state_are_trained_as_one(tmp_path: Any) -> None:
-    run = ss.train(Shared, total_steps=600, run=tmp_path / "r", show="none")
+def test_environments_that_share_state_in_a_process_are_trained_one_in_each(tmp_path: Any) -> None:
+    run = ss.load(ss.train(Shared, total_steps=600, run=tmp_path / "r", show="none")).run
+    assert (run.copies, run.one_per_process, run.exclusive) == (1, True, False)
+    assert ss.export(tmp_path / "r", "numpy").difference < 1e-4
+
+
+@pytest.mark.trains
+def test_environments_that_share_state_across_processes_are_trained_as_one(tmp_path: Any) -> None:
+    run = ss.train(partial(ScratchFile, str(tmp_path)), total_steps=600, run=tmp_path / "r", show="none")
     assert ss.load(run).run.exclusive
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -95,6 +96,7 @@ def test_an_exclusive_environment_gets_only_the_controllers_actions() -> None:
 @pytest.mark.heavy
 def test_a_race_soon_tries_the_other_network(env: Any, place: int, torso: str) -> None:
     made = plan(env)
+    made = replace(made, facts=replace(made.facts, step_seconds=1e-5))  # dear steps have another order
     assert f"net.torso {torso}" in "\n".join(made.notes)
     assert list(portfolio.list_candidates(made, made.facts.actions).values())[place] == {"net.torso": torso}
 

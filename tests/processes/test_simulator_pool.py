@@ -94,9 +94,9 @@ def test_the_trials_of_a_race_share_their_copies(monkeypatch: pytest.MonkeyPatch
     run = ss.train(SlowToOpen, time_budget="10m", total_steps=2_000, copies=2, run="run", show="none")
     assert len(run.summary["attempts"]) == 3
     events = read_events()
-    del events[(replaced := events.index("close")) : events.index("open", replaced) + 1]  # for the control experiment
-    assert events == sorted(events, reverse=True)  # no other is closed and opened again
-    assert events.count("open") == events.count("close") <= 2 * (os.cpu_count() or 1)
+    last_opening = len(events) - events[::-1].index("open")
+    assert events[:last_opening].count("close") <= 2  # for the control experiments of validation and of the verdict
+    assert events.count("open") == events.count("close") <= 2 * (os.cpu_count() or 1) + 2
     assert all(ss.replay(trial).identical for trial in Path("run/attempts").glob("[0-9]"))
 
 

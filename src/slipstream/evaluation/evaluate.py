@@ -338,7 +338,7 @@ def _play(side: PlayerSetup, schedule: Schedule, guest: PlayerSetup | None = Non
     finally:
         if side.policy is not None:
             side.policy.reset()
-    return {role: sort_episodes(episodes) for role, episodes in played.items()}
+    return {role: sort_episodes(episodes, schedule) for role, episodes in played.items()}
 
 
 def _estimate(side: PlayerSetup, played: list[PlayedEpisode]) -> Estimate:

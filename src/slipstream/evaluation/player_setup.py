@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Generator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
@@ -172,6 +173,17 @@ class PlayerSetup:
                     yield report
 
 
-def sort_episodes(episodes: Sequence[PlayedEpisode]) -> list[PlayedEpisode]:
-    """Sort episodes by their scenarios."""
-    return sorted(episodes, key=lambda episode: episode.key)
+def sort_episodes(episodes: Sequence[PlayedEpisode], schedule: Schedule) -> list[PlayedEpisode]:
+    """Sort episodes as they end in one batch that plays all streams; where simulators play, by their scenarios."""
+    by_scenario = sorted(episodes, key=lambda episode: episode.key)
+    if schedule.simulators or not schedule.control.staging.is_plain:
+        return by_scenario
+    if schedule.control.is_vectorized:  # it has played so
+        return list(episodes)
+    steps: Counter[int] = Counter()
+    ends = {}
+    for episode in by_scenario:
+        stream = episode.key[1]
+        steps[stream] += episode.length + 1  # a reset takes a step
+        ends[episode.key] = steps[stream], stream
+    return sorted(episodes, key=lambda episode: ends[episode.key])

@@ -69,9 +69,14 @@ def decide_comparison(evidence: Evidence) -> Comparison:
         return comparison.withhold(reason)
     is_separated = difference.separation != 0 and not is_one_episode
     if outcome == "better" and is_one_episode:
-        is_shown = min(evidence.ours.played, evidence.theirs.played) >= MIN_EQUAL_EPISODES
+        is_shown = min(evidence.ours.played, evidence.theirs.played) >= count_decisive_episodes(staging)
         return replace(comparison.withhold(ONE_EPISODE), wins_only_episode=is_shown)
     return replace(comparison, outcome=outcome, is_separated=is_separated)
+
+
+def count_decisive_episodes(staging: Staging | None) -> int:
+    """Count the scenarios that show whether an environment has only one."""
+    return MIN_EPISODES if staging is not None and staging.seeds_begin_alike else MIN_EQUAL_EPISODES
 
 
 def is_decisive(comparison: Comparison, evidence: Evidence) -> bool:
@@ -79,7 +84,9 @@ def is_decisive(comparison: Comparison, evidence: Evidence) -> bool:
     if comparison.is_won or comparison.outcome == "worse":
         return True
     reasons = {comparison.withheld, evidence.checks.objection}
-    return reasons.isdisjoint(LACKS_OF_TIME) and evidence.ours.played >= MIN_EQUAL_EPISODES
+    return reasons.isdisjoint(LACKS_OF_TIME) and evidence.ours.played >= count_decisive_episodes(
+        evidence.checks.staging
+    )
 
 
 def _read_outcome(difference: Difference, is_weak: bool) -> Outcome:

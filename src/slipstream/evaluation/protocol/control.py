@@ -33,7 +33,8 @@ Item = TypeVar("Item")
 USERS_FAMILIES = ("python", "gymnasium", "pettingzoo")  # the copies of the others are ours, and are kept apart
 CONDITIONS = ("env_kwargs", "observation_offset", "observation_scale", "max_rows", "policies", "agent_id")
 REPLAY_FRACTION = 0.1  # of the time that the first episode may take, for each replay
-MAX_REPLAY_SECONDS = 2.0
+MAX_REPLAY_SECONDS = 1.0
+MAX_SLOWDOWN = 1.6  # of a step beside other workers; a replay that is slower has met a first call, or a busy machine
 CLOSING_SECONDS = 0.05  # of the replay after a test, which may come after its deadline
 UNBATCHED_SECONDS = 1e-3  # of a step, from which a batch gains nothing, and only makes the rounds longer
 CHEAP_RENEWAL_SECONDS = 0.02  # or the time of an episode, if that is more
@@ -50,7 +51,7 @@ class Control:
     """The result of a control experiment.
 
     Attributes:
-        player: the one that has played, for `episode_steps` and `episode_seconds`.
+        player: the one that has played, for `episode_steps`; `episode_seconds` is their time beside other workers.
         episodes: those that count for the test, by their players.
         reference: what a lent copy must repeat.
         closing_checks: what each controller must still repeat after the test, by their players.
@@ -106,6 +107,7 @@ def join_controls(first: Control, second: Control) -> Control:
         is_serial=any(each.is_serial for each in both),
         has_new_processes=any(each.has_new_processes for each in both),
         may_borrow=all(each.may_borrow for each in both),
+        seeds_begin_alike=all(each.seeds_begin_alike for each in both),
         seeds_globals=any(each.seeds_globals for each in both),
         remedy=" ".join(dict.fromkeys(each.remedy for each in both if each.remedy)),
     )
@@ -168,6 +170,7 @@ class _Investigation:
         self.index = 0 if scheduler.has_indexed_copies else scheduler.processes - 1
         self.opening_seconds = 0.0
         self.renewal_seconds = 0.0
+        self.staged_step_seconds = 0.0
 
     def conclude(self) -> Control:
         scheduler = self.scheduler
@@ -199,7 +202,9 @@ class _Investigation:
             is_vectorized=first.is_vectorized,
             has_no_end=first.steps > 0 and all(episode.cut for episode in first.episodes),
             episode_steps=first.steps,
-            episode_seconds=first.seconds,
+            episode_seconds=min(
+                max(first.seconds, first.steps * self.staged_step_seconds), MAX_SLOWDOWN * first.seconds
+            ),
             action_seconds={name: check.action_seconds for name, check in first.checks.items()},
             opening_seconds=self.opening_seconds,
             first_opening_seconds=first.opening_seconds,
@@ -221,6 +226,7 @@ class _Investigation:
     def _stage_environment(self, first: FirstPlay, reference: Reference) -> Staging:
         is_alone = self.scheduler.copies == 1 or first.step_seconds >= UNBATCHED_SECONDS
         usual = Staging(is_alone=is_alone, seeds_globals=first.draws_from_globals)
+        usual = replace(usual, seeds_begin_alike=first.seeds_begin_alike)
         staged = None
         if first.used is None and first.renewed is None:
             staged = self._replay_as_staged(usual, reference)
@@ -254,6 +260,7 @@ class _Investigation:
         workers = 1 if scheduler.has_indexed_copies else scheduler.processes
         replays = self._run([partial(replay, index) for index in range(workers)], scheduler)
         self.opening_seconds = max(each.opening_seconds for each in replays)
+        self.staged_step_seconds = max(each.seconds for each in replays) / reference.steps
         return next((each.divergence for each in replays if each.divergence is not None), None)
 
     def _separate_copies(self, usual: Staging, reference: Reference, found: Divergence) -> Staging:

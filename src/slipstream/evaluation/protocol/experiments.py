@@ -39,6 +39,7 @@ MAX_PROBE_SECONDS = 0.25
 PROBED_EPISODES = 32
 PROBED_RESETS = (7, 34, 331)  # one after another; no usual cycle of days divides their sums
 PROBED_CONSTRUCTIONS = 24
+PROBED_SEEDS = 8
 PROBED_STEPS = 16
 ALONE, BESIDE, RENEWED, PROBED = range(4)  # spawn keys, as the constructors of each job are to draw other numbers
 
@@ -66,14 +67,16 @@ class FirstPlay:
     checks: dict[str, ControllerCheck] = field(default_factory=dict)
     used: Divergence | None = None
     renewed: Divergence | None = None
+    seeds_begin_alike: bool = False
 
 
 @dataclass(frozen=True)
 class Replay:
-    """A replay in one worker, as the test would run it."""
+    """A replay in one worker, as the test would run it. `seconds` are those of each copy."""
 
     divergence: Divergence | None
     opening_seconds: float = 0.0
+    seconds: float = 0.0
 
 
 @dataclass(frozen=True)
@@ -156,6 +159,18 @@ class Experiments:
         found.used = replay_in_all_copies(env, found.reference)
         if found.used is None:
             found.used = self._age_environment(env, found.reference, found)
+        if found.used is None:
+            found.seeds_begin_alike = self._try_other_seeds(env, found.reference)
+
+    def _try_other_seeds(self, env: Environment, reference: Reference) -> bool:
+        """Tell whether other scenarios begin as the reference does."""
+        beginning = reference.shorten(PROBED_STEPS)
+        others = (reference.scenarios.get_share(index) for index in range(1, PROBED_SEEDS + 1))
+        end = time.monotonic() + 2 * self.replay_seconds
+        for share in others:
+            if time.monotonic() > end or replay_in_all_copies(env, replace(beginning, share=share)) is not None:
+                return False
+        return True
 
     def _age_environment(self, env: Environment, reference: Reference, found: FirstPlay) -> Divergence | None:
         """Its data may advance only after many episodes or resets, as months do. So try as many as are cheap."""
@@ -212,13 +227,13 @@ class Experiments:
                 opening = time.monotonic() - begun
                 player = self.quota.make(env, np.random.default_rng(0))
                 end = time.monotonic() + OVERLAP_SECONDS
-                divergence = replay_beside_player(env, reference, player, compares_player)
+                divergence, seconds = _time_call(lambda: replay_beside_player(env, reference, player, compares_player))
                 while divergence is None and time.monotonic() < end:
                     divergence = replay_beside_player(env, reference, player, compares_player)
         except RunFailed:  # so many copies cannot be open, or cannot play
             yield Replay(Divergence())
             return
-        yield Replay(divergence, opening)
+        yield Replay(divergence, opening, seconds / env.copies)
 
     def _open(self, scheduler: Scheduler, index: int, seeds: np.random.SeedSequence) -> Environment:
         if scheduler.staging.may_borrow:

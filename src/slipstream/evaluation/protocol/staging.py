@@ -22,6 +22,7 @@ class Staging:
         has_new_processes: each episode has a process of its own.
         may_borrow: the copies of `keep_open` serve.
         seeds_globals: each episode seeds `random` and `numpy.random`.
+        seeds_begin_alike: several seeds have given the same first steps.
         can_skip: a reset without a step advances the environment's sequence.
         takes_turns: the copies may differ, so all players use the same ones, in a random order.
         remedy: a sentence on the cause and the remedy; empty if none was needed.
@@ -34,6 +35,7 @@ class Staging:
     has_new_processes: bool = False
     may_borrow: bool = True
     seeds_globals: bool = False
+    seeds_begin_alike: bool = False
     can_skip: bool = False
     takes_turns: bool = False
     remedy: str = ""

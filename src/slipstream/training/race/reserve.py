@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.evaluation.layout import POLICY_EPISODES
-from slipstream.evaluation.protocol.claims import MIN_EPISODES, MIN_EQUAL_EPISODES
+from slipstream.evaluation.protocol.claims import MIN_EPISODES, count_decisive_episodes
 from slipstream.evaluation.protocol.control import Control
 from slipstream.training.race.state import BudgetState
 from slipstream.training.session.conclusion import TIME_FRACTION
@@ -52,7 +52,7 @@ def _reserve_test(state: BudgetState, control: Control, usual: float, rest: floa
         return max(usual, MAX_FRACTION * rest)
     duration = measure_duration(state.plan, control, _estimate_policy_seconds(state))
     wanted = min(duration.estimate_seconds(POLICY_EPISODES), TEST_FRACTION * rest - control.seconds)
-    decisive = duration.estimate_seconds(MIN_EQUAL_EPISODES)
+    decisive = duration.estimate_seconds(count_decisive_episodes(control.staging))
     if decisive > DECISIVE_FRACTION * rest:
         decisive = min(duration.estimate_seconds(MIN_EPISODES), MAX_TEST_FRACTION * rest)
     return max(min(usual, TEST_FRACTION * rest - control.seconds), wanted, decisive)
