@@ -184,8 +184,7 @@ def tabulate_statistics() -> str:
         "the most for a test against your own player": f"{conclusion.MAX_TEST_SECONDS:.0f} s, or the time of training",
         "its part of a time budget": f"up to {format_percent(reserve.MAX_FRACTION)}",
         "the same for such a test, with its control experiment": f"up to {format_percent(reserve.TEST_FRACTION)}",
-        f"the same for {claims.MIN_EQUAL_EPISODES} scenarios": f"up to {format_percent(reserve.DECISIVE_FRACTION)}",
-        f"the same for the fewest, {claims.MIN_EPISODES}": f"up to {format_percent(reserve.MAX_TEST_FRACTION)}",
+        f"the same for {claims.MIN_EPISODES} slow scenarios": f"up to {format_percent(reserve.MAX_TEST_FRACTION)}",
     }
     return tabulate_thresholds(rows)
 

@@ -7,7 +7,7 @@ import random
 import runpy
 import threading
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -183,6 +183,14 @@ def test_a_controller_in_new_processes_does_not_repeat_its_random_numbers() -> N
     found = ss.evaluate(dither_and_drift, 4, env=ENVIRONMENTS["OneStorm"])
     assert "a process of its own" in found.remedy
     assert found.distinct == 4
+
+
+def test_a_controller_that_plans_once_with_the_global_generator_stays_paired() -> None:
+    plan = cache(lambda: np.random.random(10).mean())  # noqa: NPY002
+    found = ss.evaluate(
+        lambda obs: 0 * plan() - obs[:1] / 9, 6, env=ENVIRONMENTS["GlobalNoise"], against=controllers.PI
+    )
+    assert found.against.paired
 
 
 class Finite(Weeks):

@@ -41,8 +41,9 @@ class Duration:
             seconds = max(turns)
         if control.may_be_blind:  # the policy plays a control experiment too
             seconds += 2 * self.policy_seconds
-        is_lent = self.run.keep_open and staging.may_borrow and staging.is_plain and not self.run.evaluate_env_kwargs
-        opening = control.opening_seconds if is_lent else max(control.opening_seconds, control.first_opening_seconds)
+        opening = control.opening_seconds
+        if not self.run.uses_pool or (self.run.keep_open and self.run.evaluate_env_kwargs):
+            opening = max(opening, control.first_opening_seconds)
         return SAFETY * seconds + opening + START_SECONDS
 
     def _list_episode_seconds(self) -> list[float]:

@@ -143,9 +143,10 @@ class Experiments:
             played = scheduler.play_shares(recorder.player, env, [share], self.quota, stop_at(deadline), [recorder])
             ended = [episode for _, episode in played]
             found.seconds = time.monotonic() - begun
+            found.step_seconds = float(np.median(recorder.step_seconds or [0.0]))
+            found.seconds -= max(0.0, sum(recorder.step_seconds[:1]) - found.step_seconds)  # it may have compiled
             found.episodes += [replace(episode, seconds=found.seconds) for episode in ended]
             found.steps = recorder.steps
-            found.step_seconds = float(np.median(recorder.step_seconds or [0.0]))
             if recorder.reference.steps or not ended:
                 break
         if not found.is_vectorized:
@@ -205,7 +206,7 @@ class Experiments:
         self, env: Environment, recorder: Recorder, found: FirstPlay, is_once: bool
     ) -> dict[str, ControllerCheck]:
         """A controller that reads the environment finds it at the start of an episode, which a real one is spared."""
-        action_seconds = max(1e-9, found.seconds - sum(recorder.step_seconds)) / max(1, found.steps)
+        action_seconds = max(1e-9, found.seconds - sum(recorder.step_seconds[1:])) / max(1, found.steps)
         affordable = int(self.replay_seconds / REPLAYS_OF_CONTROLLER / action_seconds)
         situations = recorder.situations[: max(MIN_REPLAYED_STEPS, affordable)]
         checked = {name: each for name, each in self.controllers.items() if not (is_once and reads_environment(each))}

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
@@ -13,6 +14,7 @@ import numpy as np
 
 from slipstream.envs.columns import flatten_value
 from slipstream.envs.controllers import Situation
+from slipstream.envs.core.generators import GeneratorStates
 from slipstream.envs.own_values import OwnValues
 from slipstream.evaluation.episodes import ENDLESS, EpisodeLoop, Observer
 from slipstream.evaluation.player import Player
@@ -115,10 +117,20 @@ class _RecordedPlayer(Player):
         self.get_corrections = player.get_corrections  # type: ignore[method-assign]
 
     def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
-        raw = self.player.choose(obs, mask, acting)
+        with _spare_generators(is_first=not self.recorder.steps):
+            raw = self.player.choose(obs, mask, acting)
         self.has_clipped = self.player.has_clipped
         self.recorder.note_action(obs, mask, raw)
         return raw
+
+
+@contextmanager
+def _spare_generators(is_first: bool) -> Iterator[None]:
+    """A controller may plan once, at its first call, with the global generators that the environment uses too."""
+    generators = GeneratorStates() if is_first else None
+    yield
+    if generators is not None:
+        generators.restore()
 
 
 class _LastStep(Observer):
@@ -157,7 +169,8 @@ def _replay(
     scale = _measure_actions(values, reference.actions) if compares_player else None
     of_player = None
     for step in range(reference.steps):
-        raw = loop.choose()
+        with _spare_generators(is_first=not step):
+            raw = loop.choose()
         recorded = reference.actions[step]
         if scale is not None and of_player is None:
             gap = np.abs(_flatten_action(values, values.get_next_action(0)) - _flatten_action(values, recorded))

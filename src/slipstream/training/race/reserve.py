@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.evaluation.layout import POLICY_EPISODES
-from slipstream.evaluation.protocol.claims import MIN_EPISODES, count_decisive_episodes
+from slipstream.evaluation.protocol.claims import MIN_EPISODES
 from slipstream.evaluation.protocol.control import Control
 from slipstream.training.race.state import BudgetState
 from slipstream.training.session.conclusion import TIME_FRACTION
@@ -13,7 +13,6 @@ from slipstream.training.session.first_control import measure_duration
 MIN_FRACTION, MAX_FRACTION, EPISODES = 0.03, 0.08, 1_000
 AMPLE_SECONDS, AMPLE_FACTOR = 30.0, 5  # times the cost of its episodes
 TEST_FRACTION = 0.16  # for the control experiment and the test against the user's own players together
-DECISIVE_FRACTION = 0.3  # for the scenarios that decide such a test
 MAX_TEST_FRACTION = 0.55  # for the fewest scenarios that can win it
 FEW_EPISODES = 12  # of a policy that has no such test
 MAX_WHOLE_FRACTION = 0.4  # for its control experiment and one whole episode
@@ -51,11 +50,9 @@ def _reserve_test(state: BudgetState, control: Control, usual: float, rest: floa
     if control.has_no_end:
         return max(usual, MAX_FRACTION * rest)
     duration = measure_duration(state.plan, control, _estimate_policy_seconds(state))
-    wanted = min(duration.estimate_seconds(POLICY_EPISODES), TEST_FRACTION * rest - control.seconds)
-    decisive = duration.estimate_seconds(count_decisive_episodes(control.staging))
-    if decisive > DECISIVE_FRACTION * rest:
-        decisive = min(duration.estimate_seconds(MIN_EPISODES), MAX_TEST_FRACTION * rest)
-    return max(min(usual, TEST_FRACTION * rest - control.seconds), wanted, decisive)
+    wanted = min(max(usual, duration.estimate_seconds(POLICY_EPISODES)), TEST_FRACTION * rest - control.seconds)
+    least = min(duration.estimate_seconds(MIN_EPISODES), MAX_TEST_FRACTION * rest)
+    return max(wanted, least)
 
 
 def _estimate_policy_seconds(state: BudgetState) -> float:
