@@ -14,8 +14,10 @@ MAX_CORRECTIONS = 64  # that a verdict keeps, the largest first
 def summarize_corrections(episodes: Sequence[PlayedEpisode]) -> dict[str, tuple[float, float, float]]:
     """Return the minimum, the mean and the maximum of each corrected number, the largest first."""
     ranges = [episode.corrections for episode in episodes if episode.corrections]
+    if not ranges:
+        return {}
     summary = {}
-    for name in ranges[0] if ranges else ():
+    for name in ranges[0]:
         lows, highs, sums, counts = np.array([each[name] for each in ranges]).T
         summary[name] = float(lows.min()), float(sums.sum() / counts.sum()), float(highs.max())
     largest = sorted(summary, key=lambda name: -max(np.abs(summary[name])))

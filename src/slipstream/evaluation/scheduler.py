@@ -351,9 +351,11 @@ class Scheduler:
                 shares_left = [share for share in shares if share.key not in quota.known and name not in failed]
                 if should_stop():
                     return
+                if not shares_left:
+                    continue
                 work = partial(started.detach()._work_once, name, quota, leader)
                 jobs = [partial(work, share, index) for index, share in enumerate(shares_left)]
-                for report in run_jobs(jobs, should_stop=should_stop) if jobs else ():
+                for report in run_jobs(jobs, should_stop=should_stop):
                     if isinstance(report, PlayerError):
                         failed.add(name)
                     yield report
