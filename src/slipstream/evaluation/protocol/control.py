@@ -186,7 +186,9 @@ class _Investigation:
         staging, objection = self._stage_controllers(staging, first.checks)
         if staging.has_new_processes:
             self.renewal_seconds = PROCESS_SECONDS + first.opening_seconds
-        is_reusable = staging.keeps_episodes and not scheduler.has_indexed_copies
+        # A network rounds differently in a batch, so a policy plays its episode again there.
+        is_exact = staging.is_alone or self.player in self.experiments.controllers
+        is_reusable = is_exact and staging.keeps_episodes and not scheduler.has_indexed_copies
         counts = (is_reusable or self.is_once) and not first.is_vectorized
         reference = first.reference if staging.is_plain and not staging.takes_turns else None
         closing_checks = {}
