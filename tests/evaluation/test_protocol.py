@@ -145,9 +145,14 @@ def test_an_evaluation_has_the_oracles_mean_in_any_environment(env: str, tmp_pat
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize(
-    "kind", [kind for kind in controllers.CONTROLLERS if "generator" not in kind and kind != "rare state"]
-)
+@pytest.mark.parametrize(("env", "kind"), [("GlobalMass", "rare state"), ("Months", "global variable")])
+def test_the_remedies_of_an_environment_and_of_a_controller_add_up(env: str, kind: str, tmp_path: Path) -> None:
+    cell = cells.measure_evaluation(env, kind, tmp_path)
+    assert (cell.means, cell.is_wrong) == (1, False), cell.said
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("kind", [kind for kind in controllers.CONTROLLERS if "generator" not in kind])
 def test_an_evaluation_has_the_oracles_returns_for_any_controller(kind: str) -> None:
     controllers.forget_state()
     found = ss.evaluate(controllers.CONTROLLERS[kind](), 13, env=Weeks, against=controllers.do_nothing)
@@ -157,7 +162,7 @@ def test_an_evaluation_has_the_oracles_returns_for_any_controller(kind: str) -> 
         return
     assert not found.warning
     assert found.returns == pytest.approx(cells.play_plainly(Weeks, cells.begin_controller(kind), 13), rel=1e-4)
-    assert ("a process of its own" in found.remedy) == (kind in ("nested function", "global variable"))
+    assert ("a process of its own" in found.remedy) == (kind in ("nested function", "global variable", "rare state"))
 
 
 @pytest.mark.heavy

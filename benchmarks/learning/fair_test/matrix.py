@@ -1,6 +1,6 @@
 """How often a verdict is false where environments and controllers are awkward, by a plain loop as the oracle.
 
-    python -m benchmarks.learning.fair_test.matrix [--parts eval against base budget power] [--jobs 2]
+    python -m benchmarks.learning.fair_test.matrix [--parts eval against base budget power] [--only NAME ...]
 
 `eval` has every pair of an environment and a controller. Each other door has every environment, and the controllers
 in turn. `power` tests one correction whose true gain is set by a fee: to four standard errors, and to zero.
@@ -89,6 +89,7 @@ def main() -> None:
     """Measure and print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
+    parser.add_argument("--only", nargs="+", choices=[*ENVIRONMENTS, *CONTROLLERS], help="a door's cells with these")
     parser.add_argument("--repeats", type=int, default=5, help="of each test of the power")
     parser.add_argument("--jobs", type=int, default=2)
     arguments = parser.parse_args()
@@ -100,7 +101,9 @@ def main() -> None:
             if door == "power":
                 print_power(pool, arguments.repeats)
             else:
-                envs, controllers = zip(*list_pairs(door), strict=True)
+                pairs = [pair for pair in list_pairs(door) if not arguments.only or set(pair) & set(arguments.only)]
+                envs = [env for env, _ in pairs]
+                controllers = [controller for _, controller in pairs]
                 print_door(door, list(pool.map(measure_cell, envs, controllers, itertools.repeat(door))))
 
 

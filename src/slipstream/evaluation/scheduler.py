@@ -35,7 +35,8 @@ from slipstream.errors import ConfigError, RunFailed
 from slipstream.evaluation.episodes import Observer, PlayedEpisode, play_episodes
 from slipstream.evaluation.jobs import borrow_simulators, run_jobs
 from slipstream.evaluation.observers import Details
-from slipstream.evaluation.players import MakePlayer, Player
+from slipstream.evaluation.players import ControllerPlayer, MakePlayer, Player
+from slipstream.evaluation.protocol.controller_check import FirstActions
 from slipstream.evaluation.protocol.reference import Reference, replay_beside_player, replay_in_all_copies
 from slipstream.evaluation.protocol.scenarios import (
     CONSTRUCTOR_SEEDS,
@@ -74,7 +75,7 @@ class Quota:
     details: Details = field(default_factory=Details)
     max_steps: int = 0
     known: frozenset[Key] = frozenset()
-    closing_check: Reference | None = None
+    closing_check: Reference | FirstActions | None = None
 
 
 @dataclass
@@ -334,6 +335,7 @@ class Scheduler:
                     yield report
                     if isinstance(report, Round) and any(episode.has_raised for episode in report.episodes):
                         break  # the environment is constructed again, and would begin its sequence again
+            yield from _find_leaks(stage, quotas)
 
     def _stream_from_new_processes(self, quotas: Mapping[str, Quota]) -> Reports:
         if self.run.max_envs and (pool := find_open_pool(self.run, self.objects)) is not None:
@@ -374,7 +376,8 @@ class Scheduler:
         """Open the new environment of one scenario, whose constructor gets the same seeds for all players."""
         position = self.scenarios.get_index(share.key)
         seeds = self.scenarios.derive_own_seeds(CONSTRUCTOR_SEEDS, position)
-        resets = self.scenarios.first_position + position % MAX_SKIPPED_EPISODES if self.staging.can_skip else 0
+        walks = self.staging.can_skip or self.staging.order == "in order"
+        resets = self.scenarios.first_position + position % MAX_SKIPPED_EPISODES if walks else 0
         stage.renew(partial(self.open_environment, index, seeds), resets)
 
     def _play_turns(self, stage: Stage, quotas: Mapping[str, Quota], index: int, leader: str) -> Reports:
@@ -491,13 +494,19 @@ class Scheduler:
 
 def _find_leaks(stage: Stage, quotas: Mapping[str, Quota]) -> Iterator[Leak]:
     """A controller may keep state that only some episodes change, such as a count of its trips."""
-    for name, player in stage.players.items():
-        reference = quotas[name].closing_check
-        if reference is not None and stage.env is not None:
+    for name, quota in quotas.items():
+        if quota.closing_check is not None and stage.env is not None:
             with suppress(ConfigError, RunFailed):  # the episodes have reported such failures
-                divergence = replay_beside_player(stage.env, reference, player, compares_player=True)
-                if divergence is not None and divergence.is_of_player:
+                if _has_changed(stage.get_player(name, quota.make), stage.env, quota.closing_check):
                     yield Leak(name)
+
+
+def _has_changed(player: Player, env: Environment, check: Reference | FirstActions) -> bool:
+    if isinstance(check, FirstActions):
+        assert isinstance(player, ControllerPlayer)
+        return not check.are_repeated_by(player.controller, player.decoder)
+    divergence = replay_beside_player(env, check, player, compares_player=True)
+    return divergence is not None and divergence.is_of_player
 
 
 def _list_keys(episodes: Sequence[PlayedEpisode]) -> frozenset[Key]:

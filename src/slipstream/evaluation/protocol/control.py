@@ -21,7 +21,7 @@ from slipstream.envs import registry
 from slipstream.envs.controllers import Controller
 from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.protocol.claims import NO_CONTROL
-from slipstream.evaluation.protocol.controller_check import ControllerCheck
+from slipstream.evaluation.protocol.controller_check import ControllerCheck, FirstActions
 from slipstream.evaluation.protocol.experiments import Experiments, FirstPlay, NewEnvironment
 from slipstream.evaluation.protocol.reference import Divergence, Reference
 from slipstream.evaluation.protocol.staging import AS_IT_IS, Staging
@@ -68,7 +68,7 @@ class Control:
     player: str = ""
     episodes: dict[str, list[PlayedEpisode]] = field(default_factory=dict)
     reference: Reference | None = None
-    closing_checks: dict[str, Reference] = field(default_factory=dict)
+    closing_checks: dict[str, Reference | FirstActions] = field(default_factory=dict)
     objection: str = ""
     is_vectorized: bool = False
     has_no_end: bool = False
@@ -118,7 +118,11 @@ def join_controls(first: Control, second: Control) -> Control:
         staging=staging,
         episodes=first.episodes | second.episodes if staging.keeps_episodes else {},
         reference=first.reference if staging.is_plain and not staging.takes_turns else None,
-        closing_checks=first.closing_checks | second.closing_checks if staging.is_plain else {},
+        closing_checks={
+            name: check
+            for name, check in (first.closing_checks | second.closing_checks).items()
+            if staging.is_plain or isinstance(check, FirstActions)
+        },
         objection=first.objection or second.objection,
         is_vectorized=first.is_vectorized or second.is_vectorized,
     )
@@ -187,14 +191,16 @@ class _Investigation:
         if staging.has_new_processes:
             self.renewal_seconds = PROCESS_SECONDS + first.opening_seconds
         # A network rounds differently in a batch, so a policy plays its episode again there.
-        is_exact = staging.is_alone or self.player in self.experiments.controllers
+        is_exact = staging.is_alone or first.is_controller
         is_reusable = is_exact and staging.keeps_episodes and not scheduler.has_indexed_copies
         counts = (is_reusable or self.is_once) and not first.is_vectorized
         reference = first.reference if staging.is_plain and not staging.takes_turns else None
-        closing_checks = {}
+        closing_checks: dict[str, Reference | FirstActions] = {}
         if reference is not None and self.compares_player and reference.actions[0] is not None:
             steps = int(first.steps * CLOSING_SECONDS / max(first.seconds, 1e-9))
             closing_checks[self.player] = reference.shorten(max(1, steps))
+        elif first.first_actions is not None and self.compares_player and not (self.is_once or objection):
+            closing_checks[self.player] = first.first_actions
         return Control(
             staging=staging,
             closing_checks=closing_checks,

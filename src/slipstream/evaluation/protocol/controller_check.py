@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import pickle
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -25,6 +26,7 @@ from slipstream.rollout import Array
 CLOCKS = (time.time, time.monotonic, time.perf_counter, time.time_ns, time.monotonic_ns, time.perf_counter_ns)
 SHORT_PAUSES_SECONDS = 0.1  # between the observations of one replay, in all
 LONG_PAUSES_SECONDS = 1.2  # so that a controller that holds its output for a second shows it
+FIRST_STEPS = 3  # which a recorder keeps without a gap
 ROUNDING = 1e-6  # of the largest action
 SIMILARITY = 0.5  # the distance of two slow replays, as a fraction of that to a fast one
 
@@ -44,6 +46,30 @@ class ControllerCheck:
     keeps_state: bool = False
     follows_clock: bool = False
     action_seconds: float = 0.0
+
+
+@dataclass(frozen=True)
+class FirstActions:
+    """What a controller has done in the first steps of its first episode. They need no environment that repeats."""
+
+    situations: Sequence[Situation]
+    actions: Array
+
+    def are_repeated_by(self, controller: Controller, decoder: Actions) -> bool:
+        """Ask the controller of a new episode; raises ConfigError if it fails."""
+        actions = _Replays(controller, decoder, self.situations).replay()
+        return _measure_distance(actions, self.actions) <= ACTION_TOLERANCE
+
+
+def keep_first_actions(
+    decoder: Actions, situations: Sequence[Situation], actions: Sequence[object]
+) -> FirstActions | None:
+    """Return None if the situations cannot be sent to a worker."""
+    kept = [situation._replace(env=None) for situation in situations[: min(FIRST_STEPS, len(actions))]]
+    rows = [flatten_value(decoder.space, action) for action in actions[: len(kept)]]
+    with suppress(Exception):  # `info` may hold anything
+        return FirstActions(pickle.loads(pickle.dumps(kept)), np.array(rows, np.float64)) if kept else None
+    return None
 
 
 class _Replays:

@@ -16,7 +16,13 @@ from slipstream.envs.seeding import has_own_generators
 from slipstream.envs.wrappers.global_seeds import has_drawn_since_seed
 from slipstream.errors import RunFailed
 from slipstream.evaluation.episodes import PlayedEpisode, stop_at
-from slipstream.evaluation.protocol.controller_check import ControllerCheck, check_controller_on
+from slipstream.evaluation.players import ControllerPlayer
+from slipstream.evaluation.protocol.controller_check import (
+    ControllerCheck,
+    FirstActions,
+    check_controller_on,
+    keep_first_actions,
+)
 from slipstream.evaluation.protocol.reference import (
     Divergence,
     Recorder,
@@ -68,6 +74,8 @@ class FirstPlay:
     used: Divergence | None = None
     renewed: Divergence | None = None
     seeds_begin_alike: bool = False
+    is_controller: bool = False
+    first_actions: FirstActions | None = None
 
 
 @dataclass(frozen=True)
@@ -149,6 +157,9 @@ class Experiments:
             found.steps = recorder.steps
             if recorder.reference.steps or not ended:
                 break
+        found.is_controller = isinstance(player, ControllerPlayer)
+        if isinstance(player, ControllerPlayer) and not reads_environment(player.controller):
+            found.first_actions = keep_first_actions(player.decoder, recorder.situations, recorder.reference.actions)
         if not found.is_vectorized:
             found.draws_from_globals = has_drawn_since_seed(vars(env)["envs"][0])
             found.episodes = [replace(each, is_repeatable=not found.draws_from_globals) for each in found.episodes]
