@@ -290,6 +290,7 @@ PARSED = (
     "net.ordered",
     "net.base",
     "keep-workers",
+    "one-per-process",
 )
 
 

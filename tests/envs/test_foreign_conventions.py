@@ -56,7 +56,8 @@ class Remasked(gym.Wrapper):
 def test_the_mask_of_a_wrapper_wins() -> None:
     masks = []
     ss.evaluate(lambda obs, action_mask: masks.append(action_mask.tolist()) or 1, 1, env=lambda: Remasked(Match()))
-    assert masks == [[False, True]] * 10
+    assert len(masks) >= 10  # the control experiment asks too
+    assert masks == [[False, True]] * len(masks)
 
 
 @pytest.mark.trains

@@ -64,11 +64,13 @@ class FirstActions:
 def keep_first_actions(
     decoder: Actions, situations: Sequence[Situation], actions: Sequence[object]
 ) -> FirstActions | None:
-    """Return None if the situations cannot be sent to a worker."""
+    """Return None if no actions were recorded, or if the situations cannot be sent to a worker."""
+    if not (situations and actions) or actions[0] is None:
+        return None
     kept = [situation._replace(env=None) for situation in situations[: min(FIRST_STEPS, len(actions))]]
     rows = [flatten_value(decoder.space, action) for action in actions[: len(kept)]]
     with suppress(Exception):  # `info` may hold anything
-        return FirstActions(pickle.loads(pickle.dumps(kept)), np.array(rows, np.float64)) if kept else None
+        return FirstActions(pickle.loads(pickle.dumps(kept)), np.array(rows, np.float64))
     return None
 
 

@@ -158,7 +158,7 @@ class Experiments:
             if recorder.reference.steps or not ended:
                 break
         found.is_controller = isinstance(player, ControllerPlayer)
-        if isinstance(player, ControllerPlayer) and not reads_environment(player.controller):
+        if isinstance(player, ControllerPlayer) and not (found.is_vectorized or reads_environment(player.controller)):
             found.first_actions = keep_first_actions(player.decoder, recorder.situations, recorder.reference.actions)
         if not found.is_vectorized:
             found.draws_from_globals = has_drawn_since_seed(vars(env)["envs"][0])

@@ -100,6 +100,7 @@ class Recorder(Observer):
         self.steps += 1
         if steps & (steps - 1) == 0 and self.values.described.team is None:
             situation = self.values.get_situation(0, obs, mask)
+            situation = situation._replace(obs=deepcopy(situation.obs), mask=deepcopy(situation.mask))
             with suppress(Exception):  # `info` may hold anything
                 situation = situation._replace(info=deepcopy(situation.info))
             self.situations.append(situation)
