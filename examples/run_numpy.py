@@ -49,9 +49,16 @@ def act(policy: dict[str, Any], observation: Any, mask: Any = None, state: Any =
     return best[:, 0] if policy["kind"] == "categorical" else best
 
 
+def require_finite(x: np.ndarray) -> None:
+    """One NaN would stay in a hidden state for good."""
+    if not (np.abs(x) <= np.finfo(np.float32).max).all():
+        raise ValueError("the observation has a number that is not finite")
+
+
 def run_layers(policy: dict[str, Any], observation: Any) -> np.ndarray:
     """The file of a feed-forward network on one Box holds its layers."""
     x = np.asarray(observation, policy["mean"].dtype).reshape(len(observation), -1)
+    require_finite(x)
     x = np.clip((x - policy["mean"]) * policy["scale"], -policy["clip"], policy["clip"])
     layers = sum(name.startswith("policy.") for name in policy) // 2
     for i in range(layers):
@@ -66,6 +73,7 @@ def run_program(policy: dict[str, Any], observation: Any, state: Any) -> np.ndar
     program = json.loads(str(policy["program"]))
     entries = [np.asarray(reduce(getitem, keys, observation), np.float64) for keys in program["entries"]]
     x = np.hstack([entry.reshape(len(entry), -1) for entry in entries])
+    require_finite(x)
     if state is None and policy["state_size"]:
         raise ValueError("this policy is recurrent: pass state=make_state(policy), a new one for each episode")
     state = make_state(policy, len(x)) if state is None else state

@@ -40,7 +40,9 @@ class Episode:
     def act(self, observation: Any, mask: Any = None) -> Any:
         values = name_entries(observation) | self.memory | {"mask": mask}
         given = {each["name"]: np.asarray(values[each["name"]], each["dtype"])[None] for each in self.inputs}
-        _, _, action, *state = self.session.run(None, given)
+        parameters, _, action, *state = self.session.run(None, given)
+        if np.isnan(parameters).any():
+            raise ValueError("the observation has a number that is not finite")
         if state:
             self.memory = {"state": state[0][0], "starts": False}
         return action[0]

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from slipstream.evaluation.verdict import Verdict
     from slipstream.examination.check import EnvCheck, check_env
     from slipstream.exporting.export import Export, export
+    from slipstream.policies.action_distribution import ActionDistribution
     from slipstream.policies.linear_model import LinearModel, linear_model
     from slipstream.policies.loading import load
     from slipstream.policies.policy import Policy
@@ -43,7 +44,7 @@ _PLACES = {
     "start": "training.live_run", "LiveRun": "training.live_run",
     "Agent": "training.external.agent", "AgentEpisode": "training.external.episode",
     "Progress": "training.callbacks", "Episode": "training.callbacks",
-    "load": "policies.loading", "Policy": "policies.policy",
+    "load": "policies.loading", "Policy": "policies.policy", "ActionDistribution": "policies.action_distribution",
     "linear_model": "policies.linear_model", "LinearModel": "policies.linear_model",
     "evaluate": "evaluation.evaluate", "Evaluation": "evaluation.result",
     "Verdict": "evaluation.verdict", "Comparison": "evaluation.comparison",
@@ -60,6 +61,7 @@ _PLACES = {
 }  # fmt: skip
 
 __all__ = [  # not client_app and server_app, which need Flower
+    "ActionDistribution",
     "Agent",
     "AgentEpisode",
     "Comparison",

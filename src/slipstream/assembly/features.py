@@ -68,6 +68,8 @@ class Feature:
 
     REASON = ""
     """Why `choose_options` chooses its options."""
+    SECTION = ""
+    """The section of its options. If the user changes one in a whole configuration, `choose_options` is asked again."""
     CHANGES_OBSERVATIONS = False
     """Its transforms change observations in their own units, so the learner normalizes them, and not the actors."""
 
@@ -92,7 +94,7 @@ class Feature:
         return {}
 
     def announce(self, objects: UserObjects) -> str:
-        """Return a line about slow work that precedes training."""
+        """Return a line that the user should read before training, as about slow work."""
         return ""
 
     def share_among_trials(self, plan: Plan) -> Plan:

@@ -15,6 +15,7 @@ from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.registry import find_algorithm, list_built_in_names, shorten_name
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
+from slipstream.config.user_objects import ControllerSample
 from slipstream.config.values import Json
 from slipstream.envs import factories, registry
 from slipstream.envs.controllers import name_controller
@@ -52,6 +53,7 @@ def collect_policy_contents(
         env=drop_folder(run.env).rpartition("/")[2] if registry.is_python(run.env) and ":" in run.env else run.env,
         env_kwargs=config["env_kwargs"] if stored else None,
         custom_torso=custom,
+        base_sample=vars(objects.base_sample) if run.base and objects.base_sample else None,
     )
 
 
@@ -109,6 +111,8 @@ def restore_run(file: PolicyFile, path: Path, env: object, torso: Callable[..., 
     given = registry.find(env) if isinstance(env, str) else resolve_environment(env, borrow=bool(run.exclusive))
     if given is not None and given != run.env:  # the arguments were those of the other environment
         run = replace(run, env_kwargs={})
-    return run, UserObjects(
+    objects = UserObjects(
         given or (None if by_name else NotIncluded(path, name)), torso, registrations.list_user_registrations()
     )
+    objects.base_sample = None if file.base_sample is None else ControllerSample(**file.base_sample)
+    return run, objects

@@ -15,14 +15,16 @@ import cloudpickle
 
 from slipstream.config import arguments
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.user_objects import ControllerSample
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
 from slipstream.envs.core import instances, module_state, registrations
-from slipstream.errors import ConfigError, abbreviate_value
+from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.store import checkpoint
 
 EnvFactory = Callable[..., Any]
 FILE = "given.json"  # in a run's directory: where its callables are
+SAMPLE_FILE = "controller.json"  # likewise the sample of the controller of `base`
 
 
 def resolve_environment(
@@ -103,6 +105,8 @@ def write_user_objects(directory: Path, made: UserObjects, run: Run | None = Non
     registrations.write(directory, made.registered)
     if told := locate_callables(made):
         checkpoint.write_file(directory / FILE, json.dumps(told).encode())
+    if made.base_sample is not None and run is not None and run.base:
+        checkpoint.write_file(directory / SAMPLE_FILE, json.dumps(vars(made.base_sample)).encode())
     for name in KWARGS if run is not None else ():
         for path, data in arguments.list_missing_files(getattr(run, name), made.arguments, directory).items():
             path.parent.mkdir(exist_ok=True)
@@ -165,6 +169,7 @@ def load_user_objects(
     made.controller = known.controller
     made.against = known.against
     made.base = known.base
+    made.base_sample = read_base_sample(directory)
     try:
         told = json.loads((directory / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):
@@ -174,6 +179,15 @@ def load_user_objects(
     if made.torso is None and "torso" in told:
         made.torso = Remembered(directory, "torso", told["torso"]).target()
     return made
+
+
+def read_base_sample(directory: Path) -> ControllerSample | None:
+    """Read the sample of a run's controller, if it has stored one; raises ConfigError if that is damaged."""
+    file = directory / SAMPLE_FILE
+    if not file.is_file():
+        return None
+    with explain_read_errors(f"{file}: damaged"):
+        return ControllerSample(**json.loads(file.read_bytes()))
 
 
 def override_env_kwargs(run: Run, objects: UserObjects, directory: Path, kwargs: dict[str, Any] | None = None) -> Run:

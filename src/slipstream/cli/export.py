@@ -51,8 +51,9 @@ def run_command(arguments: list[str]) -> int:
     print(f"  gives  {', '.join(e.outputs)}")
     if e.deployment:
         print(f"  {e.deployment}")
+    origin = "sampled from their space" if e.is_sampled else f"of {e.episodes} episodes"
     print(
-        f"as the original on {e.observations:,} observations of {e.episodes} episodes: largest difference "
+        f"as the original on {e.observations:,} observations {origin}: largest difference "
         f"{e.difference:.2g}, tolerance {e.tolerance:g}"
     )
     return 0

@@ -31,6 +31,7 @@ def _build_parser() -> argparse.ArgumentParser:
     parser.add_argument("--token", default="", help="a secret that clients must send; default: $SLIPSTREAM_TOKEN")
     parser.add_argument("--wait", action="store_true", help="clients that are faster than the learner wait for it")
     parser.add_argument("--sample", action="store_true", help="with POLICY: sample the actions")
+    parser.add_argument("--base", help="with POLICY: its controller as FILE.py:NAME; a run finds it by itself")
     return parser
 
 
@@ -41,12 +42,13 @@ def main(arguments: list[str]) -> Result | None:
     if rest and not rest[0].startswith("-"):
         if rest[1:] or a.wait:
             raise ConfigError(f"{[*rest, '--wait'][1]}: is for training, and the policy {rest[0]} does not learn")
-        server = SocketServer(Acting(load(rest[0]), a.sample), token)
+        server = SocketServer(Acting(load(rest[0], base=a.base), a.sample), token)
         with listen(a.host, a.port, token) as listener, catch_stop_signals() as signals:
             asyncio.run(server.serve(listener, lambda: False, lambda: bool(signals)))
         return None
     if a.sample:
         raise ConfigError("--sample: is for `slipstream serve POLICY`; training always samples its actions")
+    rest += ["--base", a.base] if a.base else []
     asked = parse_train_arguments([EXTERNAL, *rest], "slipstream serve")
     parsed = asked.parsed
     own = {"run": parsed.run, "show": "json" if parsed.json else parsed.show, "notify": parsed.notify, "wait": a.wait}

@@ -37,6 +37,8 @@ class WatchArguments:
     """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
     env_kwargs: Mapping = field(default_factory=dict)
     """Environment arguments that override the run's."""
+    base: str | None = None
+    """The controller of a policy that was trained with --base, as `file.py:NAME`; a run finds it by itself."""
     json: bool = False
     """Print one JSON object."""
 
@@ -57,6 +59,7 @@ def run_command(arguments: list[str]) -> int:
         live=a.live,
         env=a.env,
         env_kwargs=a.env_kwargs,
+        base=a.base,
     )
     if a.json:
         put(v.to_dict())

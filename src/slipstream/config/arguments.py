@@ -271,7 +271,7 @@ def _inline_or_reference(name: str, value: object) -> Any:
         if len(text := json.dumps(plain)) <= MAX_INLINE_CHARACTERS or TYPE not in text:
             return value
     try:
-        return External(type(value).__name__, hashlib.sha256(_pack_npz(value)).hexdigest()[:24], True)
+        return External(type(value).__name__, hashlib.sha256(pack_value(value)).hexdigest()[:24], True)
     except (Unstorable, RecursionError):
         return External(type(value).__name__, name, False)
 
@@ -300,7 +300,7 @@ def join_arguments(kwargs: dict[str, Any], outside: dict[str, Any]) -> Json:
     return {name: outside[v.key] if isinstance(v, External) else v for name, v in kwargs.items()}
 
 
-def _pack_npz(value: object) -> bytes:
+def pack_value(value: object) -> bytes:
     """An .npz file of a value; equal values give equal bytes."""
     arrays: Arrays = {}
     arrays["value"] = np.frombuffer(json.dumps(encode(value, arrays)).encode(), np.uint8)
@@ -312,11 +312,18 @@ def _pack_npz(value: object) -> bytes:
     return data.getvalue()
 
 
+def unpack_value(source: Path | bytes) -> Any:
+    """Read the result of `pack_value`, whoever has written it; raises what `explain_read_errors` explains."""
+    with open_zip(source, ratio=1) as archive:
+        arrays = read_arrays(archive)
+    return decode(json.loads(arrays["value"].tobytes()), arrays)
+
+
 def list_missing_files(kwargs: dict[str, Any], outside: dict[str, Any], directory: Path) -> dict[Path, bytes]:
     """The files that a run's directory still lacks for these arguments."""
     stored = {v.key for v in kwargs.values() if isinstance(v, External) and v.stored and v.key in outside}
     paths = {key: directory / FOLDER / f"{key}.npz" for key in stored}
-    return {path: _pack_npz(outside[key]) for key, path in paths.items() if not path.exists()}
+    return {path: pack_value(outside[key]) for key, path in paths.items() if not path.exists()}
 
 
 def read(directory: Path, kwargs: dict[str, Any]) -> Json:
@@ -328,7 +335,6 @@ def read(directory: Path, kwargs: dict[str, Any]) -> Json:
     stored = {}
     for value in kwargs.values():
         if isinstance(value, External) and (file := directory / FOLDER / f"{value.key}.npz").is_file():
-            with explain_read_errors(f"{file}: damaged"), open_zip(file, ratio=1) as archive:
-                arrays = read_arrays(archive)
-                stored[value.key] = decode(json.loads(arrays["value"].tobytes()), arrays)
+            with explain_read_errors(f"{file}: damaged"):
+                stored[value.key] = unpack_value(file)
     return stored

@@ -12,6 +12,8 @@ from slipstream.config.registry import make_name_absolute, make_spec_absolute
 from slipstream.config.run import Run
 
 USUAL_LAGS = 8
+LARGE_TORSO = "nature"
+MIN_BFLOAT16_ROWS = 2_048  # of a gradient of any other network
 
 
 def complete_run(run: Run) -> Run:
@@ -49,8 +51,20 @@ def complete_run(run: Run) -> Run:
 
 
 def _decide_precision(run: Run) -> Run:
+    """A plan has decided it before, where the images or the kernels matter."""
     if run.precision != "auto":
         return run
-    if run.device == "cpu" and detect_native_bfloat16():
-        return replace(run, precision="bfloat16")
-    return replace(run, precision="float32")
+    is_native = run.device == "cpu" and detect_native_bfloat16()
+    return replace(run, precision="bfloat16" if is_native and gains_by_bfloat16(run, run.net.torso) else "float32")
+
+
+def gains_by_bfloat16(run: Run, torso: str) -> bool:
+    """Tell whether torch learns faster in bfloat16 on a CPU that has it. In small products the casts cost more."""
+    if run.is_search:
+        return False
+    if run.has_replay:
+        rows = run.replay.batch
+    else:
+        workers = run.worker_count if run.processes.has_learner else 1
+        rows = workers * run.copies * run.algo.rollout_steps // max(1, vars(run.algo).get("minibatches", 1))
+    return torso == LARGE_TORSO or bool(rows >= MIN_BFLOAT16_ROWS)

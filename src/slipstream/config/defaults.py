@@ -93,7 +93,7 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
         rules = _apply_rules(algorithm, facts, asked, own_torso)
     rules["assumed" if "step_seconds" in facts.unmeasured else "timed in random play"] = _classify_cost(facts, asked)
     rules["the environment is slow to open"] = _derive_reuse(facts, asked)
-    if facts.uses_global_generators and "seed_globals" not in asked and asked.get("backend") != "thread":
+    if needs_global_seeds(facts, asked):
         note = "it draws from the global random generators, so each episode seeds them (seed_globals)"
         rules["seen in random play"] = {"seed_globals": True}, [note]
     if not asked.get("hierarchy.every"):
@@ -154,6 +154,11 @@ def _apply_rules(name: str, facts: Facts, asked: Options, own_torso: bool) -> di
         options = {option: value for option, value in options.items() if option not in ("net.hidden", "net.activation")}
     rules[f"for {algorithm.name} with these spaces and {get_step_budget(asked):,} steps"] = options, lines
     return rules
+
+
+def needs_global_seeds(facts: Facts, asked: Options) -> bool:
+    """Tell whether `seed_globals` is derived. Threads share those generators, so it would not help them."""
+    return facts.uses_global_generators and "seed_globals" not in asked and asked.get("backend") != "thread"
 
 
 def _classify_cost(facts: Facts, asked: Options) -> Derived:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from slipstream.config.batch import BatchPlan
 from slipstream.config.env_indices import count_open_envs
 from slipstream.config.facts import Facts
-from slipstream.config.run import Run
+from slipstream.config.run import MAX_LEARNERS, Run
 from slipstream.config.time_limits import get_time_limit
 
 WORKER_MIB = 12  # of its own, in a worker of the smallest run (measured)
@@ -33,6 +33,8 @@ def fit_environments(
     division: BatchPlan, cores: int, facts: Facts | None, free_mib: float
 ) -> tuple[Run, list[str], list[str]]:
     """Divide the batch for the most cores whose environments fit. Returns the run, its notes, and its warnings."""
+    if facts is not None and not facts.goals:
+        division = _drop_hindsight(division)
     run, notes = division.for_cores(cores)
     why = _explain_excess(run, division, facts, free_mib)
     if not why:
@@ -40,10 +42,25 @@ def fit_environments(
     for smaller, its_notes in _list_smaller_runs(division, cores, run):
         if not _explain_excess(smaller, division, facts, free_mib):
             return smaller, [*its_notes, f"no more environments are opened, as {why}"], []
+    if (without := _drop_hindsight(division)) is not division:
+        run, notes, warnings = fit_environments(without, cores, facts, free_mib)
+        return (
+            run,
+            [*notes, f"HER is off, as its learner opens an environment and max_envs is {run.max_envs}"],
+            warnings,
+        )
     if facts is None or not (size := _explain_shortage(run, facts, free_mib)):
         return run, notes, []  # `check_run` refuses more than `max_envs`
     needed = f"{run.workers} x {run.copies} environments need about {estimate_mib(run, facts):,.0f} MiB"
     return run, notes, [MemoryShortage(f"{needed}: {size}; give fewer workers or copies")]
+
+
+def _drop_hindsight(division: BatchPlan) -> BatchPlan:
+    """With `replay.hindsight: auto`, `max_envs` counts an environment for each learner, whether or not it opens one."""
+    run = division.run
+    if not run.max_envs or run.replay.hindsight != "auto" or "replay.hindsight" in division.given:
+        return division
+    return replace(division, run=replace(run, replay=replace(run.replay, hindsight="none")))
 
 
 def _explain_shortage(run: Run, facts: Facts | None, free_mib: float) -> str:
@@ -54,7 +71,7 @@ def _explain_shortage(run: Run, facts: Facts | None, free_mib: float) -> str:
 
 def _explain_excess(run: Run, division: BatchPlan, facts: Facts | None, free_mib: float) -> str:
     """Say why a run has too many environments; empty if it has not."""
-    if run.max_envs and run.workers != "auto" and count_open_envs(run) > run.max_envs:
+    if run.max_envs and run.workers != "auto" and count_open_envs(run.with_learners(MAX_LEARNERS)) > run.max_envs:
         return f"max_envs is {run.max_envs}"
     if facts is not None and "copies" not in division.given and run.copies > 1:
         openings = RACE_OPENINGS if run.time_budget and not run.keep_open else 1
@@ -69,7 +86,13 @@ def _explain_excess(run: Run, division: BatchPlan, facts: Facts | None, free_mib
 
 
 def _list_smaller_runs(division: BatchPlan, cores: int, first: Run) -> Iterator[tuple[Run, list[str]]]:
-    """Give up copies before cores, as only the cores add speed."""
+    """Give up copies before cores, as only the cores add speed, and a second learner last."""
+    yield from _list_smaller_layouts(division, cores, first)
+    if first.max_envs and first.has_replay and not first.replay.learners:
+        yield from _list_smaller_layouts(replace(division, run=division.run.with_learners(1)), cores, first)
+
+
+def _list_smaller_layouts(division: BatchPlan, cores: int, first: Run) -> Iterator[tuple[Run, list[str]]]:
     while cores:
         most = first.copies
         while most:

@@ -87,6 +87,8 @@ class BaseFacts:
         shifted_table, shifted_rows: the entry of the observation that the input form shifts, if it is a table.
         choices: of all discrete actions together.
         is_tuple: the observation is a Tuple.
+        limit_to_units: the largest ratio of an action's range to its unit.
+        sample: the fields of its `ControllerSample`.
     """
 
     noise: float = 0.0
@@ -97,6 +99,8 @@ class BaseFacts:
     shifted_rows: int = 0
     choices: int = 0
     is_tuple: bool = False
+    limit_to_units: float = 2.0
+    sample: tuple[str, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True)

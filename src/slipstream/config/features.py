@@ -18,6 +18,7 @@ class PlanHooks(Protocol):
     """The hooks that planning calls; `assembly/features.py` has all hooks, and explains them."""
 
     REASON: str
+    SECTION: str
 
     def check_options(self) -> None:
         """See `Feature.check_options`."""

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.config import arguments, hints, source_files
+from slipstream.config.argument_values import are_same
 from slipstream.config.registry import expand_a2c, get_hyperparameter_class, make_name_absolute
 from slipstream.config.run import Run
 from slipstream.config.values import (
@@ -163,5 +164,5 @@ def check_format(number: object, where: str | Path) -> None:
 def list_differences(old: Run, new: Run) -> list[str]:
     """Every option that differs, as `name: old -> new`."""
     a, b = flatten_options(run_to_dict(old)), flatten_options(run_to_dict(new))
-    changed = (k for k in b if a.get(k) != b[k] and repr(a.get(k)) != repr(b[k]))  # NaN is unequal to itself
+    changed = (k for k in b if not are_same(a.get(k), b[k]))
     return [f"{k}: {a.get(k)} -> {b[k]}" for k in changed]

@@ -188,16 +188,17 @@ class Residual:
     controller observes, which can defeat a safety check there. none: it acts alone. A time budget tries all three,
     unless one is given."""
     noise: float = option(0.0, FRACTION)
-    """Initial exploration: a standard deviation in half ranges of an action or in standard deviations of an
-    observation, or the probability of a random choice. 0: the most that costs the controller little."""
+    """Initial exploration: the probability of a random choice, or a standard deviation in half ranges of an action (at
+    most ten times the controller's largest action) or in standard deviations of an observation. 0: the most that costs
+    the controller little."""
     limit: float = option(
         0.0, FRACTION, needs=(requires("run.residual.form", "is for residual.form output", among=("output",)),)
     )
-    """The largest correction of a continuous action, as a fraction of its range. 0: none."""
+    """The largest correction of any executed continuous action, as a fraction of its range. 0: none."""
     span: float = option(1.0, POSITIVE, documented=False)
     """The largest correction, in `units`."""
     units: tuple[float, ...] = option((), documented=False)
-    """The size of each corrected number: half of an action's range, or the standard deviation of an observation."""
+    """The size of each corrected number: see `noise`."""
     table: str = option("", documented=False)
     """The table that is shifted, or whose rows get the controller's actions as a column."""
 

@@ -116,6 +116,11 @@ def read_request(
     Raises:
         ConfigError: the file cannot be read, or an option is given under two names.
     """
+    if base is not None and not isinstance(base, Run):
+        raise ConfigError(
+            f"options: {abbreviate_value(base)} is not a whole configuration (ss.Run). Give single options as "
+            "keywords, and the environment's arguments as env_kwargs; a wrapper can pass options to its reset"
+        )
     arguments = expand_aliases(settings)
     file: Json = {}
     if (path := arguments.pop("config", None)) is not None:

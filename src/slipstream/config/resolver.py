@@ -38,7 +38,7 @@ from slipstream.errors import ConfigError
 
 MAX_LIGHT_WEIGHTS = 50_000  # of an MLP's hidden layers, up to which learning is faster than a Python environment
 # These select the preset or say what is trained, so every intermediate plan has them.
-DEFINING_OPTIONS = ("algorithm", "total_steps", "init", "base", *KWARGS)
+DEFINING_OPTIONS = ("algorithm", "total_steps", "init", "base", "residual.noise", *KWARGS)
 # These follow from the other options, and later ones from earlier ones.
 LAYOUT_OPTIONS = (
     "split.schedule",
@@ -192,7 +192,8 @@ def _build_plan(blank: Plan, stated: Json) -> Plan:
     if request.base is not None:
         settled = [type(feature) for feature in list_features(request.base)]
     for feature in list_features(plan.run):
-        if type(feature) in settled:
+        is_changed = any(name.partition(".")[0] == feature.SECTION for name in stated)
+        if type(feature) in settled and not is_changed:
             continue
         chosen = feature.choose_options(plan.facts, plan.access.own_torso)
         chosen = {name: value for name, value in chosen.items() if name not in request.inherited | stated}

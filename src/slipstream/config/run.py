@@ -11,6 +11,7 @@ import os
 from dataclasses import dataclass, fields, replace
 from typing import Any, Literal
 
+from slipstream.config.argument_values import are_same
 from slipstream.config.compatibility import Compatibility
 from slipstream.config.contracts import Algorithm, UpdateRule
 from slipstream.config.declarations import enable_switches, excludes, on_in_new_runs, option, requires
@@ -42,6 +43,7 @@ NO_VERDICT_EPISODES = "the verdict plays no episode; after training, use `slipst
 CAN_FORGET = excludes("run.obstacle_to_forgetting", "{run.obstacle_to_forgetting}")
 CLONES = requires("run.teacher", "init names no controller or log")
 NOT_GAUSSIAN = "it is for on-policy Gaussian policies"
+MAX_LEARNERS = 2  # of a replay buffer, unless the user asks for more
 
 
 @dataclass(frozen=True)
@@ -311,8 +313,8 @@ class Run(Compatibility):
     """Compute the optimizer, and the networks that they cover, with compiled kernels rather than torch. Default: yes in
     new runs."""
     precision: Literal["float32", "bfloat16", "auto"] = "float32"
-    """Precision of the learner's network. auto: bfloat16 if the CPU has AMX or avx512_bf16, unless the compiled kernels
-    cover the network and most of each image is background."""
+    """Precision of the learner's network. auto: bfloat16 if the CPU has AMX or avx512_bf16, for the torso nature on
+    images with little background, and where torch computes gradients of 2,048 samples or more."""
     compile: bool = False
     """Compile the learner's network with torch.compile."""
     device: str = "cpu"
@@ -555,11 +557,14 @@ class Run(Compatibility):
         groups = {name: enable_switches(group) for name in names if (group := getattr(self, name))}
         return replace(enable_switches(self), **groups, exclusive=bool(self.exclusive))
 
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Run) and are_same(vars(self), vars(other))  # `==` fails on an array in `env_kwargs`
+
     def with_learners(self, cores: int) -> Run:
         """The configuration with `replay.learners` chosen for this many cores, if it is unset."""
         if self.replay.learners or not self.has_replay:
             return self
-        return replace(self, replay=replace(self.replay, learners=min(2, cores)))
+        return replace(self, replay=replace(self.replay, learners=min(MAX_LEARNERS, cores)))
 
     @property
     def chain(self) -> Chain | None:

@@ -26,6 +26,19 @@ class LocalValue:
         return LocalValue, ()
 
 
+@dataclass(frozen=True)
+class ControllerSample:
+    """What identifies the controller of `base`; see `envs/controller_sample.py`.
+
+    Attributes:
+        steps: some of its situations and its actions in them, as text; empty if they cannot be replayed.
+        fingerprint: of its code and settings.
+    """
+
+    steps: str = ""
+    fingerprint: str = ""
+
+
 @dataclass
 class UserObjects:
     """Python objects that YAML cannot hold; they override the names in the configuration.
@@ -45,6 +58,7 @@ class UserObjects:
         clone: the files of a clone that was made before the run, by their paths in its directory.
         pool: the `SimulatorPool` of the call, whose processes hold environments with `keep_open`.
         base: the function, class or object that `base` was given.
+        base_sample: of the controller with which the run was trained; None in a run that has stored none.
         reads_environment: a controller takes the environment or `info`, so environments are made one by one.
         step_log: the folder in which all steps are logged for the off-policy trials of a time budget.
         step_source: the number of the trial that trains with these steps; 0 for those of a validation.
@@ -70,3 +84,4 @@ class UserObjects:
     step_source: int = 0
     base: Any = None
     reads_environment: bool = False
+    base_sample: ControllerSample | None = None

@@ -120,12 +120,17 @@ class Situation(NamedTuple):
 
 def reads_environment(controller: Controller) -> bool:
     """Tell whether a controller may take the environment or `info`, which only single environments have."""
+    return bool(list_parameters(controller) & {"env", "info"})
+
+
+def list_parameters(controller: Controller) -> set[str]:
+    """List the values of an episode that a controller's function, constructor or methods may take."""
     target: Any = import_controller(controller)
     owner = target.func if isinstance(target, functools.partial) else target
     functions = [target] if callable(target) else []
     if inspect.isclass(owner) or not callable(target):
         functions += [vars(kind)[name] for kind in _list_classes(owner) for name in METHODS if name in vars(kind)]
-    return any(Call(function, is_action=True).names & {"env", "info"} for function in functions if callable(function))
+    return {name for function in functions if callable(function) for name in Call(function, is_action=True).names}
 
 
 def _list_classes(owner: object) -> tuple[type, ...]:
@@ -139,14 +144,17 @@ def check_controller(controller: Controller) -> None:
         make_episode_controller(controller)
 
 
-def make_episode_controller(controller: Any, values: Mapping[str, object] = {}) -> Callable[..., Any]:
+def make_episode_controller(
+    controller: Any, values: Mapping[str, object] = {}, must_reset: bool = False
+) -> Callable[..., Any]:
     """Construct or copy a controller, call its `reset` if it has one, and return what computes its actions.
 
     Any object with `act` will do. Constructor and `reset` get those `values` that their parameters name. An object that
     cannot be copied is reset and used itself; `is_copyable` tells whether that is so.
 
     Raises:
-        ConfigError: its constructor or its `reset` raises, or it has no method for actions.
+        ConfigError: its constructor or its `reset` raises, a `reset` that `must_reset` lacks `env` or `info`, or
+            it has no method for actions.
     """
     name = name_controller(controller)
     if _is_factory(controller):
@@ -168,7 +176,7 @@ def make_episode_controller(controller: Any, values: Mapping[str, object] = {}) 
     token = CONTROLLED.set(values.get("env"))
     try:
         for owner in owners:
-            _reset_owner(owner, name, values)
+            _reset_owner(owner, name, values, must_reset)
     finally:
         CONTROLLED.reset(token)
     function: Callable[..., Any] = instance if callable(instance) else instance.act
@@ -184,12 +192,17 @@ def _call_with(call: Call, values: Mapping[str, object], name: str) -> Any:
     return call(values)
 
 
-def _reset_owner(owner: Any, name: str, values: Mapping[str, object]) -> None:
+def _reset_owner(owner: Any, name: str, values: Mapping[str, object], must_reset: bool) -> None:
     """Call `reset`, unless it starts an environment's episode or needs other arguments than an episode has."""
     if not callable(getattr(owner, "reset", None)) or is_environment(owner):
         return
     call = Call(owner.reset, is_action=False)
-    if call.lacks_argument or any(values.get(key) is None for key in call.required):
+    lacking = sorted(key for key in call.required if values.get(key) is None)
+    if must_reset and lacking and not (call.lacks_argument or "action_mask" in lacking):
+        raise ConfigError(
+            f"controller: the reset of {name} has the parameter {lacking[0]}; policy.act takes it as {lacking[0]}="
+        )
+    if call.lacks_argument or lacking:
         return
     try:
         call(values)
@@ -204,8 +217,10 @@ class ControlledEpisode:
         has_clipped: an action has exceeded the bounds.
     """
 
-    def __init__(self, controller: Callable[..., Any], decoder: Actions) -> None:
+    def __init__(self, controller: Callable[..., Any], decoder: Actions, must_reset: bool = False) -> None:
+        """For `must_reset`, see `make_episode_controller`."""
         self.controller = controller
+        self.must_reset = must_reset
         self.decoder = decoder
         self.call: Call | None = None
         self.has_acted = False
@@ -225,7 +240,7 @@ class ControlledEpisode:
     def begin(self, situation: Situation) -> Callable[..., Any]:
         """Make the episode's instance, and return what computes its actions; raises as `make_episode_controller`."""
         values = {"obs": situation.obs, "info": situation.info, "env": situation.env, "action_mask": None}
-        function = make_episode_controller(self.controller, values)
+        function = make_episode_controller(self.controller, values, self.must_reset)
         self.call = Call(function, is_action=True, has_masks=bool(self.decoder.head.choices))
         self.takes_mask = "action_mask" in self.call.names
         return function

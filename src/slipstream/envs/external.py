@@ -37,12 +37,14 @@ def make_no_environment_error() -> ConfigError:
 class StandIn(gym.Env[Any, Any]):
     """Has an external environment's spaces and shows some observations in turn, to build a network or verify it."""
 
-    def __init__(self, observation_space: Space, action_space: Space, examples: Sequence[Any] = ()) -> None:
+    def __init__(
+        self, observation_space: Space, action_space: Space, examples: Sequence[Any] = (), has_masks: bool = True
+    ) -> None:
         """Without `examples`, observations are sampled from their space."""
         self.observation_space, self.action_space = observation_space, action_space
         self.examples = itertools.cycle(examples or map(self._sample, range(SAMPLES)))
         self.time, head = 0, make_action_decoder(action_space).head
-        self.info = {"action_mask": np.ones(sum(head.sizes), bool)} if head.choices else {}
+        self.info = {"action_mask": np.ones(sum(head.sizes), bool)} if head.choices and has_masks else {}
 
     def _sample(self, seed: int) -> Any:
         values = []

@@ -51,16 +51,20 @@ class Distinct:
             ConfigError: the factory returns no single environment, or one that is in use and cannot be copied.
         """
         index = {INDEX: self.first_index + ROW.get()} if self.indexed else {}
-        made = KEPT.acquire(self.identity, index | kwargs, lambda: convert_old_gym(self.factory(**index | kwargs)))
+        made = KEPT.acquire(self.identity, index | kwargs, self._construct)
         instances.refuse_vectorized(made)
         if not instances.is_instance(made):
             raise ConfigError(f"env: {self} returned {type(made).__name__}, not an environment with reset and step")
+        instances.refuse_functional(made)
         with _lock:
             if id(instances.unwrap_environment(made)) in OPEN and not self.exclusive:
                 made = self._copy(made)
             with suppress(TypeError):  # a class with __slots__
                 OPEN[id(instances.unwrap_environment(made))] = instances.unwrap_environment(made)
         return made
+
+    def _construct(self, /, **kwargs: object) -> Any:
+        return convert_old_gym(self.factory(**kwargs))
 
     def _copy(self, env: object) -> Any:
         try:

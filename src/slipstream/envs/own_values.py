@@ -7,6 +7,7 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.argument_values import copy_argument
 from slipstream.envs.controllers import Situation
 from slipstream.envs.core.instances import unwrap_environment
 from slipstream.envs.core.spaces import Observations, decode_observations, list_leaves, nest_values
@@ -35,7 +36,7 @@ class _Tap:
 
     def step(self, action: Any) -> object:
         self.action = action if self.next_action is None else self.next_action
-        return self._keep(self.wrapped.step(self.action))
+        return self._keep(self.wrapped.step(copy_argument(self.action)))  # it may change its action in place
 
     def _keep(self, result: object) -> object:
         self.obs, self.next_action = result[0] if isinstance(result, tuple | list) and result else None, None

@@ -4,21 +4,28 @@ from __future__ import annotations
 
 import math
 import time
+from dataclasses import replace
 
 import numpy as np
+from gymnasium import spaces
 
+from slipstream.config.options import Residual
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.time_limits import get_time_limit
 from slipstream.envs.controllers import Controller
 from slipstream.envs.random_actions import sample_random_actions
+from slipstream.envs.residual.forms import measure_action_units
+from slipstream.envs.residual.noise import add_action_noise
 from slipstream.envs.sampled_steps import Samples
 from slipstream.evaluation.players import ControllerPlayer
 from slipstream.examination.tables.evidence import AMPLE_STEPS
+from slipstream.nets.distributions import Head
 from slipstream.rollout import Array, Environment
 
 MAX_SECONDS, TIME_FRACTION = 5.0, 0.05  # the latter of a limit of time
-NOISE, FOLLOWING_PROBABILITY = math.exp(-1.5), 0.9
+NOISE, RANDOM_PROBABILITY = math.exp(-1.5), 0.1
+BASE_NOISE = 0.05  # in the units of a correction, as it comes before the calibration
 
 
 def ask_controller(player: ControllerPlayer, env: Environment, obs: Array, mask: Array | None, rng: object) -> Array:
@@ -36,13 +43,14 @@ def sample_controlled_steps(run: Run, base: Controller, env: Environment) -> Sam
     controller = ControllerPlayer(base, env, rng)
     deadline = time.monotonic() + min(MAX_SECONDS, TIME_FRACTION * get_time_limit(run))
     samples = Samples()
+    corrections = _Corrections(run.residual, controller)
     obs, mask = env.reset()
     is_acting = np.ones(1, bool)
     for _ in range(min(AMPLE_STEPS, run.total_steps // 20) if run.exclusive else AMPLE_STEPS):
         before = obs[0].ravel().copy()
         action = controller.choose(obs, mask, is_acting)
-        if not run.exclusive:
-            action = _add_noise(action, env, rng, mask)
+        if not run.exclusive and is_acting[0]:
+            action = corrections.add_noise(action, mask) if run.base else _add_noise(action, env.head, rng, mask)
             controller.values.set_next_action(0, None)
         step = env.step(action)
         samples.add_step(before, mask, action, step, step.obs[0].ravel().copy())
@@ -55,10 +63,41 @@ def sample_controlled_steps(run: Run, base: Controller, env: Environment) -> Sam
     return samples
 
 
-def _add_noise(action: Array, env: Environment, rng: np.random.Generator, mask: Array | None) -> Array:
+class _Corrections:
+    """The noise of a run with `base`. It is in the units of the actions so far, and keeps to the user's options."""
+
+    def __init__(self, options: Residual, controller: ControllerPlayer) -> None:
+        self.options = options
+        self.controller = controller
+        self.extremes: Array | None = None
+
+    def add_noise(self, raw: Array, mask: Array | None) -> Array:
+        """Return the raw action of a batch of one."""
+        controller = self.controller
+        space = controller.decoder.space
+        noise = self.options.noise
+        if not isinstance(space, spaces.Box):
+            return _add_noise(raw, controller.head, controller.rng, mask, noise or NOISE, noise or RANDOM_PROBABILITY)
+        action = controller.values.get_next_action(0)
+        seen = np.vstack([np.ravel(action), *([] if self.extremes is None else self.extremes)])
+        self.extremes = np.stack([seen.min(0), seen.max(0)])
+        units = tuple(measure_action_units(space, self.extremes).tolist())
+        options = replace(self.options, noise=noise or BASE_NOISE, units=units)
+        noisy = add_action_noise(action, space, options, controller.rng)
+        return np.asarray(controller.decoder.encode(noisy[None]), raw.dtype).reshape(raw.shape)
+
+
+def _add_noise(
+    action: Array,
+    head: Head,
+    rng: np.random.Generator,
+    mask: Array | None,
+    deviation: float = NOISE,
+    probability: float = RANDOM_PROBABILITY,
+) -> Array:
     own = action.reshape(1, -1)
-    random = sample_random_actions(env.head, 1, rng, mask).reshape(1, -1)
-    is_discrete = np.arange(own.shape[1]) < (len(env.head.sizes) if env.head.choices else 0)
-    chosen = np.where(rng.random(own.shape) < FOLLOWING_PROBABILITY, own, random)
-    shifted = own + NOISE * rng.standard_normal(own.shape)
+    random = sample_random_actions(head, 1, rng, mask).reshape(1, -1)
+    is_discrete = np.arange(own.shape[1]) < (len(head.sizes) if head.choices else 0)
+    chosen = np.where(rng.random(own.shape) < 1 - probability, own, random)
+    shifted = own + deviation * rng.standard_normal(own.shape)
     return np.where(is_discrete, chosen, shifted).astype(action.dtype).reshape(action.shape)

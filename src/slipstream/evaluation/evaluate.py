@@ -54,7 +54,7 @@ from slipstream.evaluation.result import Evaluation, list_caveats, summarize_epi
 from slipstream.evaluation.verdict_file import read_horizon, read_scenarios
 from slipstream.policies.corrected import find_base
 from slipstream.policies.loading import load
-from slipstream.policies.policy import Policy, exists_once
+from slipstream.policies.policy import Policy, announce_steps, exists_once
 from slipstream.store import checkpoint
 from slipstream.watch.digits import format_figure
 from slipstream.watch.wrong_behaviour import explain_evaluation_gap
@@ -159,6 +159,8 @@ def evaluate(
         paired=baselines or theirs is not None,
         outputs=home and home / "outputs" / "evaluation",
     )
+    others = " and those of the baselines, which include random ones" if baselines else ""
+    announce_steps(ours.run, ours.objects, "eval", f"the actions of {schedule.episodes} episodes{others}")
     place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
     needs_torch = any(side and side.policy and not side.policy.compiled for side in (ours, theirs))
     with use_one_thread(needs_torch=needs_torch), _keep_global_generators():

@@ -200,6 +200,7 @@ def _test_against_base(
         return replace(verdict, beats_base=True)
     of_base = _summarize_estimate(estimates[name])
     figures = {key: vars(of_base)[key] for key in ("mean", "margin", "low", "high", "catastrophe")}
+    figures["seeds"] = verdict.seeds and _list_seeds(estimates[name])
     return replace(verdict, **figures, base_mean=of_base.mean, learned_mean=verdict.mean)
 
 
@@ -237,12 +238,18 @@ def summarize_fresh_episodes(
         successes=own.successes,
         worst_return=own.worst.total,
         worst_seed=own.worst.seed if staging.repeats_by_seed and own.worst.is_repeatable else None,
+        seeds=_list_seeds(own) if staging.repeats_by_seed else (),
         training_mean=_find_distant_training_mean(finished, own, estimates),
         better_checkpoint=_find_better_checkpoint(finished, estimates, own, staging),
     )
     if delivered == PEAK and finished.peak is not None:
         return replace(verdict, peak_steps=finished.peak.state["steps"])
     return verdict
+
+
+def _list_seeds(own: Estimate) -> tuple[int, ...]:
+    seeds = [episode.seed for episode in own.episodes if not episode.error]
+    return tuple(seed for seed in seeds if seed is not None) if all(each.is_repeatable for each in own.episodes) else ()
 
 
 def _find_distant_training_mean(

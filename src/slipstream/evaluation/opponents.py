@@ -46,7 +46,7 @@ class Opponents(dict[str, Opponent]):
         teacher = objects.controller or run.init
         if run.clones_policy:
             self.init_name = f"the policy {run.init}"
-            self[self.init_name] = Opponent(partial(players.ForeignPolicyPlayer, run.init))
+            self[self.init_name] = Opponent(partial(players.ForeignPolicyPlayer, run.init, base=objects.base))
         elif run.teacher == "controller" and teacher != against:
             if self.init_name in self:
                 self.init_name += " of init"

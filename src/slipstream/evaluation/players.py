@@ -168,12 +168,14 @@ class ControllerPlayer(Player):
 class ForeignPolicyPlayer(Player):
     """The policy of another run, which may encode observations and actions in another way than the batch does."""
 
-    def __init__(self, source: StoredPolicy | str, env: Environment, rng: np.random.Generator) -> None:
-        """`source` has the weights, or is the path of a run or of a policy file."""
+    def __init__(
+        self, source: StoredPolicy | str, env: Environment, rng: np.random.Generator, base: object = None
+    ) -> None:
+        """`source` has the weights, or is the path of a run or of a policy file, whose controller may be `base`."""
         super().__init__(env, rng)
         described = _describe_single_agent(env, "against")
         self.decoder = described.decoder
-        self.policy = load(source) if isinstance(source, str) else source.make_policy()
+        self.policy = load(source, base=base, check_base=False) if isinstance(source, str) else source.make_policy()
         self.deterministic = self.policy.deterministic if isinstance(source, str) else source.deterministic
         self.policy.rng = rng
         own = self.policy.description.outer

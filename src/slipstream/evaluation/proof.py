@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from slipstream.config.argument_values import are_same
 from slipstream.config.values import KWARGS, Json
 from slipstream.errors import ConfigError
 from slipstream.evaluation.finished_run import FinishedRun
@@ -59,7 +60,7 @@ def _has_replaced(verdict: Verdict, proven: Verdict, finished: FinishedRun) -> b
         return True
     assert finished.proof is not None
     before = finished.proof.state["config"]
-    has_other_data = any(before.get(name) != finished.state["config"].get(name) for name in KWARGS)
+    has_other_data = not all(are_same(before.get(name), finished.state["config"].get(name)) for name in KWARGS)
     return not verdict.is_incomplete and (has_other_data or verdict.played >= proven.played)
 
 

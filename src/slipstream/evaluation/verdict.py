@@ -73,6 +73,7 @@ class Verdict:
         is_incomplete: the test against the user's own players lacked time; `slipstream judge` completes it.
         proven_steps: those of a policy that has won an earlier test, if the figures are of it; else 0. It stays
             delivered if `beats_base`, and otherwise its proof is withdrawn.
+        seeds: of `reset` in the episodes of `mean`, if they repeat them; a deployment can be checked on these.
     """
 
     mean: float | None = None
@@ -121,6 +122,7 @@ class Verdict:
     remedy: str = ""
     is_incomplete: bool = False
     proven_steps: int = 0
+    seeds: tuple[int, ...] = field(default=(), repr=False)
 
     @property
     def delivers_base(self) -> bool:

@@ -18,6 +18,7 @@ import numpy as np
 
 from slipstream.assembly.environment import build_request, make_environment
 from slipstream.config.completion import complete_run
+from slipstream.config.defaults import needs_global_seeds
 from slipstream.config.env_limits import MemoryShortage
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_to_dict
@@ -36,6 +37,7 @@ from slipstream.examination.planning import make_plan, make_request
 from slipstream.examination.precision import decide_precision
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.seeding import Seeding, check_seeding
+from slipstream.policies.policy import announce_steps
 
 RANDOM_PLAY_SECONDS = 2.0  # of the random play that the figures are of
 SEEDING_SECONDS = 0.1  # of each trajectory in the test of seeding
@@ -139,7 +141,7 @@ def check_env(
 
     def examine(run: Run, objects: UserObjects) -> Facts:
         try:
-            examined.append(_examine(run, objects, outcome, asked.stated.get("algorithm")))
+            examined.append(_examine(run, objects, outcome, asked.stated))
         except SlipstreamError as e:
             outcome.problems.append(
                 _make_fatal_problem(e.__cause__ if not isinstance(e, ConfigError) and e.__cause__ else e)
@@ -165,6 +167,8 @@ def check_env(
             if isinstance(text, MemoryShortage):
                 outcome.problems.append(Problem("warning", *text.rsplit("; ", 1)))
         outcome.reasons = [*plan.describe(), f"processes: {run.processes.topology}"]
+        if not outcome.measured:
+            outcome.reasons.append("the checks by random play were left out, as residual.limit or noise is given")
         outcome.sources = {name: {"source": o.source.value, "reason": o.reason} for name, o in plan.origins.items()}
     outcome.problems.sort(key=lambda problem: problem.severity != "error")
     return outcome
@@ -183,25 +187,25 @@ def _make_fatal_problem(error: BaseException) -> Problem:
     return Problem("error", text, "correct it there; the other checks need an environment that runs")
 
 
-def _examine(run: Run, objects: UserObjects, found: EnvCheck, algorithm: str | None) -> Facts:
-    """Examine the environment as `train` does, and then run the further checks."""
+def _examine(run: Run, objects: UserObjects, found: EnvCheck, asked: Json) -> Facts:
+    """Examine the environment as `train` does, and then run the further checks, unless random actions are ruled out."""
+    is_limited = bool(asked.get("residual.limit") or asked.get("residual.noise"))
+    announce_steps(run, objects, "check", "its controller's actions" if is_limited else "random actions")
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # Gymnasium's passive checker repeats its full checker
         run, env = probe.open_environment(run, objects)
         with closing(env):
-            examination = probe.Examination(run, objects, env, algorithm)
+            examination = probe.Examination(run, objects, env, asked.get("algorithm"))
             facts = examination.find_facts()
+            if is_limited:
+                found.problems += _check_conflict(facts)
+                return facts
             longer = _play_longer(env, examination.played, np.random.default_rng(derive_seeds(run, Role.EVALUATION, 6)))
         found.measured = _collect_measurements(longer)
         found.problems += _check_random_play(longer, examination.goals)
-        if facts.conflict:
-            remedy = "keep state in instance attributes, use env_index for ports and files, or give workers=1, copies=1"
-            severity = "error"
-            if facts.conflict_is_local and facts.conflict.startswith(UNOPENED):
-                severity, remedy = "warning", "none is needed, as each process then has one environment"
-            found.problems.append(Problem(severity, facts.conflict, remedy))
+        found.problems += _check_conflict(facts)
         if not longer.failures:
-            seeding = _test_seeding(run, objects, longer)
+            seeding = _test_seeding(replace(run, seed_globals=_seeds_globals(run, facts, asked)), objects, longer)
             found.problems += _check_seeding(seeding)
             found.measured["seed_repeats_episode"] = seeding.repeats and not seeding.in_order
     if (
@@ -211,6 +215,18 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck, algorithm: str | N
     ):
         found.problems += _run_gymnasium_checker(run, objects)
     return facts
+
+
+def _seeds_globals(run: Run, facts: Facts, asked: Json) -> bool:
+    return run.seed_globals or needs_global_seeds(facts, asked)
+
+
+def _check_conflict(facts: Facts) -> Iterator[Problem]:
+    if facts.conflict_is_local and facts.conflict.startswith(UNOPENED):
+        yield Problem("warning", facts.conflict, "none is needed, as each process then has one environment")
+    elif facts.conflict:
+        remedy = "keep state in instance attributes, use env_index for ports and files, or give workers=1, copies=1"
+        yield Problem("error", facts.conflict, remedy)
 
 
 def _test_seeding(run: Run, objects: UserObjects, played: RandomPlay) -> Seeding:

@@ -48,6 +48,9 @@ def detect_hidden_state(steps: Transitions) -> str:
         return "the previous step predicts the next observation"
     if change.size and _find_noisy_features(steps, moving).mean() >= 0.5:
         return "earlier steps average out the noise of the observation"
+    delayed = [np.where(steps.age[moving] >= lag, moving - lag, moving) for lag in range(2, LAGS + 1)]
+    if change.size and _find_explained_targets(steps, moving, change, delayed).mean() >= 0.5:
+        return "an earlier step predicts the next observation, as after a delay"
     rewarded = rows[steps.reward != 0]  # of sparse rewards, which one comes may be predicted, if not when
     for chosen in [rows, rewarded][: 1 + (len(rewarded) < len(rows) / 2)]:
         age, reward = steps.age[chosen], _standardize_columns(steps.reward[chosen, None])

@@ -25,6 +25,7 @@ from slipstream.config.plan import Plan
 from slipstream.config.request import Request, read_request
 from slipstream.config.resolver import draft_run, is_derived, resolve, resolve_again
 from slipstream.config.run import EXTERNAL, LocalValue, Residual, Run, UserObjects
+from slipstream.config.user_objects import ControllerSample
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import (
@@ -43,11 +44,13 @@ from slipstream.experience.logs.steps import is_table
 from slipstream.nets import policy_file
 from slipstream.nets.kernels import library
 from slipstream.nets.kernels.timing import time_gradient
+from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy
 from slipstream.processes.launcher import Launcher
 from slipstream.store import checkpoint
 from slipstream.system.resources import count_threads_per_core
 
+UNUSED_NOISE = 0.01  # a given level is not calibrated
 Examine = Callable[[Run, UserObjects], Facts]
 
 
@@ -99,13 +102,16 @@ def make_plan(
     if is_auto:
         request = request.with_arguments({"device": "cpu"})
     access, facts = find_access(request, objects), None
-    if is_derived(request, access) or is_auto:
+    has_base = request.stated.get("base", request.base and request.base.base)
+    if is_derived(request, access) or is_auto or has_base:
         run = _make_probe_run(request, access)
         facts = (
             examine(run, objects)
             if examine
             else probe.measure_facts(run, objects, launcher, request.stated.get("algorithm"))
         )
+        if facts.base is not None and facts.base.sample:
+            objects.base_sample = ControllerSample(*facts.base.sample)
     plan = resolve(request, access, facts, describe_machine())
     return _place_learner(plan, facts) if is_auto and facts else plan
 
@@ -152,7 +158,29 @@ def _inherit_options(request: Request, objects: UserObjects) -> Json:
         return {"teacher": "log", "cloning_steps": 0}
     if request.base is not None:
         return {} if init is None else {"teacher": None, "cloning_steps": 0}
-    return inherit_options(source.read(init), request.stated, request.env == EXTERNAL) if init else {}
+    if not init:
+        return {}
+    options = inherit_options(source.read(init), request.stated, request.env == EXTERNAL)
+    if options.get("teacher"):
+        _check_base_of_policy("init", Path(init), objects.base, objects)
+    return options
+
+
+def _check_base_of_policy(option: str, path: Path, base: object, objects: UserObjects) -> None:
+    """Refuse a policy that would play without its controller, or with another one; that may read the environment."""
+    if policy_file.is_policy_file(path):
+        name = policy_file.read(path).options.get("base")
+    else:
+        name = checkpoint.read_stored_policy(path).state["config"].get("base")
+    if not name:
+        return
+    policy = load(path, torso=objects.torso, base=base)
+    if not policy.needs_base:
+        return
+    if policy.objects.base is None and not is_controller(policy.run.base):
+        remedy = "ss.load(PATH, base=CONTROLLER)" if option == "against" else "the result of its ss.train"
+        raise ConfigError(f"{option}: {path} needs the controller {name}, which cannot be imported here; give {remedy}")
+    objects.reads_environment |= reads_environment(policy.objects.base or policy.run.base)
 
 
 def _name_init(init: object, objects: UserObjects) -> str:
@@ -168,6 +196,10 @@ def _name_init(init: object, objects: UserObjects) -> str:
             f"init: {type(init).__name__} is not a path, a controller or a DataFrame; `policy.save(FILE)` makes a file "
             "of a policy"
         )
+    given: UserObjects | None = getattr(init, "given", None)  # of the result of `train`
+    if given is not None and given.base is not None and objects.base is None:
+        objects.base = given.base
+        objects.reads_environment |= given.reads_environment
     return str(Path(init).expanduser().absolute())
 
 
@@ -179,6 +211,9 @@ def name_opponent(against: object, objects: UserObjects) -> str:
     """
     if against is None or against == "":
         return ""
+    given: UserObjects | None = getattr(against, "given", None)  # of the result of `train`
+    if given is not None and (given.base is not None or given.torso is not None):  # its path would not find them
+        against = load(against)  # type: ignore[arg-type]
     if isinstance(against, Policy):
         objects.against = LocalValue(against)
         return str(against.checkpoint.absolute())
@@ -191,6 +226,7 @@ def name_opponent(against: object, objects: UserObjects) -> str:
             policy_file.read(path) if policy_file.is_policy_file(path) else checkpoint.read_stored_policy(path)
         except ConfigError as error:
             raise ConfigError(f"against: {error}; give a run, a policy file, or a controller as FILE.py:NAME") from None
+        _check_base_of_policy("against", path, None, objects)
         return str(path)
     if not is_controller(against):
         raise ConfigError(f"against: {abbreviate_value(against)} is not a controller, a run, a policy or a policy file")
@@ -254,4 +290,7 @@ def _make_probe_run(request: Request, access: Access) -> Run:
     ):  # PPO takes every action space
         run = run_from_dict({"algorithm": "ppo"}, run)
     copies = min(run.copies, access.most_copies or run.copies)
-    return replace(run, copies=copies, observation_offset=(), observation_scale=(), residual=Residual("none"))
+    # The environment is examined without the controller around it, and gets no noise that training will not have.
+    has_output_noise = run.residual.form == "output"
+    residual = Residual("none", run.residual.noise if has_output_noise else UNUSED_NOISE, run.residual.limit)
+    return replace(run, copies=copies, observation_offset=(), observation_scale=(), residual=residual)

@@ -11,6 +11,7 @@ from typing import Literal
 from slipstream.assembly import compute_path
 from slipstream.assembly.environment import make_environment
 from slipstream.config import machine
+from slipstream.config.completion import LARGE_TORSO, gains_by_bfloat16
 from slipstream.config.plan import OptionSource, Origin, Plan
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
@@ -22,7 +23,7 @@ MAX_SPARSE_DENSITY = 0.5  # the fraction of changed windows above which the conv
 
 
 def measure(run: Run, objects: UserObjects, file: Path) -> None:
-    """Write the images' density, or null if the kernels do not cover the network. This runs in a worker process."""
+    """Write the torso, and the images' density if the kernels cover the network. This runs in a worker process."""
     from slipstream.assembly import initial_weights
     from slipstream.assembly.network import make_compiled_network
     from slipstream.envs.description import describe
@@ -34,24 +35,36 @@ def measure(run: Run, objects: UserObjects, file: Path) -> None:
             if isinstance(path, str)
             else initial_weights.measure_density(run, make_compiled_network(path, run, described), env)
         )
-    write_file(file, json.dumps({"density": density}).encode())
+    write_file(file, json.dumps({"torso": compute_path.get_torso_name(run, described), "density": density}).encode())
 
 
 def decide_precision(plan: Plan, objects: UserObjects, launcher: Launcher | None) -> Plan:
     """Return the plan with `precision: auto` decided where that takes a measurement, and the reason."""
     run = plan.run
-    if run.precision != "auto" or not run.kernels or run.device != "cpu" or not machine.detect_native_bfloat16():
+    if run.precision != "auto" or run.device != "cpu" or not machine.detect_native_bfloat16():
         return plan
-    if isinstance(compute_path.choose(run, objects), str):
-        return plan
-    density = probe.run_in_worker(measure, run, objects, launcher)[0]["density"]
-    if density is None:
-        return plan
-    precision: Literal["bfloat16", "float32"] = "bfloat16" if density > MAX_SPARSE_DENSITY else "float32"
-    why = f"precision {precision}: {density:.0%} of the first convolution's windows differ from the background"
+    is_covered = not isinstance(compute_path.choose(run, objects), str)
+    torso, density = run.net.torso, 0.0 if is_covered else None
+    may_have_images = plan.facts is None or plan.facts.images
+    if may_have_images and objects.torso is None and torso in ("auto", LARGE_TORSO):
+        measured = probe.run_in_worker(measure, run, objects, launcher)[0]
+        torso, density = measured["torso"], measured["density"]
+    precision, why = _choose_precision(run, torso, density)
     return replace(
         plan,
         run=replace(run, precision=precision),
         origins=plan.origins | {"precision": Origin(OptionSource.DERIVED, why)},
-        notes=(*plan.notes, *([why] if density else [])),
+        notes=(*plan.notes, *([f"precision {precision}: {why}"] if torso == LARGE_TORSO else [])),
     )
+
+
+def _choose_precision(run: Run, torso: str, density: float | None) -> tuple[Literal["bfloat16", "float32"], str]:
+    """`density` is None where torch computes the network in any case."""
+    if density is None and gains_by_bfloat16(run, torso):
+        return "bfloat16", "torch computes large products"
+    if density is None:
+        return "float32", "the products are too small to gain by bfloat16"
+    if torso != LARGE_TORSO:
+        return "float32", "the kernels are faster than torch in bfloat16"
+    why = f"{density:.0%} of the first convolution's windows differ from the background"
+    return "bfloat16" if density > MAX_SPARSE_DENSITY else "float32", why

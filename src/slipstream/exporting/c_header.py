@@ -2,15 +2,10 @@
 
 from __future__ import annotations
 
-import ctypes
 import math
-import os
 import re
-import shlex
-import subprocess
-import tempfile
 import textwrap
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from string import Template
 
@@ -18,11 +13,9 @@ import numpy as np
 
 from slipstream.config.values import Json
 from slipstream.envs.core.spaces import is_integer_box, list_leaf_paths
-from slipstream.errors import ConfigError, RunFailed
 from slipstream.exporting.c_source import CSource
-from slipstream.exporting.standalone import Standalone
 from slipstream.exporting.translation import join_affines, translate_policy
-from slipstream.rollout import Array
+from slipstream.policies.standalone import Standalone
 
 TEMPLATE = Path(__file__).with_name("policy.h.in")
 
@@ -62,6 +55,14 @@ def _emit_action(s: Standalone, source: CSource) -> None:
         source.statements.append(f"action[{n}] = $_argmax(parameters + {sum(s.head.sizes[:n])}, {size}) + {start};")
 
 
+def _define_fallback(s: Standalone, source: CSource) -> str:
+    """Define the action for an observation that is not finite: the one that is nearest to 0."""
+    if not s.head.choices:
+        return source.define_constant("fallback", np.clip(0.0, s.low.numpy(), s.high.numpy()))
+    first = s.start.numpy().ravel()
+    return source.define_constant("fallback", np.clip(0, first, first + s.head.sizes - 1), "long")
+
+
 def _format_comment(s: Standalone, about: Json) -> Iterator[str]:
     lines = [f"{name}: {about[name]}" for name in ("env", "algorithm", "steps", "agents") if name in about]
     start = 0
@@ -70,15 +71,18 @@ def _format_comment(s: Standalone, about: Json) -> Iterator[str]:
         place = f"{start}..{start + size - 1}" if size > 1 else start
         lines.append(f"observation[{place}]: {'.'.join(map(str, path))} {leaf}")
         start += size
-    for line in [*lines, f"action: {s.action_space}"]:
+    lines.append(f"action: {s.action_space}")
+    if "deployment" in about:
+        lines.append(f"With the controller: {about['deployment']}")
+    for line in lines:
         # the user's text must not end the comment, or continue its line
         plain = re.sub(
-            r"[^\w ,.:'()\[\]=+-]", lambda c: " " if c[0].isascii() else f"U+{ord(c[0]):04X}", line, flags=re.A
+            r"[^\w ,.:;'()\[\]=+-]", lambda c: " " if c[0].isascii() else f"U+{ord(c[0]):04X}", line, flags=re.A
         )
         yield from textwrap.wrap(" ".join(plain.split()), 120, initial_indent=" * ", subsequent_indent=" *     ")
 
 
-def _has_double_observations(s: Standalone) -> bool:
+def has_double_observations(s: Standalone) -> bool:
     """Whether observations are doubles."""
     return any(i.dtype == "float64" for i in s.inputs)
 
@@ -95,6 +99,7 @@ def write(s: Standalone, path: Path, about: Json) -> None:
     source.emit_program(program, _write_observation(s, source), targets)
     name = make_identifier(about["name"])
     _emit_action(s, source)
+    fallback = _define_fallback(s, source)
     text = Template(TEMPLATE.read_text(encoding="utf-8")).safe_substitute(
         about="\n".join(_format_comment(s, about)),
         observations=len(join_affines(s)[0]),
@@ -103,55 +108,10 @@ def write(s: Standalone, path: Path, about: Json) -> None:
         choices=s.head.choices,
         state=s.network.state_size,
         work=source.size,
-        input="double" if _has_double_observations(s) else "float",
+        fallback=fallback,
+        input="double" if has_double_observations(s) else "float",
         output="long" if s.head.choices else "float",
         constants="\n".join(source.constants.values()),
         statements="\n".join(f"    {statement}" for statement in source.statements),
     )
     path.write_text(text.replace("$__", f"{name.upper()}_").replace("$_", f"{name}_"), encoding="ascii")
-
-
-def read(path: Path, s: Standalone) -> Callable[[Sequence[Array]], Sequence[Array]]:
-    """Compile a header; returns a function of the exported inputs.
-
-    Raises:
-        ConfigError: there is no C compiler.
-        RunFailed: it does not compile.
-    """
-    name = re.findall(r"void (\w+)_step\(", path.read_text(encoding="ascii"))[0]
-    compiler = shlex.split(os.environ.get("CC") or "cc")
-    with tempfile.TemporaryDirectory() as place:
-        driver = f"void (*const step)(void) = (void (*)(void)){name}_step;"
-        flags = ["-std=c99", "-Wall", "-Werror", "-O1", "-shared", "-fPIC", "-o", f"{place}/policy.so", "-x", "c", "-"]
-        try:
-            done = subprocess.run(
-                [*compiler, *flags],
-                input=path.read_text(encoding="ascii") + driver,
-                capture_output=True,
-                text=True,
-                check=False,
-            )
-        except OSError:
-            raise ConfigError(f"format: c is verified by compiling it, and there is no {compiler[0]}; set CC") from None
-        if done.returncode:
-            raise RunFailed(f"{compiler[0]} does not compile the header; no file was written: {done.stderr[:300]}")
-        step = ctypes.CFUNCTYPE(None, *[ctypes.c_void_p] * 5)(
-            ctypes.c_void_p.in_dll(ctypes.CDLL(f"{place}/policy.so"), "step").value or 0
-        )
-
-    def run(arrays: Sequence[Array]) -> Sequence[Array]:
-        given, rows = dict(zip((i.name for i in s.inputs), arrays, strict=True)), len(arrays[0])
-        parts = [a.reshape(rows, -1) for name, a in given.items() if name.startswith("observation")]
-        obs = np.concatenate(
-            parts, 1, dtype=np.float64 if _has_double_observations(s) else np.float32, casting="unsafe"
-        )
-        mask = np.ascontiguousarray(given.get("mask", np.ones((rows, s.head.outputs))), np.uint8)
-        state = np.where(given["starts"][:, None], np.float32(0), given["state"]) if s.memory else np.zeros((rows, 1))
-        params = np.empty((rows, s.head.parameters), np.float32)
-        action = np.empty((rows, len(s.head.sizes)), "l" if s.head.choices else np.float32)
-        for row in zip(obs, mask, state, params, action, strict=True):
-            step(*(array.ctypes.data for array in row))
-        action = action.astype(s.action_space.dtype).reshape(rows, *s.action_space.shape)
-        return [params, action, *([state] if s.memory else [])]
-
-    return run

@@ -7,22 +7,20 @@ import re
 import sys
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field, replace
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from slipstream.config.machine import use_one_thread
 from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json
-from slipstream.envs.controllers import name_controller
 from slipstream.errors import ConfigError, RunFailed, unknown
 from slipstream.nets.policy_file import SUFFIX
 from slipstream.system.files import replace_path
 from slipstream.version import __version__
 
 if TYPE_CHECKING:
-    from slipstream.exporting.standalone import Standalone
     from slipstream.policies.policy import Policy
+    from slipstream.policies.standalone import Standalone
 
 KIND_BY_SUFFIX = {
     ".onnx": "onnx",
@@ -49,6 +47,7 @@ class Export:
         difference: the largest there was; of each output in `differences`.
         files: of a multi-agent policy, each network's file and its agents; `file` is the first.
         deployment: how the file and the controller of `base` make an action together.
+        is_sampled: the observations were sampled from their space, as the environment is exclusive or external.
     """
 
     file: str
@@ -66,6 +65,7 @@ class Export:
     bytes: int
     files: dict[str, list[str]] = field(default_factory=dict)
     deployment: str = ""
+    is_sampled: bool = False
 
     def to_dict(self) -> Json:
         """Return the fields as a JSON-compatible dict."""
@@ -123,28 +123,13 @@ def export(
         return _export_policy_file(
             run, policy, Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", SUFFIX)
         )
-    from slipstream.envs import external
-    from slipstream.envs.core.spaces import is_text, list_leaves
     from slipstream.exporting import formats
+    from slipstream.policies.standalone import explain_lack_of_module
 
     kind = formats.check(format)
     policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs, base=base)
-    if policy.usage.follows_base:
-        raise ConfigError(
-            f"{Path(run)}: no correction has beaten the controller, so deploy that as it is; {policy.checkpoint} has "
-            "the learned one"
-        )
-    if external.owns(policy.objects.env or policy.run.env):
-        spaces = policy.description.observation_space, policy.description.action_space
-        policy.objects.env = partial(external.StandIn, *spaces)
-    if policy.run.hierarchy.every:
-        raise ConfigError(f"{Path(run)}: a hierarchical policy keeps subgoals; only the format policy takes it")
-    if any(decoder.parts for decoder in (policy.env.decoders if policy.description.team else [policy.env.decoder])):
-        raise ConfigError(
-            f"{Path(run)}: actions of Dict and Tuple spaces are not exported; the format policy takes them"
-        )
-    if any(map(is_text, list_leaves(policy.description.observation_space))):
-        raise ConfigError(f"{Path(run)}: Text observations are not exported; the format policy takes them")
+    if reason := explain_lack_of_module(policy):
+        raise ConfigError(f"{Path(run)}: {reason}")
     file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", kind.suffix)
     if file.is_dir():
         raise ConfigError(f"out: {file} is a directory")
@@ -187,10 +172,11 @@ def _write_verified_files(
 ) -> Export:
     """Write each network's file to a temporary name, verify all, and only then rename them."""
     from slipstream.exporting import formats, verify
-    from slipstream.exporting.standalone import Standalone
-    from slipstream.exporting.subjects import list_subjects
+    from slipstream.exporting.deployment import explain_deployment
+    from slipstream.policies.standalone import Standalone
+    from slipstream.policies.subjects import list_subjects
 
-    kind, played = formats.FORMATS[format], verify.collect_experience(policy, policy.objects, OBSERVATIONS)
+    kind, played = formats.FORMATS[format], verify.collect_experience(policy, OBSERVATIONS)
     made: dict[Path, tuple[Path, Standalone, list[str]]] = {}
     deviations: dict[str, float] = {}
     try:
@@ -243,28 +229,14 @@ def _write_verified_files(
         bytes=first.stat().st_size,
         files={str(own): agents for own, (*_, agents) in made.items() if agents},
         deployment=explain_deployment(policy),
+        is_sampled=verify.uses_stand_in(policy),
     )
-
-
-def explain_deployment(policy: Policy) -> str:
-    """Say how a correction is used with its controller; the text is empty for a policy that stands alone."""
-    plant = policy.description.plant
-    if plant is None:
-        return ""
-    name = name_controller(policy.run.base)
-    if policy.run.residual.form == "input":
-        return f"action is a shift: give {name} the observation plus it, within the observation's bounds"
-    own = f"the action of {name}{', one-hot' * bool(plant.head.choices)}"
-    given = f"the observation is followed by {own}" if policy.description.single_box else f"base_action is {own}"
-    if policy.run.residual.table and plant.head.kind != "categorical":
-        given += ", and 0 in rows of padding"
-    if plant.head.choices:
-        return f"{given}; action 0 keeps that choice, and action k + 1 means the environment's choice k"
-    return f"{given}; add action to that, and clip the sum to the bounds"
 
 
 def describe(policy: Policy, standalone: Standalone) -> Json:
     """The metadata stored with the file."""
+    from slipstream.exporting.deployment import explain_deployment
+
     statistics = {"mean": standalone.mean.tolist(), "scale": standalone.scale.tolist()}
     drawn = {"categorical": "logits", "multi": "logits of each choice", "gaussian": "means, log standard deviations"}
     drawn |= dict.fromkeys(("squashed", "noisy"), "means before the tanh, log standard deviations")

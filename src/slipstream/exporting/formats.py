@@ -21,7 +21,8 @@ from slipstream.config import telemetry
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, explain_read_errors
 from slipstream.exporting import c_header, numpy_file
-from slipstream.exporting.standalone import Standalone
+from slipstream.exporting.c_runner import CompiledHeader
+from slipstream.policies.standalone import Standalone
 from slipstream.rollout import Array
 
 Arrays = Sequence[Array]
@@ -225,5 +226,5 @@ FORMATS = {
         ".pt2", (), _write_export, _make_module_reader(lambda path: torch.export.load(path).module())
     ),
     "numpy": Format(".npz", (), numpy_file.write, numpy_file.read),
-    "c": Format(".h", (), c_header.write, c_header.read, value=False),
+    "c": Format(".h", (), c_header.write, CompiledHeader, value=False),
 }

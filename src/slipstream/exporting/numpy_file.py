@@ -14,13 +14,13 @@ from torch import nn
 from slipstream.config.values import Json
 from slipstream.envs.core.spaces import is_integer_box, list_leaf_paths
 from slipstream.experience.normalizer import CLIP
-from slipstream.exporting.standalone import Standalone, fold_dueling_layer, get_action_affine
 from slipstream.exporting.translation import join_affines, translate_policy
 from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.small.module import SmallPolicy
 from slipstream.nets.torsos.mlp.module import MLP
+from slipstream.policies.standalone import Standalone, fold_dueling_layer, get_action_affine
 from slipstream.rollout import Array
 
 LINEAR_SCALE = 2.0**-24

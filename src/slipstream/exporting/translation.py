@@ -14,7 +14,6 @@ from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import CLIP
 from slipstream.experience.table_normalizer import NORMALIZED_PADDING
 from slipstream.exporting.program import Program, Value
-from slipstream.exporting.standalone import Standalone, list_input_affines
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import MASKED
@@ -24,6 +23,7 @@ from slipstream.nets.small.module import BlockModule, FeedbackModule, SmallPolic
 from slipstream.nets.tables import Table, Tables
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.nets.torsos.table.module import LOWEST, RowHead, RowLayer, TableTorso
+from slipstream.policies.standalone import Standalone, list_input_affines
 from slipstream.rollout import Array
 
 LAYER_NORM_EPSILON = 1e-5

@@ -1,27 +1,30 @@
-"""Verification of an exported policy: it and the original get the same observations from the real environment."""
+"""Verification of an exported policy: it and the original get the same observations of the environment."""
 
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 
 import numpy as np
 from gymnasium import spaces
 
 from slipstream.assembly.architecture import is_value_based
-from slipstream.config.run import UserObjects
+from slipstream.config.options import Residual
+from slipstream.envs import external
 from slipstream.envs.core.spaces import decode_observations, nest_values
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.errors import RunFailed
 from slipstream.evaluation.episodes import ENDLESS, EpisodeLoop, Observer, play_episodes
 from slipstream.evaluation.players import PolicyPlayer
-from slipstream.exporting.standalone import Standalone, list_input_affines, split_encoded_rows
-from slipstream.exporting.subjects import Subject
 from slipstream.nets import distributions
-from slipstream.policies.policy import Policy, open_environments
-from slipstream.rollout import Array
+from slipstream.policies.policy import Policy, announce_steps, exists_once, open_environments
+from slipstream.policies.standalone import Standalone, list_input_affines, split_encoded_rows
+from slipstream.policies.subjects import Subject
+from slipstream.rollout import Array, Environment
 
 COPIES = 4
 MAX_EPISODE_STEPS = 60  # episodes are truncated here, so that the data contains resets
@@ -57,10 +60,37 @@ class _Recorder(Observer):
         self.present.append(loop.env.present.flatten() if is_team else np.ones(len(loop.obs), bool))
 
 
-def collect_experience(policy: Policy, objects: UserObjects, steps: int) -> Experience:
+def uses_stand_in(policy: Policy) -> bool:
+    """Tell whether the observations are sampled from their space, as the environment must not be stepped."""
+    if external.owns(policy.objects.env or policy.run.env):
+        return True
+    return exists_once(policy.run, policy.objects) and policy.description.team is None
+
+
+def _open_environments(policy: Policy) -> Environment:
+    run, objects, described = policy.run, policy.objects, policy.description
+    if not uses_stand_in(policy):
+        announce_steps(run, objects, "export", "sampled actions")
+        return open_environments(policy, run, objects, COPIES)
+    has_masks = external.owns(objects.env or run.env) or _has_masks(policy)
+    stand_in = partial(external.StandIn, described.observation_space, described.action_space, has_masks=has_masks)
+    alone = replace(run, base="", residual=Residual(), env_kwargs={}, max_rows=0, exclusive=False, divergence_limit=0.0)
+    return open_environments(policy, alone, replace(objects, env=stand_in), COPIES)
+
+
+def _has_masks(policy: Policy) -> bool:
+    """Only the environment knows whether the file needs a mask as an input."""
+    if not policy.description.head.choices:
+        return False
+    print("note: export resets the exclusive environment once, to see whether it masks actions", file=sys.stderr)
+    with closing(open_environments(policy, policy.run, policy.objects, 1)) as env:
+        return env.reset()[1] is not None
+
+
+def collect_experience(policy: Policy, steps: int) -> Experience:
     """Collect at least `steps` observations with sampled actions, across resets."""
     recorder = _Recorder()
-    with closing(open_environments(policy, policy.run, objects, COPIES)) as env:
+    with closing(_open_environments(policy)) as env:
         length = math.ceil(steps / (env.copies * env.agents))
         if env.agents > 1:
             length = max(length, MAX_EPISODE_STEPS + 2)

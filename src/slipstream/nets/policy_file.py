@@ -26,6 +26,7 @@ FORMAT = 1
 MARKER = "slipstream_policy"  # the key of the format's number
 SUFFIX = ".safetensors"
 PREFIX = "network."  # of the weights' names
+DESIGN_PREFIX = "design."
 FLAT = ""  # the name of the whole flat vector, in a policy that was copied out of a run's directory
 OPTIONS = tuple(name for name, declaration in read_declarations(Run).items() if declaration.in_policy)
 # The defaults of the options that refer to other runs, by section and name.
@@ -70,6 +71,8 @@ class PolicyFile:
         env_kwargs: its arguments; None if they cannot be stored.
         custom_torso: the name of the user's torso, if it has one.
         notes: plain values of the program that saved it.
+        base_sample: the fields of the `ControllerSample` of a policy with `base`.
+        design: the arrays of the linear model on which a regulator rests, in the copy that a run starts from.
     """
 
     options: Json
@@ -83,6 +86,8 @@ class PolicyFile:
     version: int = 0
     notes: Json = field(default_factory=dict)
     usage: Usage = field(default_factory=Usage)
+    base_sample: Json | None = None
+    design: Arrays = field(default_factory=dict)
 
     def write(self, path: Path) -> None:
         """Write it atomically; of existing files, only a policy file is replaced.
@@ -94,9 +99,12 @@ class PolicyFile:
             raise ConfigError(f"{path} is a directory; name a file, such as {path / f'policy{SUFFIX}'}")
         if path.exists() and path.stat().st_size and not is_marked(path):
             raise ConfigError(f"{path} exists and is no policy file, so it is not overwritten")
-        values = {name: value for name, value in vars(self).items() if name not in ("weights", "moments")}
+        values = {name: value for name, value in vars(self).items() if name not in ("weights", "moments", "design")}
+        if self.base_sample is None:  # earlier versions then read the file
+            del values["base_sample"]
         values = {MARKER: FORMAT, **values, "usage": vars(self.usage), "order": list(self.weights)}
         arrays = {PREFIX + name: array for name, array in self.weights.items()} | {"moments": self.moments}
+        arrays |= {DESIGN_PREFIX + name: array for name, array in self.design.items()}
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             checkpoint.write_part(path, values | {"checksum": _compute_checksum(values, arrays)}, arrays)
@@ -174,6 +182,9 @@ def _read_marked(path: Path) -> PolicyFile:
     del values[MARKER]
     weights = {name: arrays[PREFIX + name] for name in values.pop("order")}
     values["usage"] = Usage(**values.get("usage", {}))
+    values["design"] = {
+        name.removeprefix(DESIGN_PREFIX): arrays[name] for name in arrays if name.startswith(DESIGN_PREFIX)
+    }
     return PolicyFile(weights=weights, moments=arrays["moments"], **values)
 
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable
 from typing import Any
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.envs.controllers import ControlledEpisode, Situation, import_controller, is_controller
+from slipstream.envs.controller_sample import find_changed_action, has_other_code
+from slipstream.envs.controllers import ControlledEpisode, Situation, import_controller, is_controller, name_controller
 from slipstream.envs.description import Description
 from slipstream.envs.residual.forms import make_form
 from slipstream.errors import ConfigError
@@ -27,6 +29,36 @@ def find_base(run: Run, objects: UserObjects) -> Callable[..., Any]:
     return import_controller(run.base if objects.base is None else objects.base)
 
 
+def check_same_base(run: Run, objects: UserObjects, plant: Description) -> None:
+    """Warn if the controller's code has changed since training. One that is not at hand is missed when it is to act.
+
+    Raises:
+        ConfigError: its actions have changed.
+    """
+    sample = objects.base_sample
+    if sample is None:
+        return
+    try:
+        controller = find_base(run, objects)
+    except ConfigError:
+        return
+    name = name_controller(run.base)
+    if change := find_changed_action(controller, plant.decoder, sample):
+        raise ConfigError(
+            f"base: {name_controller(controller)} has changed, or is not the controller {name} that the policy was "
+            f"trained and tested with: {change}. Restore that controller, or train with this one in a new run"
+        )
+    if has_other_code(controller, name, sample):
+        evidence = (
+            "its actions on the stored observations have not" if sample.steps else "its actions cannot be checked"
+        )
+        warnings.warn(
+            f"base: the code or the settings of {name} have changed since training, and {evidence}; the verdict is of "
+            "the earlier controller",
+            stacklevel=3,
+        )
+
+
 class CorrectedEpisode:
     """The controller's part of one episode, before and after the network's step."""
 
@@ -36,7 +68,17 @@ class CorrectedEpisode:
         self.form = make_form(plant.observation_space, plant.action_space, run.residual)
         self.controller: Any = None  # a network that has replaced it runs without it
         if follows_base or run.residual.form != "none":
-            self.controller = ControlledEpisode(find_base(run, objects), plant.decoder)
+            self.controller = ControlledEpisode(find_base(run, objects), plant.decoder, must_reset=True)
+
+    def warn_of_missing_context(self, situation: Situation) -> None:
+        """After the first action, name an optional argument that the controller had in training and lacks now."""
+        for name in ("env", "info"):
+            if name in self.controller.call.names and situation._asdict()[name] is None:
+                warnings.warn(
+                    f"act: {self.controller.name} was given {name} in training and in the verdict, and may act "
+                    f"differently without it; give {name}=",
+                    stacklevel=4,
+                )
 
     def observe(self, situation: Situation) -> tuple[object, Array | None]:
         """Return the network's observation and action mask."""

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
+import warnings
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import numpy as np
 
+from slipstream.assembly.fine_tuning import source
+from slipstream.envs.controllers import name_controller
+from slipstream.envs.residual.forms import make_form
 from slipstream.errors import ConfigError
-from slipstream.evolution import state
 from slipstream.policies.linear_weights import list_action_quantities, list_feature_quantities
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy
@@ -29,6 +32,10 @@ class LinearModel:
         outputs: the number of states that are the newest observation; they come first.
         errors: the RMS error of predicting each of those one step ahead, as a fraction of its standard deviation, in
             episodes that the fit has not seen.
+        description: what the model is of, and what K has to do with the run's policy.
+        is_closed_loop: the model includes a controller or a network, and u is a correction of that.
+        features, projection, offset: the outputs are `projection` @ y + `offset` for the flat observation y, whose
+            elements are `features`. Beyond 20 features they are principal components.
     """
 
     A: Array
@@ -44,6 +51,11 @@ class LinearModel:
     actions: list[str]
     outputs: int
     errors: Array
+    description: str = ""
+    is_closed_loop: bool = False
+    features: list[str] = field(default_factory=list)
+    projection: Array = field(default_factory=lambda: np.zeros((0, 0)))
+    offset: Array = field(default_factory=lambda: np.zeros(0))
 
     @property
     def poles(self) -> Array:
@@ -69,7 +81,10 @@ class LinearModel:
 
 
 def linear_model(run: str | os.PathLike[str]) -> LinearModel:
-    """Return the model and the regulator that a run of `lqr` has found, for python-control or MATLAB.
+    """Return the model and the regulator of a run of `lqr`, or of a run that has fine-tuned one.
+
+    The matrices are for python-control or MATLAB. With `base`, or `init` of a network, they are of the closed loop with
+    that controller, which a warning says.
 
     Args:
         run: a run directory, a checkpoint in it, or the result of `train`.
@@ -77,14 +92,68 @@ def linear_model(run: str | os.PathLike[str]) -> LinearModel:
     Raises:
         ConfigError: the run is of another algorithm, or none of its designs has won a race.
     """
-    policy = load(run)
-    is_lqr = policy.run.traits.design_feedback is not None and (policy.checkpoint / "state.json").exists()
-    if not is_lqr:
-        raise ConfigError(f"{Path(run)}: only a run of lqr has a linear model, and this is {policy.run.algorithm}")
-    designed = state.read_parts(checkpoint.Loaded(policy.checkpoint).arrays[f"optimizer.{state.NAME}"]).get("designed")
-    if not designed:
-        raise ConfigError(f"{Path(run)}: no design has won its race, so the run has no linear model")
-    return _convert_units(policy, designed)
+    model = read_linear_model(run)
+    if model.is_closed_loop:
+        warnings.warn(f"linear_model: {model.description}", stacklevel=2)
+    return model
+
+
+def read_linear_model(run: str | os.PathLike[str]) -> LinearModel:
+    """Do the same without a warning, and without importing the run's controller."""
+    policy = load(run, check_base=False)
+    options = policy.run
+    if policy.file is not None:
+        raise ConfigError(f"{Path(run)}: a policy file has no linear model; give the run's directory")
+    if not (options.is_search and options.net.lags):
+        raise ConfigError(f"{Path(run)}: only a run of lqr has a linear model, and this is {options.algorithm}")
+    design = source.find_design(policy.checkpoint, policy.weights)
+    if design:
+        return _convert_units(policy, design)
+    if options.traits.design_feedback is None:
+        raise ConfigError(f"{Path(run)}: has not kept the model of its regulator; the run of {options.init} has it")
+    if checkpoint.is_policy(policy.checkpoint):
+        newest = checkpoint.load_newest(checkpoint.find_run_directory(policy.checkpoint)).path
+        raise ConfigError(f"{Path(run)}: the checkpoint with its policy's model is gone; {newest} has a later model")
+    raise ConfigError(f"{Path(run)}: no design has won its race, so the run has no linear model")
+
+
+def _describe_model(policy: Policy) -> str:
+    run = policy.run
+    controller = f"the controller {name_controller(run.base)}"
+    text = "A and B are of the plant, and u is its action"
+    if policy.description.plant is not None:
+        change = "a shift of what that observes" if run.residual.form == "input" else "a correction of its action"
+        text = f"A and B are of the closed loop with {controller}, not of the plant, and u is {change}"
+    elif run.net.base:
+        text = "A and B are of the closed loop with the network of init, not of the plant, and u is a correction"
+    if run.traits.design_feedback is None:
+        text += "; K is the regulator before it was fine-tuned, so the policy's actions differ from it"
+    if policy.usage.follows_base:
+        text += f"; K has not beaten {controller}, which is the run's policy"
+    return text
+
+
+def _name_actions(policy: Policy) -> list[str]:
+    run = policy.run
+    plant = policy.description.plant
+    names = [each.name for each in list_action_quantities(policy.description.action_space, run.net.base)]
+    if plant is not None and run.residual.form == "input":
+        shifted = make_form(plant.observation_space, plant.action_space, run.residual).name_corrections()
+        return [f"shift of {name}" for name in shifted]
+    return [f"correction of {name}" for name in names] if plant is not None or run.net.base else names
+
+
+def _convert_projection(policy: Policy, design: dict[str, Array], scales: Array, centres: Array) -> tuple[Array, Array]:
+    """Return the affine map from a flat observation to the outputs, both in the environment's units."""
+    features = list_feature_quantities(policy)
+    slopes = design["projection"] * [each.factor for each in features]
+    constants = design["offset"] - slopes @ [each.offset for each in features]
+    return scales[:, None] * slopes, centres + scales * constants
+
+
+def _symmetrize(matrix: Array) -> Array:
+    """python-control refuses a difference of one bit."""
+    return np.asarray((matrix + matrix.T) / 2)
 
 
 def _list_outputs(policy: Policy, projection: Array, offset: Array) -> list[tuple[str, float, float]]:
@@ -112,8 +181,10 @@ def _convert_units(policy: Policy, designed: dict[str, Array]) -> LinearModel:
 
     quantities = list_action_quantities(policy.description.action_space, policy.run.net.base)
     actions = [
-        (each.name, each.offset + each.factor * centre, each.factor * scale)
-        for each, centre, scale in zip(quantities, designed["centre"], designed["scale"], strict=True)
+        (name, each.offset + each.factor * centre, each.factor * scale)
+        for name, each, centre, scale in zip(
+            _name_actions(policy), quantities, designed["centre"], designed["scale"], strict=True
+        )
     ]
     row = [*_list_outputs(policy, designed["projection"], designed["offset"]), *actions]
     lags = [lag + (place >= outputs) for lag in range(order) for place in range(len(row))]
@@ -122,20 +193,26 @@ def _convert_units(policy: Policy, designed: dict[str, Array]) -> LinearModel:
     action_centres, action_scales = np.array([figures for _, *figures in actions]).T
     is_output = designed["projection"].any(1)
     kept = np.flatnonzero(np.tile(np.append(is_output, np.ones(count, bool)), order))
+    projection, offset = _convert_projection(policy, designed, scales[:outputs], centres[:outputs])
     scales = scales[kept]
     states = 1 + count + kept
     return LinearModel(
         A=scales[:, None] * a[np.ix_(kept, kept)] / scales,
         B=scales[:, None] * b[kept] / action_scales,
-        Q=cost[np.ix_(states, states)] / np.outer(scales, scales),
-        R=cost[1 : 1 + count, 1 : 1 + count] / np.outer(action_scales, action_scales),
+        Q=_symmetrize(cost[np.ix_(states, states)] / np.outer(scales, scales)),
+        R=_symmetrize(cost[1 : 1 + count, 1 : 1 + count] / np.outer(action_scales, action_scales)),
         N=cost[states, 1 : 1 + count] / np.outer(scales, action_scales),
         K=-action_scales[:, None] * gain[:, 1 + kept] / scales,
-        gamma=policy.run.algo.gamma,
+        gamma=float(designed["gamma"]),
         x0=centres[kept] + scales * rest[kept],
         u0=action_centres + action_scales * (gain[:, 0] + gain[:, 1:] @ rest),
         states=[names[index] for index in kept],
         actions=[name for name, _, _ in actions],
         outputs=int(is_output.sum()),
         errors=designed["errors"][is_output],
+        description=_describe_model(policy),
+        is_closed_loop=policy.description.plant is not None or policy.run.net.base,
+        features=[each.name for each in list_feature_quantities(policy)],
+        projection=projection[is_output],
+        offset=offset[is_output],
     )

@@ -87,6 +87,10 @@ def list_feature_quantities(policy: Policy) -> list[Quantity]:
     names = []
     for path, leaf in list_leaf_paths(policy.description.observation_space):
         names += _name_elements("observation", path, leaf, count_features(leaf))
+    plant = policy.description.plant
+    if plant is not None and policy.description.single_box and policy.run.residual.form == "output":
+        own = _name_elements("observation", (), plant.observation_space, count_features(plant.observation_space))
+        names = own + _name_elements("base_action", (), plant.action_space, len(names) - len(own))
     offset, factor = policy.description.encoder.get_affine(slice(None), (-1,)) or (0.0, 1.0)
     normalizer = policy.normalizer
     offsets = offset + normalizer.mean.ravel().astype(np.float64) / factor

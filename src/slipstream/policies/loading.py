@@ -16,6 +16,7 @@ from slipstream.assembly import store_contents
 from slipstream.assembly.environment import find_spare_index
 from slipstream.assembly.policy_contents import restore_run
 from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
+from slipstream.config.argument_values import are_same
 from slipstream.config.arguments import External
 from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.files import load_config, run_from_dict
@@ -26,6 +27,7 @@ from slipstream.envs.controllers import bind_controller, import_controller, is_c
 from slipstream.errors import ArgumentError, ConfigError, abbreviate_value, explain_read_errors, unknown
 from slipstream.nets import policy_file
 from slipstream.nets.pieces import lay_out_parameters
+from slipstream.policies.corrected import check_same_base
 from slipstream.policies.policy import Policy
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import find_trainer
@@ -39,6 +41,7 @@ def load(
     torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
     base: Any = None,
+    check_base: bool = True,
 ) -> Policy:
     """Load the policy of a policy file, of a run's newest intact checkpoint, of a checkpoint, or of a pool member.
 
@@ -53,9 +56,11 @@ def load(
         torso: the torso's factory, for a run trained with a callable.
         env_kwargs: arguments that override the run's, likewise.
         base: the controller, for a run with `base`. A run imports it by its name if it can; a policy file never does.
+        check_base: ask that controller for its actions on some stored observations. False accepts a retuned one, for
+            which the verdict does not hold.
 
     Raises:
-        ConfigError: nothing there to load, or it is damaged.
+        ConfigError: nothing there to load, it is damaged, or the controller has changed.
     """
     policy = _load_policy(run, which, env, torso, env_kwargs)
     if base is not None:
@@ -64,6 +69,8 @@ def load(
         if not is_controller(base):
             raise ConfigError(f"base: {abbreviate_value(base)} is not a controller")
         policy.objects.base = bind_controller(import_controller(base), policy.objects.env)
+    if check_base and policy.needs_base:
+        check_same_base(policy.run, policy.objects, policy.description.outer)
     return policy
 
 
@@ -140,7 +147,7 @@ def _restore_integer_keys(options: Run, directory: Path) -> Run:
     """Checkpoints of formats 1 and 2 turned the keys in `env_kwargs` into text; config.yaml has them as they were."""
     with suppress(ConfigError, TypeError):
         kwargs = load_config(directory / "config.yaml").env_kwargs
-        if json.loads(json.dumps(kwargs)) == options.env_kwargs:
+        if are_same(json.loads(json.dumps(kwargs)), options.env_kwargs):
             return replace(options, env_kwargs=kwargs)
     return options
 

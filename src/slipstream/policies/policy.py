@@ -7,6 +7,8 @@ import os
 import re
 import sys
 import warnings
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
@@ -36,7 +38,9 @@ from slipstream.errors import ArgumentError, ConfigError, format_one_line
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy_file import PolicyFile, Usage
+from slipstream.policies.action_distribution import ActionDistribution, describe_parameters, describe_q_values
 from slipstream.policies.corrected import CorrectedEpisode
+from slipstream.policies.finite import require_finite
 from slipstream.policies.resizing import ResizedPolicies
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
@@ -171,7 +175,10 @@ class Policy:
 
     @cached_property
     def network(self) -> Any:
-        """The policy as a torch module, which shares its weights with `act`."""
+        """The inner torch module, which shares its weights with `act`. It takes encoded, normalized observations.
+
+        `as_module` gives one that takes the environment's.
+        """
         if not self.compiled:
             return self._flat.network
         from slipstream.assembly.torch_network import make_network
@@ -180,6 +187,62 @@ class Policy:
         module = make_network(self.run, self.objects, self.description).eval()
         adopt(module, self._flat.weights)
         return module
+
+    def as_module(self, output: str = "action") -> Any:
+        """Return a frozen torch module from a batch of the environment's observations to one differentiable output.
+
+        It is called as `module(obs, mask=None, state=None)`. With `base` it is the correction, as an export is.
+
+        Args:
+            output: `action`, `probabilities`, `q_values` or `value`, as in `distribution`, or the raw `parameters`.
+
+        Raises:
+            ConfigError: the policy has no such output, is multi-agent, or has only the export format `policy`.
+        """
+        from slipstream.policies.module import PolicyModule
+        from slipstream.policies.standalone import explain_lack_of_module
+
+        if reason := explain_lack_of_module(self):
+            raise ArgumentError(f"as_module: {reason}")
+        if self.description.team is not None:
+            raise ArgumentError("as_module: this policy is multi-agent; `export` writes a file for each network")
+        return PolicyModule(self, output)
+
+    @property
+    def value_unit(self) -> float:
+        """The return, in the environment's units, for which a value of 1 of the network stands."""
+        return float(1 / (self.run.reward_scale * self.normalizer.reward_scale))
+
+    def distribution(self, obs: object, action_mask: object = None, batched: bool | None = None) -> ActionDistribution:
+        """Return the action probabilities, the Q-values or the Gaussian for one observation or a batch, as in `act`.
+
+        Nothing changes: a recurrent policy reads its hidden state, so call this before `act` for the same observation.
+
+        Raises:
+            ConfigError: as `act`; or the policy is multi-agent, or needs the controller of `base`.
+        """
+        if self.description.team is not None:
+            raise ArgumentError(
+                "distribution: this policy is multi-agent or hierarchical; an export has its parameters"
+            )
+        if self.needs_base:
+            raise ArgumentError(
+                "distribution: asking the controller of base would change its state; `as_module` takes its "
+                "action as an input"
+            )
+        sized, rows, mask, many = self._read_inputs("distribution", obs, action_mask, batched)
+        state, starts = self._get_state(len(rows))
+        seen = sized._normalize_observations(rows)
+        parameters = np.array(sized.forward(seen, state.copy(), starts)[0])
+        value = None if self.run.is_search else np.array(sized.value(seen, state.copy(), starts)[0])
+        if value is not None and is_value_based(self.run):
+            made = describe_q_values(
+                distributions.q_values(parameters, value, self.run.dueling) * self.value_unit, mask
+            )
+        else:
+            made = describe_parameters(sized.env.head, sized.env.decoder, parameters, mask)
+            made = replace(made, value=None if value is None else value * self.value_unit)
+        return made if many else made.select_first()
 
     def save(self, path: str | os.PathLike[str], notes: Json | None = None) -> Path:
         """Write the policy as one safetensors file, which `load` reads without the environment; returns its path.
@@ -240,7 +303,8 @@ class Policy:
             An action the environment takes, or `B` of them; multi-agent: a dictionary.
 
         Raises:
-            ConfigError: the observation or the mask does not fit the environment's spaces. It is a ValueError too.
+            ConfigError: the observation is not finite, or it or the mask does not fit the environment's spaces. The
+                policy's state is then unchanged. It is a ValueError too.
         """
         if self.needs_base:
             return self._act_with_base(Situation(obs, None, info, env), deterministic, action_mask, batched)
@@ -250,29 +314,38 @@ class Policy:
         self, situation: Situation, deterministic: bool | None, action_mask: object, batched: bool | None
     ) -> Any:
         plant = self.description.outer
-        if batched or (batched is None and _is_batched(situation.obs, plant.observation_space)):
-            raise ArgumentError("act: a policy with base has one controller, so it takes one observation at a time")
-        if action_mask is None and infos.has_action_mask(plant.observation_space, plant.head):
-            action_mask = situation.obs[infos.MASK]
-        if action_mask is not None:
-            situation = situation._replace(mask=infos.to_full_mask(action_mask, plant.head, plant.action_space))
-        episode = self.corrected_episode = self.corrected_episode or self.begin_corrected_episode()
+        with _explain_inputs("act", situation.obs, plant.observation_space):
+            if batched or (batched is None and _is_batched(situation.obs, plant.observation_space)):
+                raise ArgumentError("a policy with base has one controller, so it takes one observation at a time")
+            require_finite(situation.obs)
+            plant.encoder.encode(situation.obs)  # before the controller's state changes
+            if action_mask is None and infos.has_action_mask(plant.observation_space, plant.head):
+                action_mask = situation.obs[infos.MASK]
+            if action_mask is not None:
+                situation = situation._replace(mask=infos.to_full_mask(action_mask, plant.head, plant.action_space))
+        is_first = self.corrected_episode is None
+        episode = self.corrected_episode or self.begin_corrected_episode()
         if episode.follows_base:
-            return episode.controller.ask(situation)
-        seen, mask = episode.observe(situation)
-        return episode.correct(situation, self._act_alone(seen, deterministic, mask, False))
+            action = episode.controller.ask(situation)
+        else:
+            seen, mask = episode.observe(situation)
+            action = episode.correct(situation, self._act_alone(seen, deterministic, mask, False))
+        if is_first:
+            episode.warn_of_missing_context(situation)
+        self.corrected_episode = episode
+        return action
+
+    def _read_inputs(
+        self, call: str, obs: object, action_mask: object, batched: bool | None
+    ) -> tuple[Policy, Array, Array | None, bool]:
+        """Return the policy for the observation's tables, and the results of its `_encode_inputs`."""
+        with _explain_inputs(call, obs, self.description.observation_space):
+            require_finite(obs)
+            sized = self._find_size(obs, batched)
+            return sized, *sized._encode_inputs(obs, action_mask, batched)
 
     def _act_alone(self, obs: object, deterministic: bool | None, action_mask: object, batched: bool | None) -> Any:
-        try:
-            sized = self._find_size(obs, batched)
-            rows, mask, many = sized._encode_inputs(obs, action_mask, batched)
-        except (ConfigError, ValueError, TypeError, LookupError) as e:
-            why = str(e).removeprefix("env: ")
-            if isinstance(obs, tuple) and len(obs) in (2, 5) and isinstance(obs[-1], dict):
-                why = "obs looks like all that reset() or step() returned; pass its first item"
-            elif not isinstance(e, ConfigError):
-                why = f"obs is not in {format_one_line(self.description.observation_space)} ({type(e).__name__}: {e})"
-            raise ArgumentError(f"act: {why}") from None
+        sized, rows, mask, many = self._read_inputs("act", obs, action_mask, batched)
         self._warn_of_missing_reset()
         raw = self._choose_with(sized, rows, self.deterministic if deterministic is None else deterministic, mask)
         if isinstance(self.env, Agents):
@@ -324,10 +397,7 @@ class Policy:
 
     def _choose_with(self, sized: Policy, rows: Array, deterministic: bool, mask: Array | None) -> Array:
         head = sized.env.head
-        if self.state is None or len(self.state) != len(rows):
-            self.state = np.zeros((len(rows), self.state_size), np.float32)
-            self.starts = np.ones(len(rows), bool)
-        params, self.state = sized.forward(sized._normalize_observations(rows), self.state, self.starts)
+        params, self.state = sized.forward(sized._normalize_observations(rows), *self._get_state(len(rows)))
         self.starts = np.zeros(len(rows), bool)
         if deterministic:
             return distributions.compute_mode(head, params, mask)
@@ -336,6 +406,12 @@ class Policy:
             choose.epsilon[:] = 0.05
             return choose(params, self.rng, mask)
         return distributions.sample(head, params, self.rng, mask)
+
+    def _get_state(self, rows: int) -> tuple[Array, Array]:
+        """Return the hidden state of a batch, and which of its episodes start."""
+        if self.state is None or len(self.state) != rows:
+            return np.zeros((rows, self.state_size), np.float32), np.ones(rows, bool)
+        return self.state, self.starts
 
     def outputs(self, rows: Array) -> Array:
         """The logits or Q-values for encoded observations `[B, *shape]`, each as the first of an episode."""
@@ -347,6 +423,19 @@ class Policy:
             return np.ascontiguousarray(rows)
         self.normalizer.observations(rows, out=(seen := np.zeros(rows.shape, np.float32)))
         return seen
+
+
+@contextmanager
+def _explain_inputs(call: str, obs: object, space: Space) -> Iterator[None]:
+    try:
+        yield
+    except (ConfigError, ValueError, TypeError, LookupError) as e:
+        why = str(e).removeprefix("env: ")
+        if isinstance(obs, tuple) and len(obs) in (2, 5) and isinstance(obs[-1], dict):
+            why = "obs looks like all that reset() or step() returned; pass its first item"
+        elif not isinstance(e, ConfigError):
+            why = f"obs is not in {format_one_line(space)} ({type(e).__name__}: {e})"
+        raise ArgumentError(f"{call}: {why}") from None
 
 
 def _is_batched(obs: Any, space: Space) -> bool:
@@ -371,6 +460,12 @@ def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) ->
 def exists_once(run: Run, objects: UserObjects) -> bool:
     """Tell whether only one environment can be open."""
     return bool(run.exclusive) or (isinstance(objects.env, Instance) and objects.env.borrowed)
+
+
+def announce_steps(run: Run, objects: UserObjects, command: str, actions: str) -> None:
+    """Say so before a command acts on an environment that may be a real machine."""
+    if exists_once(run, objects):
+        print(f"note: the environment is exclusive, and {command} now steps it with {actions}", file=sys.stderr)
 
 
 def get_artifact_path(run: Path, policy: Policy, room: str, suffix: str) -> Path:

@@ -193,6 +193,7 @@ def _serve_jobs(file: Path, sent_once: list[object]) -> None:
                 return
             redirect_output(str(file.with_suffix(".txt")))  # the job's directory may be temporary
             remove_file(file)
+            del job  # or its objects would be frozen
             gc.collect()  # the job's views of shared memory
             gc.freeze()  # a simulator's modules would make each collection slow
     finally:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import shutil
 import sys
 from collections.abc import Iterable
 
@@ -34,3 +35,12 @@ def get_user_id() -> int:
     if sys.platform == "win32":
         return 0
     return os.getuid()
+
+
+def find_c_compiler() -> list[str]:
+    """Return the command that `CC` names, or else the first compiler on the path; MinGW has no `cc`."""
+    if given := os.environ.get("CC", "").strip():
+        if shutil.which(given):  # a path may have spaces
+            return [given]
+        return [word.strip('"') for word in shlex.split(given, posix=sys.platform != "win32")]
+    return [next(filter(shutil.which, ("cc", "gcc", "clang")), "cc")]

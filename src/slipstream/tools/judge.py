@@ -15,6 +15,7 @@ from slipstream.config.run import EXTERNAL, LocalValue, Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import Controller, name_controller
+from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, abbreviate_value, quote_shell_word
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.judge import count_tested_episodes
@@ -23,7 +24,7 @@ from slipstream.evaluation.proof import secure_proof
 from slipstream.evaluation.protocol.claims import MIN_EPISODES
 from slipstream.evaluation.verdict import Verdict
 from slipstream.examination.planning import name_base, name_opponent
-from slipstream.policies.corrected import find_base
+from slipstream.policies.corrected import check_same_base, find_base
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
@@ -72,6 +73,8 @@ def judge(
     if env is not None:
         _require_same_environment(options, objects)
     _restore_opponents(options, objects, base, against)
+    if options.base and (described := read_description(loaded.state["parts"])) is not None:
+        check_same_base(options, objects, described.outer)
     override_env_kwargs(options, objects, directory)
     capture_modules(options, objects)
     summary = _read_summary(directory)

@@ -11,7 +11,7 @@ from slipstream.config.checks import check_resumed
 from slipstream.config.completion import complete_run
 from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.files import run_from_dict
-from slipstream.config.values import Json, nest_options
+from slipstream.config.values import KWARGS, Json, nest_options
 from slipstream.errors import ConfigError, abbreviate_value, nearest
 from slipstream.training.session.context import Context, Service, UserCodeRaised
 
@@ -116,13 +116,17 @@ class Progress:
     def change(self, **settings: object) -> None:
         """Continue with other options, such as `algo={"learning_rate": 1e-4}`, from a checkpoint and with new workers.
 
+        The other hyperparameters, and the other arguments in `env_kwargs`, stay as they are.
         This takes about as long as the start of a run. It is recorded, so deterministic replay still works.
 
         Raises:
             ConfigError: an unknown option, or one that a run cannot change.
         """
         context = self.context
-        changes = {**(context.next_options or {}), **nest_options(settings)}
+        changes = dict(context.next_options or {})
+        for name, value in nest_options(settings).items():
+            earlier = changes.get(name, vars(context.run)[name] if name in KWARGS else None)
+            changes[name] = earlier | value if isinstance(earlier, dict) and isinstance(value, dict) else value
         for name in changes.keys() & self.refused_changes.keys():
             raise ChangeRefused(f"{name}: {self.refused_changes[name]}")
         check_resumed(context.run, complete_run(run_from_dict(changes, context.run)))

@@ -15,12 +15,13 @@ from gymnasium.vector import VectorEnv
 
 from slipstream.assembly.features import list_features
 from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
+from slipstream.config.argument_values import are_same
 from slipstream.config.arguments import External
 from slipstream.config.checks import check_resumed
 from slipstream.config.completion import complete_run
 from slipstream.config.env_indices import count_open_envs
 from slipstream.config.facts import Facts
-from slipstream.config.files import load_config
+from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.plan import OptionSource, Origin, Plan, list_values
 from slipstream.config.request import Request
 from slipstream.config.resolver import resolve, resolve_again
@@ -30,6 +31,7 @@ from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import name_controller
 from slipstream.envs.core import instances
+from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, TooManyCopies, explain_read_errors, quote_shell_word
 from slipstream.evaluation.proof import secure_proof
 from slipstream.examination import probe
@@ -42,6 +44,7 @@ from slipstream.examination.planning import (
     name_opponent,
 )
 from slipstream.examination.precision import decide_precision
+from slipstream.policies.corrected import check_same_base
 from slipstream.processes.launcher import Launcher, reclaim
 from slipstream.processes.simulator_pool import SimulatorPool, close_pool, find_open_pool
 from slipstream.store import checkpoint
@@ -229,6 +232,7 @@ def reopen_run(
     if ledger is not None and (not ledger.finished or (asks_for_time and _can_go_on(directory, ledger))):
         objects = replace(load_user_objects(run, env, torso), against=given.against)
         _restore_base(base, objects, ledger.restore_inputs()[0].stated.get("base", ""))
+        _check_stored_base(directory, objects)
         return Pending(_reopen_budget(directory, ledger, objects, settings, segments))
 
     if not (directory / "population.json").exists():
@@ -239,6 +243,7 @@ def reopen_run(
     if "against" in settings:
         objects.against = given.against
     _restore_base(base, objects, old.base)
+    _check_stored_base(directory, objects)
     _merge_unstored_arguments(old, settings)
     if old.population > 1:
         return Pending(_reopen_population(directory, old, objects, settings, segments))
@@ -256,6 +261,19 @@ def _restore_base(base: object, objects: UserObjects, stored: str) -> None:
         was = f"corrects {name_controller(stored)}" if stored else "has none"
         raise ConfigError(f"base: {name_controller(name)} cannot be given now, as the run {was}; start a new run")
     objects.base = objects.base or name
+
+
+def _check_stored_base(directory: Path, objects: UserObjects) -> None:
+    """Refuse a retuned controller. A budget or a population may have its first checkpoint in one of its runs."""
+    if objects.base_sample is None:
+        return
+    for place in (directory, *directory.glob("*/*/")):
+        if checkpoint.list_checkpoints(place):
+            state = checkpoint.load_newest(place).state
+            env = read_description(state["parts"])
+            assert env is not None
+            check_same_base(run_from_dict(state["config"]), objects, env.outer)
+            return
 
 
 def _open_pool(run: Run, objects: UserObjects, segments: Segments) -> None:
@@ -351,7 +369,7 @@ def _reopen_budget(
         objects.env = None
     env = objects.env or request.env
     named = (env if isinstance(env, str) else registry.get_env_name(env)).rpartition(":")[2]
-    changes = [name for name, value in settings.items() if value != request.stated.get(name)]
+    changes = [name for name, value in settings.items() if not are_same(value, request.stated.get(name))]
     if named != request.env.rpartition(":")[2]:
         changes.append("env")
     if changes:

@@ -3,7 +3,7 @@ ALE/*-v5 *NoFrameskip-v4:
   algorithm: ppo
   copies: 16
   total_steps: 10_000_000
-  precision: auto  # a third faster where the CPU supports bfloat16
+  precision: auto
   net:
     core_size: 256
   ppo:  # found by runs on Pong alone

@@ -16,7 +16,7 @@ from slipstream.nets.distributions import Head
 from slipstream.rollout import Array
 
 Sums = dict[str, tuple[float, float]]
-NUMBERS = (int, float, np.number, np.bool_)  # bool is an int
+NUMBERS = (int, float, np.integer, np.floating, np.bool_)  # bool is an int
 SUCCESS = ("is_success", "success")
 MASK = "action_mask"
 LEFT_OUT = ("TimeLimit.truncated", MASK, "final_info", "final_obs", "final_observation", "terminal_observation")
@@ -41,12 +41,14 @@ class Infos:
         for name, value in info.items():
             if isinstance(value, np.ndarray) and value.size == 1:
                 value = value.item()
-            if isinstance(value, NUMBERS) and not (
-                type(value) is int and value.bit_length() > 1023
-            ):  # no float holds it
-                self._add(f"{prefix}{name}", float(value), 1.0)
+            if isinstance(value, NUMBERS):
+                try:
+                    number = float(value)
+                except (TypeError, OverflowError):  # np.timedelta64 is an integer, and no float holds some others
+                    continue
+                self._add(f"{prefix}{name}", number, 1.0)
                 if name in SUCCESS and not prefix:
-                    self._record_success(np.array([copy]), np.float32(value))
+                    self._record_success(np.array([copy]), np.float32(number))
             elif isinstance(value, dict) and name not in LEFT_OUT and prefix.count("/") < MAX_DEPTH:
                 self.add(copy, value, f"{prefix}{name}/")
 

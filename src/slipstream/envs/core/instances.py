@@ -147,6 +147,21 @@ def refuse_vectorized(env: object) -> None:
         )
 
 
+def refuse_functional(env: object) -> None:
+    """Raise ConfigError for an environment of gymnax or JaxMARL, whose methods take a key and a state."""
+    libraries = {kind.__module__.partition(".")[0] for kind in type(env).__mro__}
+    if "gymnax" in libraries:
+        raise ConfigError(
+            f"env: {type(env).__name__} is written in JAX for gymnax, which is trained by a registered name, as "
+            "gymnax:NAME; give your own as a function that returns gymnax.wrappers.gym.GymnaxToGymWrapper(env, params)"
+        )
+    if "jaxmarl" in libraries:
+        raise ConfigError(
+            f"env: {type(env).__name__} is written in JAX for JaxMARL, which is trained by a registered name, as "
+            "jaxmarl:NAME; give your own with the interface of PettingZoo's ParallelEnv"
+        )
+
+
 def find_captured_environment(factory: Callable[..., Any], kwargs: dict[str, Any]) -> Any:
     """The existing environment that a function such as `lambda: env` returns; None where it makes new ones."""
     if not inspect.isfunction(factory):

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import gc
 import warnings
+import weakref
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+from slipstream.config.argument_values import are_same, copy_argument
 from slipstream.envs.core.instances import is_instance, unwrap_environment
 
 Made = TypeVar("Made")
@@ -24,10 +27,7 @@ class KeptEnvironment:
 
     def matches(self, factory: object, arguments: Mapping[str, object]) -> bool:
         """Tell whether the factory would make such an environment with these arguments."""
-        try:
-            return bool(self.factory == factory and self.arguments == arguments)
-        except (ValueError, TypeError):  # arrays that are not the same object
-            return False
+        return are_same(self.factory, factory) and are_same(self.arguments, arguments)
 
 
 class KeptEnvironments:
@@ -39,10 +39,14 @@ class KeptEnvironments:
         self.is_constructing = False
         self.lends = True
 
-    def acquire(self, factory: object, arguments: Mapping[str, object], construct: Callable[[], Made]) -> Made:
-        """Return an idle environment of this kind. A new one takes the place of an idle one of another kind."""
+    def acquire(self, factory: object, arguments: Mapping[str, object], construct: Callable[..., Made]) -> Made:
+        """Return an idle environment of this kind. A new one takes the place of an idle one of another kind.
+
+        `construct` gets its own copy of the arguments, which it may change.
+        """
+        arguments = dict(arguments)
         if not self.enabled or self.is_constructing:  # one factory may call another
-            return construct()
+            return construct(**copy_argument(arguments))
         idle = [kept for kept in self.each if kept.is_idle]
         for kept in idle:
             if self.lends and kept.matches(factory, arguments):
@@ -52,11 +56,11 @@ class KeptEnvironments:
             self._close(idle[0])
         self.is_constructing = True
         try:
-            env = construct()
+            env = construct(**copy_argument(arguments))
         finally:
             self.is_constructing = False
         if is_instance(env):
-            self.each.append(KeptEnvironment(env, factory, dict(arguments)))
+            self.each.append(KeptEnvironment(env, factory, arguments))
         return env
 
     @contextmanager
@@ -95,6 +99,18 @@ class KeptEnvironments:
             kept.env.close()
         except Exception as error:
             warnings.warn(f"closing the environment: {error}", stacklevel=1)
+        _free_environment(kept)
+
+
+def _free_environment(kept: KeptEnvironment) -> None:
+    """A host freezes what outlives a job, so the collector would never free an environment that refers to itself."""
+    reference = None
+    with suppress(TypeError):  # a class with __slots__
+        reference = weakref.ref(unwrap_environment(kept.env))
+    kept.env = None
+    if reference is None or reference() is not None:
+        gc.unfreeze()
+        gc.collect()
 
 
 KEPT = KeptEnvironments()

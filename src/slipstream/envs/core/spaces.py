@@ -180,7 +180,7 @@ def _check_supported(space: Space, what: str) -> None:
             _check_supported(part, what)
     elif isinstance(space, spaces.Sequence) and isinstance(space.feature_space, spaces.Box):
         raise ConfigError(f"{what} space {space} needs its greatest length; give max_rows, such as --max-rows 50")
-    elif not isinstance(space, LEAVES) and not is_text(space):
+    elif not (isinstance(space, LEAVES) or (isinstance(space, spaces.Space) and is_text(space))):
         raise ConfigError(
             f"{what} space {_name_space(space)} is not supported; supported are Box, Discrete, MultiDiscrete, "
             "MultiBinary, Text, a Sequence of a Box, and Dict and Tuple of these"
@@ -188,6 +188,9 @@ def _check_supported(space: Space, what: str) -> None:
 
 
 def _name_space(space: object) -> str:
+    if isinstance(space, list | tuple | dict):
+        meant = "Dict" if isinstance(space, dict) else "Tuple"
+        return f"{format_one_line(space)}, a {type(space).__name__} instead of one space or a spaces.{meant},"
     old = type(space).__module__.startswith("gym.")
     return f"{space} of the old package gym (use gymnasium.spaces)" if old else str(space)
 

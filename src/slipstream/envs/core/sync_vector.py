@@ -382,7 +382,7 @@ class Copies:
     def _apply_action(self, b: int, action: object) -> object:
         """Add an action to an environment's history, and return the result of its step."""
         if len(history := self.histories[b]) < MAX_HISTORY_STEPS:
-            history.append(action)
+            history.append(action.copy() if isinstance(action, np.ndarray) else action)  # `step` may change it
         return self.envs[b].step(self.decoder.unpack(np.asarray(action)) if self.decoder.parts else action)
 
     def _read_result(self, b: int, result: Any) -> tuple[float, bool, bool]:

@@ -18,6 +18,7 @@ import slipstream.envs.builtin.catch
 import slipstream.envs.builtin.deep_sea
 import slipstream.envs.builtin.hidden_cartpole
 import slipstream.envs.builtin.varied_cartpole  # noqa: F401  (registers our environments)
+from slipstream.config.argument_values import copy_argument
 from slipstream.envs.core import registrations
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.native_vector import Native
@@ -98,9 +99,9 @@ class EnvFactory:
 
     def __call__(self, **kwargs: Any) -> gym.Env[Any, Any]:
         """Make one environment."""
-        return KEPT.acquire(self.env_id, kwargs, lambda: self._construct(kwargs))
+        return KEPT.acquire(self.env_id, kwargs, self._construct)
 
-    def _construct(self, kwargs: dict[str, Any]) -> gym.Env[Any, Any]:
+    def _construct(self, /, **kwargs: Any) -> gym.Env[Any, Any]:
         if str(self.spec.entry_point).startswith("panda_gym"):
             with pybullet_output.suppress_native_output():
                 return gym.make(self.spec, **kwargs)
@@ -137,7 +138,9 @@ def make(
     native = spec is not None and spec.vector_entry_point is not None and not spec.additional_wrappers
     try:
         if native and "Jax" not in str(spec.vector_entry_point):
-            return Native(lambda: gym.make_vec(spec, num_envs=copies, **kwargs), copies, seeds, failures, parts)
+            return Native(
+                lambda: gym.make_vec(spec, num_envs=copies, **copy_argument(kwargs)), copies, seeds, failures, parts
+            )
         return Copies(partial(env if callable(env) else EnvFactory(env), **kwargs), copies, seeds, failures, parts)
     except gym.error.DependencyNotInstalled as e:
         raise ConfigError(

@@ -12,6 +12,7 @@ from slipstream.config.options import Residual
 from slipstream.envs.columns import name_columns, split_leaves
 from slipstream.envs.controllers import ControlledEpisode, Situation
 from slipstream.envs.core.infos import MASK
+from slipstream.envs.core.sequences import Padded
 from slipstream.envs.core.spaces import (
     Space,
     count_features,
@@ -30,6 +31,7 @@ from slipstream.rollout import Array
 BASE_ACTION, BASE_MASK = "base_action", "base_mask"  # entries of the network's observation
 FOLLOW = 0  # the choice that keeps the controller's; choice k + 1 is the environment's choice k
 MAX_SHIFTED_FEATURES = 2_000
+MAX_UNIT_TO_ACTION = 10  # the unit of a correction over the controller's largest action
 
 
 class Form:
@@ -82,6 +84,10 @@ class OutputForm(Form):
         self.encoder = make_observation_encoder(observations)
         self.cells = locate_cells(options.table, observations) if options.table and head.kind != "categorical" else None
         super().__init__(self._extend_observations(observations), self._make_action_space(options))
+        self.limit = None
+        if options.limit and not head.choices:
+            assert isinstance(actions, spaces.Box)
+            self.limit = compute_limits(actions, options).astype(np.float32)
 
     def _extend_observations(self, observations: Any) -> Space:
         extra = spaces.Box(-np.inf, np.inf, self.encoded.shape, np.float32)
@@ -97,7 +103,7 @@ class OutputForm(Form):
         if head.choices:
             return spaces.MultiDiscrete(np.add(head.sizes, 1))
         units = np.array(options.units or np.ones(head.outputs)).reshape(self.actions.shape)
-        bound = np.asarray(options.span * units, np.float32)
+        bound = np.asarray(np.minimum(options.span * units, compute_limits(self.actions, options)), np.float32)
         return spaces.Box(-bound, bound, self.actions.shape, np.float32)
 
     def name_corrections(self) -> list[str]:
@@ -138,11 +144,13 @@ class OutputForm(Form):
         head = self.decoder.head
         if head.choices:
             chosen = np.ravel(action)
-            self.correction = chosen != FOLLOW
+            raw = np.where(chosen == FOLLOW, self.choices, chosen - 1)
+            self.correction = raw != self.choices
             if not self.correction.any():
                 return self.advice
-            raw = np.where(self.correction, chosen - 1, self.choices).reshape(1, *head.action_shape)
-            return self.decoder.decode(raw)[0]
+            return self.decoder.decode(raw.reshape(1, *head.action_shape))[0]
+        if self.limit is not None:
+            action = np.minimum(np.maximum(action, -self.limit), self.limit)
         total = self.advice + action
         if is_integer_box(self.actions):
             total = np.rint(total)
@@ -214,7 +222,7 @@ def list_shifted_paths(observations: Space, table: str) -> list[tuple[object, ..
 
 
 def _is_real(leaf: Space) -> bool:
-    return type(leaf) is spaces.Box and not (is_integer_box(leaf) or is_image(leaf))
+    return isinstance(leaf, spaces.Box) and not (isinstance(leaf, Padded) or is_integer_box(leaf) or is_image(leaf))
 
 
 def _rename(entry: str) -> str:
@@ -226,12 +234,32 @@ def _has_diverged(space: Space, obs: object) -> bool:
     return any(_is_real(leaf) and not (np.abs(value) < 1e30).all() for leaf, value in split_leaves(space, obs))
 
 
-def measure_action_units(actions: spaces.Box, played: Array) -> Array:
-    """Return half of each action's range, or where it has no bounds, twice the controller's deviation in it."""
+def _measure_half_ranges(actions: spaces.Box) -> tuple[Array, Array]:
+    """Return half of each action's range, and whether it has one."""
     is_bounded = find_bounded_components(actions)
     half = np.subtract(actions.high.ravel(), actions.low.ravel(), np.zeros(len(is_bounded)), where=is_bounded) / 2
-    usual = np.where(played.std(0) > 0, 2 * played.std(0), np.maximum(np.abs(played).max(0), 1.0))
-    return np.asarray(np.where(is_bounded, half, usual))
+    return half, is_bounded
+
+
+def measure_action_units(actions: spaces.Box, played: Array) -> Array:
+    """Return half of each action's range, or where it has no bounds, twice the controller's deviation in it.
+
+    A controller that uses a sliver of the range, as an insulin pump does, gives the unit by its largest action.
+    """
+    half, is_bounded = _measure_half_ranges(actions)
+    largest = np.abs(played).max(0)
+    usual = np.where(played.std(0) > 0, 2 * played.std(0), np.maximum(largest, 1.0))
+    own = np.where(largest > 0, np.minimum(half, MAX_UNIT_TO_ACTION * largest), half)
+    return np.asarray(np.where(is_bounded, own, usual))
+
+
+def compute_limits(actions: spaces.Box, options: Residual) -> Array:
+    """Return the largest correction of each action that `residual.limit` allows, in the environment's units."""
+    if not options.limit:
+        return np.full(actions.shape, np.inf)
+    half, is_bounded = _measure_half_ranges(actions)
+    limits = 2 * options.limit * np.where(is_bounded, half, options.units or 1.0)
+    return np.asarray(np.floor(limits + 1e-9) if is_integer_box(actions) else limits).reshape(actions.shape)
 
 
 def make_form(observations: Space, actions: Space, options: Residual) -> Form:

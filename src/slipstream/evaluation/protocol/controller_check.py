@@ -8,19 +8,16 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from copy import deepcopy
 from dataclasses import dataclass
 from types import FrameType
 
 import numpy as np
 
 from slipstream.envs.columns import flatten_value
-from slipstream.envs.controller_copies import list_controller_generators
-from slipstream.envs.controllers import ControlledEpisode, Controller, Situation, import_controller
-from slipstream.envs.core.generators import fix_generators
+from slipstream.envs.controller_replay import ACTION_TOLERANCE, ControllerReplay, measure_distance
+from slipstream.envs.controllers import Controller, Situation
 from slipstream.envs.core.spaces import Actions
 from slipstream.errors import ConfigError
-from slipstream.evaluation.protocol.reference import ACTION_TOLERANCE
 from slipstream.rollout import Array
 
 CLOCKS = (time.time, time.monotonic, time.perf_counter, time.time_ns, time.monotonic_ns, time.perf_counter_ns)
@@ -58,7 +55,7 @@ class FirstActions:
     def are_repeated_by(self, controller: Controller, decoder: Actions) -> bool:
         """Ask the controller of a new episode; raises ConfigError if it fails."""
         actions = _Replays(controller, decoder, self.situations).replay()
-        return _measure_distance(actions, self.actions) <= ACTION_TOLERANCE
+        return measure_distance(actions, self.actions) <= ACTION_TOLERANCE
 
 
 def keep_first_actions(
@@ -74,41 +71,20 @@ def keep_first_actions(
     return None
 
 
-class _Replays:
-    """Asks the controller of a new episode for its actions in the same situations, with the same random numbers."""
-
-    def __init__(self, controller: Controller, decoder: Actions, situations: Sequence[Situation]) -> None:
-        self.controller = import_controller(controller)
-        self.decoder = decoder
-        self.situations = situations
-        self.is_random = False
-
-    def replay(self, pauses_seconds: float = 0.0) -> Array:
-        """Return the actions as rows; raises ConfigError if the controller fails."""
-        episode = ControlledEpisode(self.controller, self.decoder)
-        actions = []
-        with fix_generators(list_controller_generators(self.controller)) as shared:
-            function = episode.begin(self.situations[0])
-            with fix_generators(list_controller_generators(function)) as own:
-                for situation in self.situations:
-                    time.sleep(pauses_seconds / len(self.situations))
-                    action = episode.ask(situation._replace(obs=deepcopy(situation.obs)))
-                    actions.append(flatten_value(self.decoder.space, action))
-                self.is_random |= own.is_used()
-            self.is_random |= shared.is_used()
-        return np.array(actions, np.float64)
+class _Replays(ControllerReplay):
+    """Replays at several speeds."""
 
     def follows_clock(self, fast: Sequence[Array]) -> bool:
         """Tell whether two slow replays agree with each other, and not with the fast ones."""
         is_frozen = all((actions == actions[0]).all() for actions in fast)
-        if not is_frozen and _measure_distance(self.replay(SHORT_PAUSES_SECONDS), fast[-1]) <= ROUNDING:
+        if not is_frozen and measure_distance(self.replay(SHORT_PAUSES_SECONDS), fast[-1]) <= ROUNDING:
             return False
         slow = self.replay(LONG_PAUSES_SECONDS)
         fast = [*fast, self.replay()]
-        to_fast = min(_measure_distance(slow, actions) for actions in fast)
+        to_fast = min(measure_distance(slow, actions) for actions in fast)
         if to_fast <= ROUNDING:
             return False
-        return _measure_distance(slow, self.replay(LONG_PAUSES_SECONDS)) < SIMILARITY * to_fast
+        return measure_distance(slow, self.replay(LONG_PAUSES_SECONDS)) < SIMILARITY * to_fast
 
 
 def check_controller_on(controller: Controller, decoder: Actions, situations: Sequence[Situation]) -> ControllerCheck:
@@ -122,15 +98,9 @@ def check_controller_on(controller: Controller, decoder: Actions, situations: Se
         with _watch_clocks() as calls:
             third = replays.replay()
         follows_clock = bool(calls) and replays.follows_clock([first, second, third])
-        keeps_state = max(_measure_distance(first, second), _measure_distance(first, third)) > ACTION_TOLERANCE
+        keeps_state = max(measure_distance(first, second), measure_distance(first, third)) > ACTION_TOLERANCE
         return ControllerCheck(replays.is_random, keeps_state and not follows_clock, follows_clock, seconds)
     return ControllerCheck()
-
-
-def _measure_distance(first: Array, second: Array) -> float:
-    """Return the largest difference of two series of actions, relative to the largest size of that number."""
-    scale = np.maximum(np.abs(first), np.abs(second)).max(0)
-    return float((np.abs(first - second) / np.maximum(scale, np.finfo(float).tiny)).max())
 
 
 @contextmanager

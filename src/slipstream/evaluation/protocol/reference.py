@@ -13,6 +13,7 @@ from zlib import crc32
 import numpy as np
 
 from slipstream.envs.columns import flatten_value
+from slipstream.envs.controller_replay import ACTION_TOLERANCE
 from slipstream.envs.controllers import Situation
 from slipstream.envs.core.generators import GeneratorStates
 from slipstream.envs.own_values import OwnValues
@@ -22,7 +23,6 @@ from slipstream.evaluation.protocol.scenarios import Scenarios, Share
 from slipstream.rollout import Array, Environment, Step
 
 MAX_RECORDED_STEPS = 20_000
-ACTION_TOLERANCE = 5e-3  # of the largest action; a solver's warm start changes less
 
 
 @dataclass

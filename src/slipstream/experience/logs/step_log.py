@@ -45,9 +45,10 @@ class StepLog(Delegate):
 
     def step(self, action: Any) -> Stepped:
         """Make a step."""
+        chosen = np.array(action)  # the environment may change it in place
         result: Stepped = self.env.step(action)
         obs, reward, terminated, truncated, _ = result
-        self._add(obs, action, reward, TERMINATION if terminated else STEP)
+        self._add(obs, chosen, reward, TERMINATION if terminated else STEP)
         if terminated or truncated:
             self._write()
         return result

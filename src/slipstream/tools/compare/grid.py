@@ -123,7 +123,8 @@ def get_fixed_rule(algo: str) -> str:
     """The one rule an algorithm is compared with: `sync`, or `lock` where a learner makes the updates; else none."""
     if algo in SYNCHRONOUS:
         return "sync"
-    return "lock" if getattr(find_algorithm(algo), "SPLIT", False) else ""
+    algorithm = find_algorithm(algo)
+    return "lock" if algorithm.SPLIT or algorithm.is_search else ""
 
 
 def split_entries(option: str, text: str) -> list[str]:

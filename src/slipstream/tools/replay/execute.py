@@ -36,6 +36,7 @@ from slipstream.envs import description, registry
 from slipstream.errors import ConfigError, quote_shell_word
 from slipstream.experience.replay_buffer.buffer import make_separate_buffer, refill
 from slipstream.nets.kernels import library
+from slipstream.policies.policy import announce_steps
 from slipstream.rollout import Source
 from slipstream.store import checkpoint, recording, step_size
 from slipstream.store.contribution import Contribution
@@ -118,6 +119,7 @@ def replay(
         if first is not None and entry < first.state["entries"]:
             raise ConfigError(f"from: what worker {worker} did for that update was before {first.path.name}")
         aim = Aim(entry, one_update.Look(entries[entry], debug), None if dump is None else Path(dump))
+    announce_steps(options, objects, "replay", "the actions of training")
     begun, spent = time.perf_counter(), time.process_time()
     compiled = all(part["parts"].get("compiled") for part in parts)
     with use_one_thread(needs_torch=not compiled), tempfile.TemporaryDirectory() as scratch:

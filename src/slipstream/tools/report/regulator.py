@@ -28,8 +28,8 @@ def list_model_tables(model: LinearModel) -> list[Table]:
     stability = "All lie inside the unit circle" if is_stable else "One does not decay, as that of a constant set point"
     return [
         (
-            "The model's error one step ahead, in episodes that the fit has not seen. A small error does not show that "
-            "the regulator is good; only the verdict does.",
+            f"{model.description}. The model's error one step ahead, in episodes that the fit has not seen. "
+            "A small error does not show that the regulator is good; only the verdict does.",
             ["output", "RMS error, % of its deviation"],
             errors,
         ),

@@ -69,18 +69,19 @@ class RunFiles:
         from slipstream.policies import linear_weights, loading
 
         try:
-            return linear_weights.list_linear_weights(loading.load(self.directory))
+            return linear_weights.list_linear_weights(loading.load(self.directory, check_base=False))
         except ConfigError:  # there is no checkpoint yet
             return []
 
     def read_linear_model(self) -> LinearModel | None:
-        """Read the model of a run of lqr, unless loading it would run a custom torso."""
-        if self.options.get("algorithm") != "lqr" or not str(self.options.get("net.torso", "auto")).isalnum():
+        """Read the model of a regulator, unless loading it would run a custom torso."""
+        is_regulator = self.options.get("algorithm") in ("lqr", "cmaes") and self.options.get("net.lags")
+        if not is_regulator or not str(self.options.get("net.torso", "auto")).isalnum():
             return None
-        from slipstream.policies.linear_model import linear_model
+        from slipstream.policies.linear_model import read_linear_model
 
         try:
-            return linear_model(self.directory)
+            return read_linear_model(self.directory)
         except ConfigError:  # no design has won yet
             return None
 

@@ -15,6 +15,7 @@ from slipstream.envs.core.spaces import Space
 from slipstream.errors import ConfigError
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy
+from slipstream.tools.serve.corrected import CorrectedAgentEpisode, CorrectedController
 from slipstream.tools.serve.spaces import check_same
 from slipstream.training import requeue
 from slipstream.training.external.agent import Agent
@@ -26,7 +27,7 @@ class _ServingAgent(Agent):
     """An agent whose constructor need not wait for the learner's start, as clients have timeouts."""
 
     def __init__(self, observations: Space, actions: Space, policy: Policy | None, **arguments: Any) -> None:
-        if policy is not None:
+        if policy is not None and not policy.needs_base:
             with suppress(ConfigError):  # a policy with other spaces cannot act
                 Acting(policy, sample=False).admit(observations, actions)
                 self._stored_policy = policy
@@ -98,13 +99,13 @@ class Acting:
     learns = training = False
 
     def __init__(self, policy: Policy, sample: bool) -> None:
-        """Raises ConfigError for a policy of several agents."""
+        """Raises ConfigError for a policy of several agents, or as `CorrectedController`."""
         if policy.description.team is not None:
             raise ConfigError("serve: the protocol is for one agent, and this policy is multi-agent or hierarchical")
-        self.controller, self.lock = (
-            FrozenController(policy, deterministic=policy.deterministic and not sample),
-            threading.RLock(),
-        )
+        deterministic = policy.deterministic and not sample
+        self.needs_base = policy.needs_base
+        self.controller = (CorrectedController if self.needs_base else FrozenController)(policy, deterministic)
+        self.lock = threading.RLock()
 
     def admit(self, observations: Space, actions: Space) -> None:
         """See `Service.admit`."""
@@ -116,4 +117,5 @@ class Acting:
 
     def episode(self) -> AgentEpisode:
         """See `Service.episode`."""
-        return AgentEpisode(lambda _: self.controller, self.lock)
+        kind = CorrectedAgentEpisode if self.needs_base else AgentEpisode
+        return kind(lambda _: self.controller, self.lock)

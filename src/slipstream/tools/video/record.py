@@ -30,8 +30,9 @@ from slipstream.evaluation.episodes import (
 )
 from slipstream.evaluation.estimate import describe_seed
 from slipstream.evaluation.players import make_policy_player
+from slipstream.policies.corrected import find_base
 from slipstream.policies.loading import load
-from slipstream.policies.policy import get_artifact_path
+from slipstream.policies.policy import announce_steps, get_artifact_path
 from slipstream.system.desktop import has_display
 from slipstream.tools.video import encoder, render
 from slipstream.training.session.stop_signals import catch_stop_signals
@@ -81,6 +82,7 @@ def record_video(
     env: object = None,
     torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
+    base: Any = None,
 ) -> Video:
     """Record a video of a run's latest policy.
 
@@ -97,6 +99,7 @@ def record_video(
             environments already render.
         torso: the torso's factory, for a run trained with a callable.
         env_kwargs: arguments that override the run's.
+        base: the controller of a policy with `base`, if it cannot be imported.
 
     Raises:
         ConfigError: no policy there, the environment does not render, or an extra is missing.
@@ -110,7 +113,10 @@ def record_video(
     _check_window(live, out, fps)
     if not live:
         encoder.check(Path(out or "video.mp4"))
-    policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
+    policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs, base=base)
+    if policy.needs_base:
+        find_base(policy.run, policy.objects)
+    announce_steps(policy.run, policy.objects, "watch", f"the actions of {episodes} episodes")
     options = policy.run if seed is None else run_from_dict({"seed": seed}, policy.run)
     deterministic = policy.deterministic if deterministic is None else deterministic
     sequence = derive_seeds(options, Role.EVALUATION, 1)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import gymnasium
@@ -11,6 +12,7 @@ from slipstream.assembly.environment import adapt_spaces, build_request, choose_
 from slipstream.envs import registry
 from slipstream.envs.description import describe
 from slipstream.envs.families import gym
+from slipstream.envs.wrappers.global_seeds import GlobalSeeds
 from slipstream.errors import ConfigError
 from slipstream.policies.policy import Policy, check_spaces
 from slipstream.rollout import Array
@@ -22,12 +24,16 @@ def build(policy: Policy, mode: str, seeds: np.random.SeedSequence) -> registry.
     Raises:
         ConfigError: it does not render so, or what renders is another environment than the policy's.
     """
-    asked = build_request(policy.run, policy.objects, 1, seeds)
-    rows, fps = registry.render(choose_env_indices(asked, policy.run, policy.objects, 0), mode)
-    adapt_spaces(policy.run, rows)
-    if not (policy.description.fits(describe(rows)) or policy.run.net.has_tables):
+    run = policy.run
+    asked = build_request(run, policy.objects, 1, seeds)
+    if run.seed_globals:
+        asked = replace(asked, wrappers={"seed_globals": GlobalSeeds})
+    rows, fps = registry.render(choose_env_indices(asked, run, policy.objects, 0), mode)
+    if policy.description.plant is None:
+        adapt_spaces(run, rows)
+    if not (policy.description.outer.fits(describe(rows)) or run.net.has_tables):
         rows.close()
-        raise ConfigError(f"env: {policy.run.env} as it renders has other observations or actions than in training")
+        raise ConfigError(f"env: {run.env} as it renders has other observations or actions than in training")
     check_spaces(policy, rows)
     return rows, fps
 

@@ -78,8 +78,11 @@ class AgentEpisode:
                 self._play.advance(m)
             else:
                 self._play, self._controller = controller.open(m, total, length), controller
-            self.total_reward, self.length, decoder = total, length, controller.description.decoder
-            return decoder.unpack(decoder.decode(self._play.action)[0])
+            self.total_reward, self.length = total, length
+            return self._get_action(controller.description, self._play)
+
+    def _get_action(self, env: Description, play: Play) -> Any:
+        return env.decoder.unpack(env.decoder.decode(play.action)[0])
 
     def end(
         self,

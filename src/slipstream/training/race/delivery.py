@@ -91,7 +91,7 @@ def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects,
     options = options if plain else {"config": str(trial / "config.yaml")}
     if trained.is_search:  # its deadline has ended it
         options["total_steps"] = min(steps, trained.total_steps)
-    if objects.env is not None or objects.torso is not None or objects.controller or objects.base:
+    if objects.env is not None or objects.torso is not None or objects.controller or (objects.base and trained.base):
         options.pop("base", None)
         keywords = [f"{name}={value!r}" for name, value in nest_options(options).items()] + ["torso=..."] * bool(
             objects.torso

@@ -113,7 +113,7 @@ class ShardedBackward(CompiledBackward):
         try:
             self.library.repeat(calls)
         finally:
-            self.signals[0, 0] = -1
+            self.library.signal_end(self.signals, 0)
             wait(helpers)
             for helper in helpers:
                 helper.result()
@@ -122,7 +122,7 @@ class ShardedBackward(CompiledBackward):
         try:
             self.library.repeat(self.helper_calls[thread - 1])
         except BaseException:
-            self.signals[thread, 0] = -2  # the first thread would wait for ever
+            self.library.signal_end(self.signals, thread)  # the first thread would wait for ever
             raise
 
     def compute_gradient(

@@ -40,7 +40,7 @@ const Kernel TABLE[] = {
     ENTRY(temperature),
     ENTRY(adam), ENTRY(rmsprop), ENTRY(sgd), ENTRY(polyak), ENTRY(any_nonzero),
     ENTRY(pull), ENTRY(commit), ENTRY(meet),
-    ENTRY(signal_update), ENTRY(await_update), ENTRY(sum_shards),
+    ENTRY(signal_update), ENTRY(signal_end), ENTRY(await_update), ENTRY(sum_shards),
     ENTRY(load_step), ENTRY(store_step), ENTRY(store_flags), ENTRY(store_choices), ENTRY(store_rewards),
     ENTRY(add_rewards), ENTRY(small_policy),
     {NULL, NULL, NULL},

@@ -1,8 +1,8 @@
 /* The loop over uneventful steps of Python environments; `Copies.step` in envs/core/sync_vector.py does the rest. */
 
 static const double HEARTBEAT_SECONDS = 1e-3;
-static PyObject *step_name, *array_type; /* "step" and numpy.ndarray */
-static PyObject *scalar_types;           /* NumPy's real numbers */
+static PyObject *step_name, *copy_name, *array_type; /* "step", "copy" and numpy.ndarray */
+static PyObject *scalar_types;                       /* NumPy's real numbers */
 
 static bool find_python_names(void) {
     PyObject *numpy = PyImport_ImportModule("numpy");
@@ -11,7 +11,9 @@ static bool find_python_names(void) {
     scalar_types = Py_BuildValue("NNN", PyObject_GetAttrString(numpy, "floating"),
                                  PyObject_GetAttrString(numpy, "integer"), PyObject_GetAttrString(numpy, "bool_"));
     Py_DECREF(numpy);
-    return array_type && scalar_types && (step_name = PyUnicode_InternFromString("step"));
+    step_name = PyUnicode_InternFromString("step");
+    copy_name = PyUnicode_InternFromString("copy");
+    return array_type && scalar_types && step_name && copy_name;
 }
 
 /* Copy a contiguous array of floats or doubles into a row of `batch`; false for anything else. */
@@ -42,13 +44,24 @@ static bool is_uneventful(PyObject *result) {
     return continues;
 }
 
-/* Add a row's action to its history, and return the result of its environment's step. */
-static PyObject *step_row(PyObject *envs, PyObject *actions, PyObject *histories, Py_ssize_t max_history,
-                          Py_ssize_t row) {
+/* Return the actions for the histories: a copy, as an environment may change its action in place. */
+static PyObject *keep_actions(PyObject *actions, Py_ssize_t max_history) {
+    return max_history ? PyObject_CallMethodObjArgs(actions, copy_name, NULL) : Py_NewRef(actions);
+}
+
+/* Add a row of `kept` to its history, and return the result of its environment's step. */
+static PyObject *step_row(PyObject *envs, PyObject *actions, PyObject *kept, PyObject *histories,
+                          Py_ssize_t max_history, Py_ssize_t row) {
+    PyObject *history = PyList_GetItem(histories, row);
+    if (!history) return NULL;
+    if (PyList_Size(history) < max_history) {
+        PyObject *own = PySequence_GetItem(kept, row);
+        const bool failed = !own || PyList_Append(history, own);
+        Py_XDECREF(own);
+        if (failed) return NULL;
+    }
     PyObject *env = PySequence_GetItem(envs, row), *action = env ? PySequence_GetItem(actions, row) : NULL;
-    PyObject *history = action ? PyList_GetItem(histories, row) : NULL, *result = NULL;
-    if (history && (PyList_Size(history) >= max_history || !PyList_Append(history, action)))
-        result = PyObject_CallMethodObjArgs(env, step_name, action, NULL);
+    PyObject *result = action ? PyObject_CallMethodObjArgs(env, step_name, action, NULL) : NULL;
     Py_XDECREF(action);
     Py_XDECREF(env);
     return result;
@@ -69,20 +82,22 @@ static PyObject *step_environments(PyObject *Py_UNUSED(module), PyObject *const 
     if (PyErr_Occurred() || PyObject_GetBuffer(arguments[5], &batch, PyBUF_CONTIG)) return NULL;
     const Py_ssize_t rows = batch.ndim && batch.itemsize == sizeof(float) ? batch.shape[0] : 0;
     if (!rows) PyErr_Format(PyExc_ValueError, "step_environments takes rows of float32");
+    PyObject *kept = rows ? keep_actions(actions, max_history) : NULL;
     double last_beat = read_clock();
-    for (Py_ssize_t row = first; row < rows && PyList_GetItem(ended, row) == Py_False; row++) {
+    for (Py_ssize_t row = first; kept && row < rows && PyList_GetItem(ended, row) == Py_False; row++) {
         const double now = read_clock();
         if (now - last_beat > HEARTBEAT_SECONDS) {
             if (!(result = PyObject_CallNoArgs(heartbeat))) break;
             Py_DECREF(result);
             last_beat = now;
         }
-        result = step_row(envs, actions, histories, max_history, row);
+        result = step_row(envs, actions, kept, histories, max_history, row);
         if (!result || !is_uneventful(result) || !store_observation(PyTuple_GetItem(result, 0), &batch, row)) break;
         const int failed = PyList_Append(rewards, PyTuple_GetItem(result, 1));
         Py_CLEAR(result);
         if (failed) break;
     }
+    Py_XDECREF(kept);
     PyBuffer_Release(&batch);
     return result || PyErr_Occurred() ? result : Py_NewRef(Py_None);
 }

@@ -22,7 +22,7 @@ static int64_t await_change(const int64_t *word, int64_t old) {
     for (Index spins = 0; (now = __atomic_load_n(word, __ATOMIC_ACQUIRE)) == old; spins++) {
         if (spins < SPINS) pause_spinning();
         else if (spins < SPINS + YIELDS) yield_core();
-        else sleep_briefly();
+        else sleep_while_equal(word, old);
     }
     return now;
 }
@@ -30,7 +30,14 @@ static int64_t await_change(const int64_t *word, int64_t old) {
 /* Count one more update as wanted by the first thread, or as finished by another. */
 KERNEL(signal_update, int64_t *signals OF(T, L); Index thread; Size T, L) {
     REQUIRE(a.thread >= 0 && a.thread < a.T && a.L > 0);
-    __atomic_fetch_add(a.signals + a.thread * a.L, 1, __ATOMIC_RELEASE);
+    store_and_wake(a.signals + a.thread * a.L, a.signals[a.thread * a.L] + 1);
+    return DONE;
+}
+
+/* Tell the others that this thread takes part in no further update. */
+KERNEL(signal_end, int64_t *signals OF(T, L); Index thread; Size T, L) {
+    REQUIRE(a.thread >= 0 && a.thread < a.T && a.L > 0);
+    store_and_wake(a.signals + a.thread * a.L, -1);
     return DONE;
 }
 

@@ -82,7 +82,7 @@ static bool send_heartbeat(Loop *loop) {
 }
 
 /* Step or reset each environment. Returns None after the last, or else what `play_steps` returns. */
-static PyObject *play_rows(Loop *loop, PyObject *actions) {
+static PyObject *play_rows(Loop *loop, PyObject *actions, PyObject *kept) {
     int64_t *position = loop->arrays[POSITION].buf;
     for (Py_ssize_t row = 0; row < loop->rows; row++) {
         position[ROW] = row;
@@ -98,7 +98,7 @@ static PyObject *play_rows(Loop *loop, PyObject *actions) {
             position[ROW] = row + 1;
             return PyTuple_New(0);
         }
-        PyObject *result = step_row(loop->envs, actions, loop->histories, loop->max_history, row);
+        PyObject *result = step_row(loop->envs, actions, kept, loop->histories, loop->max_history, row);
         if (!result) return NULL;
         if (!store_result(loop, row, result)) {
             /* Python reads the result again, and meets the same error; a KeyboardInterrupt would not come again. */
@@ -127,7 +127,9 @@ static PyObject *play_step(Loop *loop, Calls *before, Calls *after) {
     position[ACTING_NANOSECONDS] += (int64_t)(1e9 * (read_clock() - begun));
     PyObject *actions = has_acted ? PyObject_CallNoArgs(loop->decode) : NULL;
     if (!actions) return NULL;
-    PyObject *outcome = play_rows(loop, actions);
+    PyObject *kept = keep_actions(actions, loop->max_history);
+    PyObject *outcome = kept ? play_rows(loop, actions, kept) : NULL;
+    Py_XDECREF(kept);
     Py_DECREF(actions);
     if (outcome == Py_None && !run_calls(after)) Py_CLEAR(outcome);
     return outcome;

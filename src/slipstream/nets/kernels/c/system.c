@@ -13,7 +13,6 @@ static const int64_t LOCKED_BYTE = (int64_t)1 << 62;
 bool lock_file(int64_t file) { return LockFileEx((HANDLE)file, LOCKFILE_EXCLUSIVE_LOCK, 0, 1, 0, AT(LOCKED_BYTE)); }
 void unlock_file(int64_t file) { UnlockFileEx((HANDLE)file, 0, 1, 0, AT(LOCKED_BYTE)); }
 void yield_core(void) { SwitchToThread(); }
-void sleep_briefly(void) { Sleep(1); }
 void *allocate_aligned(size_t bytes) { return _aligned_malloc(bytes, 64); }
 void deallocate(void *memory) { _aligned_free(memory); }
 
@@ -29,7 +28,15 @@ double read_clock(void) {
     return (double)now.QuadPart / frequency.QuadPart;
 }
 
+static SRWLOCK sleep_lock = SRWLOCK_INIT;
+static CONDITION_VARIABLE change = CONDITION_VARIABLE_INIT;
+static void lock_sleepers(void) { AcquireSRWLockExclusive(&sleep_lock); }
+static void unlock_sleepers(void) { ReleaseSRWLockExclusive(&sleep_lock); }
+static void await_broadcast(void) { SleepConditionVariableSRW(&change, &sleep_lock, INFINITE, 0); }
+static void broadcast(void) { WakeAllConditionVariable(&change); }
+
 #else
+#include <pthread.h>
 #include <sched.h>
 #include <sys/file.h>
 #include <time.h>
@@ -38,7 +45,6 @@ double read_clock(void) {
 bool lock_file(int64_t file) { return !flock(file, LOCK_EX); }
 void unlock_file(int64_t file) { flock(file, LOCK_UN); }
 void yield_core(void) { sched_yield(); }
-void sleep_briefly(void) { nanosleep(&(struct timespec){.tv_nsec = 50000}, NULL); }
 void *allocate_aligned(size_t bytes) { return aligned_alloc(64, bytes); }
 void deallocate(void *memory) { free(memory); }
 
@@ -51,4 +57,31 @@ double read_clock(void) {
     clock_gettime(CLOCK_MONOTONIC, &now);
     return now.tv_sec + 1e-9 * now.tv_nsec;
 }
+
+static pthread_mutex_t sleep_lock = PTHREAD_MUTEX_INITIALIZER;
+static pthread_cond_t change = PTHREAD_COND_INITIALIZER;
+static void lock_sleepers(void) { pthread_mutex_lock(&sleep_lock); }
+static void unlock_sleepers(void) { pthread_mutex_unlock(&sleep_lock); }
+static void await_broadcast(void) { pthread_cond_wait(&change, &sleep_lock); }
+static void broadcast(void) { pthread_cond_broadcast(&change); }
 #endif
+
+/* A timed sleep would last a tick of Windows' timer, 15.6 ms. A sleeper counts itself before it reads its word, and a
+ * writer reads the count after its word, so one of the two sees the other. */
+static int sleepers;
+
+void sleep_while_equal(const int64_t *word, int64_t old) {
+    lock_sleepers();
+    __atomic_fetch_add(&sleepers, 1, __ATOMIC_SEQ_CST);
+    while (__atomic_load_n(word, __ATOMIC_SEQ_CST) == old) await_broadcast();
+    __atomic_fetch_sub(&sleepers, 1, __ATOMIC_SEQ_CST);
+    unlock_sleepers();
+}
+
+void store_and_wake(int64_t *word, int64_t value) {
+    __atomic_store_n(word, value, __ATOMIC_SEQ_CST);
+    if (!__atomic_load_n(&sleepers, __ATOMIC_SEQ_CST)) return;
+    lock_sleepers();
+    broadcast();
+    unlock_sleepers();
+}

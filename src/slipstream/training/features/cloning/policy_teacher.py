@@ -11,13 +11,14 @@ from slipstream.rollout import Array
 class PolicyTeacher:
     """A controller. Its copies, one for each episode, share the policy and have their own hidden states."""
 
-    def __init__(self, policy: Policy) -> None:
+    def __init__(self, policy: Policy, deterministic: bool | None = None) -> None:
         self.policy = policy
+        self.deterministic = deterministic
         self.state: Array | None = None
         self.corrected_episode: CorrectedEpisode | None = None
 
     def __deepcopy__(self, memo: dict[int, object]) -> PolicyTeacher:
-        return PolicyTeacher(self.policy)
+        return PolicyTeacher(self.policy, self.deterministic)
 
     def __call__(
         self, obs: object, action_mask: Array | None = None, info: Json | None = None, env: object = None
@@ -27,7 +28,7 @@ class PolicyTeacher:
         policy.reset()
         policy.state = self.state
         policy.corrected_episode = self.corrected_episode
-        action = policy.act(obs, action_mask=action_mask, batched=False, info=info, env=env)
+        action = policy.act(obs, self.deterministic, action_mask, batched=False, info=info, env=env)
         self.state = None if policy.state is None else policy.state.copy()
         self.corrected_episode = policy.corrected_episode
         return action

@@ -39,7 +39,7 @@ MAX_SIMULATORS = 16
 def get_controller(run: Run, objects: UserObjects) -> Controller:
     """Return the controller that `init` names; raises ConfigError if only another program has it."""
     if run.clones_policy:
-        return PolicyTeacher(load(run.init, torso=objects.torso))
+        return PolicyTeacher(load(run.init, torso=objects.torso, base=objects.base, check_base=False))
     if objects.controller is None and not is_controller(run.init):
         raise ConfigError(f"init: the controller {run.init} cannot be imported here; give it as init= in Python")
     return objects.controller or run.init

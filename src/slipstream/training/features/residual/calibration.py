@@ -1,39 +1,50 @@
-"""Plays the controller before training: for its episodes, the units of a correction, and the noise that it bears."""
+"""Plays the controller before training: for a sample of it, the units of a correction, and the noise that it bears."""
 
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass, field, replace
+from dataclasses import astuple, dataclass, field, replace
 
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.config.argument_values import copy_argument
 from slipstream.config.facts import BaseFacts, Facts
+from slipstream.config.options import Residual
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.time_limits import get_time_limit
 from slipstream.envs.columns import split_leaves
-from slipstream.envs.controllers import Controller
+from slipstream.envs.controller_sample import take_sample
+from slipstream.envs.controllers import Controller, Situation, list_parameters
 from slipstream.envs.core.spaces import list_leaf_paths, make_action_decoder
 from slipstream.envs.description import describe
 from slipstream.envs.random_actions import sample_random_actions
-from slipstream.envs.residual.forms import list_shifted_paths, measure_action_units
+from slipstream.envs.residual.forms import MAX_UNIT_TO_ACTION, compute_limits, list_shifted_paths, measure_action_units
+from slipstream.envs.residual.noise import add_action_noise
 from slipstream.envs.seeding import set_episode_seeds
 from slipstream.envs.tables.layout import list_entries, name_tables
+from slipstream.errors import ConfigError
 from slipstream.evaluation.episodes import ENDLESS, PlayedEpisode, list_returns, play_episodes, stop_at
 from slipstream.evaluation.player import Player
 from slipstream.evaluation.players import ControllerPlayer
 from slipstream.policies.corrected import find_base
 from slipstream.rollout import Array, Environment
 
-NOISES = (1.0, 0.3, 0.1, 0.03, 0.01)  # a deviation in half ranges, or the probability of a random choice
+NOISES = (0.01, 0.03, 0.1, 0.3, 1.0)  # a deviation in `Residual.units`, or the probability of a random choice
 TOLERANCE = 0.5  # the return that exploration may cost, in standard deviations of the controller's returns
+CLEAR_LOSS = 2.0  # standard errors above the tolerance, from which no higher level is tried
+HARMLESS_FRACTION, MIN_TRIAL_EPISODES = 0.1, 2  # of the tolerance; so small a loss in each episode ends a trial
 MIN_LUCK = 1e-3  # of the mean return
 STEPS, EPISODES, MIN_EPISODES = 3_000, 10, 4  # of the controller, and again of each level of noise
 MAX_SECONDS, TIME_FRACTION = 6.0, 0.03  # the latter of a limit of time
 OWN_FRACTION = 0.4  # of that time, for the controller alone
 USUAL_NOISES = (0.05, 0.3)  # where no level could be tried
 USUAL_PROBABILITY = 0.1
+COSTLY_NOISE = (
+    f"even the least noise that was tried ({NOISES[0]:g}) makes the controller's episodes far worse, as those of "
+    "training will be; give a smaller residual.noise, or a residual.limit"
+)
 
 
 @dataclass
@@ -42,17 +53,18 @@ class Recording:
 
     observations: list[object] = field(default_factory=list)
     actions: list[object] = field(default_factory=list)
+    situations: list[Situation] = field(default_factory=list)
 
 
 class NoisyController(Player):
-    """The controller with noise of this size, in `units`. Without noise it records its steps."""
+    """The controller with the noise, the units and the limit of `options`. Without noise it records its steps."""
 
     def __init__(self, controller: Controller, env: Environment, rng: np.random.Generator) -> None:
         super().__init__(env, rng)
         self.plain = ControllerPlayer(controller, env, rng)
         self.values = self.plain.values
-        self.noise = 0.0
-        self.units: Array = np.ones(1)
+        self.options = Residual()
+        self.takes_info = "info" in list_parameters(controller)
         self.recording = Recording()
 
     def reset(self, row: int | None = None) -> None:
@@ -66,22 +78,30 @@ class NoisyController(Player):
             return raw
         action = self.values.get_next_action(0)
         space = self.plain.decoder.space
-        if not self.noise:
-            if len(self.recording.actions) < STEPS:
-                self.recording.observations.append(self.values.get_observation(0, obs))
-                self.recording.actions.append(action)
+        if not self.options.noise:
+            self._record_step(obs, mask, action)
         elif isinstance(space, spaces.Box):
-            shift = self.noise * self.units.reshape(space.shape) * self.rng.standard_normal(space.shape)
-            self.values.set_next_action(0, np.clip(action + shift, space.low, space.high).astype(space.dtype))
+            self.values.set_next_action(0, add_action_noise(action, space, self.options, self.rng))
         else:
             self.values.set_next_action(0, None)
             drawn = sample_random_actions(self.head, 1, self.rng, mask)
-            raw = np.where(self.rng.random(raw.shape) < self.noise, drawn, raw)
+            raw = np.where(self.rng.random(raw.shape) < self.options.noise, drawn, raw)
         return raw
+
+    def _record_step(self, obs: Array, mask: Array | None, action: object) -> None:
+        if len(self.recording.actions) >= STEPS:
+            return
+        situation = self.values.get_situation(0, obs, mask)
+        info = copy_argument(situation.info) if self.takes_info else None
+        self.recording.observations.append(situation.obs)
+        self.recording.actions.append(action)
+        self.recording.situations.append(Situation(situation.obs, copy_argument(situation.mask), info))
 
 
 def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) -> Facts:
-    """Add `Facts.base`, and the lengths of the controller's episodes. An exclusive environment gets no noise.
+    """Add `Facts.base`, and the lengths of the controller's episodes.
+
+    No noise is tried on an exclusive environment, or if the user has given its level.
 
     Raises:
         ConfigError: the controller fails.
@@ -89,20 +109,26 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     seconds = min(MAX_SECONDS, TIME_FRACTION * get_time_limit(run))
     steps = min(STEPS, run.total_steps // 20) if run.exclusive else ENDLESS
     deadline = time.monotonic() + seconds
-    player = NoisyController(find_base(run, objects), env, np.random.default_rng(derive_seeds(run, Role.CLONING, 4)))
+    controller = find_base(run, objects)
+    player = NoisyController(controller, env, np.random.default_rng(derive_seeds(run, Role.CLONING, 4)))
     recording = player.recording
     own = _play_controller(player, env, run, seconds, steps)
     described = describe(env)
     base = _measure_units(described.observation_space, described.action_space, recording)
-    player.units = np.array(base.action_units or 1.0)
     noise = _guess_noise(base, recording)
-    if len(list_returns(own)) >= MIN_EPISODES and not (run.exclusive or described.decoder.parts):
-        noise = _choose_noise(player, env, run, own, deadline) or noise
+    warnings = facts.warnings
+    if len(list_returns(own)) >= MIN_EPISODES and not (run.exclusive or run.residual.noise or described.decoder.parts):
+        player.options = replace(run.residual, units=base.action_units)
+        noise, is_costly = _choose_noise(player, env, run, own, deadline, noise)
+        warnings += (COSTLY_NOISE,) if is_costly else ()
+    steps_played = list(zip(recording.situations, recording.actions, strict=True))
+    first_episode = own[0].length if own else len(steps_played)
+    sample = take_sample(controller, described.decoder, steps_played, first_episode, facts.action_seconds)
     lengths = [episode.length for episode in own if not (episode.error or episode.cut)]
     lockstep = max(lengths, default=len(recording.actions)) if len(set(lengths)) < 2 else 0
-    base = replace(base, noise=noise, returns=tuple(list_returns(own)))
+    base = replace(base, noise=noise, returns=tuple(list_returns(own)), sample=astuple(sample))
     length = float(np.mean(lengths or 0))
-    return replace(facts, base=base, length=length, lockstep=lockstep, masks=player.plain.has_masks)
+    return replace(facts, base=base, length=length, lockstep=lockstep, masks=player.plain.has_masks, warnings=warnings)
 
 
 def _play_seed(
@@ -129,42 +155,90 @@ def _play_controller(
 
 
 def _choose_noise(
-    player: NoisyController, env: Environment, run: Run, own: list[PlayedEpisode], deadline: float
-) -> float:
-    """Return the largest level that costs little beside the luck of an episode; 0 if the time ends first."""
+    player: NoisyController, env: Environment, run: Run, own: list[PlayedEpisode], deadline: float, guess: float
+) -> tuple[float, bool]:
+    """Raise the noise until it clearly costs too much, and return the largest level that has cost little.
+
+    The `guess` stands in for the levels that the time has not reached. The flag tells of a costly first level.
+    """
     returns = list_returns(own)
-    longest = 2 * max(episode.length for episode in own)
-    if np.std(returns) <= MIN_LUCK * abs(np.mean(returns)):  # there is no luck to measure by
-        return 0.0
-    for player.noise in NOISES:
-        loss = 0.0
-        for number, episode in enumerate(own):
-            ended = _play_seed(player, env, run, number, longest, deadline)
-            if not ended:
-                return 0.0
-            loss += np.inf if ended[0].error else episode.total - ended[0].total
-            if loss > len(own) * np.std(returns) * (2 + TOLERANCE):  # no later luck would make up for that
-                break
-        if loss <= TOLERANCE * len(own) * np.std(returns):
+    luck = float(np.std(returns))
+    if luck <= MIN_LUCK * abs(np.mean(returns)):  # there is no luck to measure by
+        return guess, False
+    chosen = NOISES[0]
+    for noise in NOISES:
+        player.options = replace(player.options, noise=noise)
+        losses = _measure_losses(player, env, run, own, deadline, luck)
+        if losses is None:
+            return (max(chosen, guess) if guess >= noise else chosen), False
+        if losses.mean() <= TOLERANCE * luck:
+            chosen = noise
+        elif not np.isfinite(losses).all() or _is_clear_loss(losses, luck):
+            return chosen, noise == NOISES[0] and losses.mean() > 2 * luck
+        if _fills_limit(player):
             break
-    return player.noise
+    return chosen, False
+
+
+def _measure_losses(
+    player: NoisyController, env: Environment, run: Run, own: list[PlayedEpisode], deadline: float, luck: float
+) -> Array | None:
+    """Play the controller's seeds with noise, for as long as the outcome is open; None if the time ends first."""
+    longest = 2 * max(episode.length for episode in own)
+    losses: list[float] = []
+    for number, episode in enumerate(own):
+        if episode.error:
+            continue
+        try:
+            ended = _play_seed(player, env, run, number, longest, deadline)
+        except ConfigError:  # the controller has no answer where the noise has led
+            return np.array([np.inf])
+        if not ended:
+            return None
+        losses.append(np.inf if ended[0].error else episode.total - ended[0].total)
+        is_harmless = len(losses) >= MIN_TRIAL_EPISODES and np.abs(losses).max() < HARMLESS_FRACTION * TOLERANCE * luck
+        is_ruinous = sum(losses) > min(len(own), EPISODES) * luck * (2 + TOLERANCE)
+        if is_harmless or (is_ruinous and np.mean(losses) > (2 + TOLERANCE) * luck):
+            break
+    return np.array(losses)
+
+
+def _is_clear_loss(losses: Array, luck: float) -> bool:
+    error = losses.std() / np.sqrt(len(losses))
+    return bool(losses.mean() > TOLERANCE * luck + min(CLEAR_LOSS * error, 2 * luck))
+
+
+def _fills_limit(player: NoisyController) -> bool:
+    """Tell whether `residual.limit` would clip most of any further noise."""
+    space = player.plain.decoder.space
+    options = player.options
+    if not isinstance(space, spaces.Box):
+        return False
+    return bool((options.noise * np.array(options.units) >= compute_limits(space, options).ravel()).all())
 
 
 def _guess_noise(base: BaseFacts, recording: Recording) -> float:
+    """Take half of the controller's own standard deviation, or for a steady controller a part of its actions."""
     if not base.action_units:
         return USUAL_PROBABILITY
     actions = np.array(recording.actions, np.float64).reshape(len(recording.actions), -1)
-    own = float(np.mean(actions.std(0) / np.maximum(base.action_units, 1e-30))) / 2
-    return float(f"{np.clip(own, *USUAL_NOISES):.1g}")
+    actions = actions / np.maximum(base.action_units, 1e-30)
+    least, most = USUAL_NOISES
+    if np.abs(actions).max() <= 1.01 / MAX_UNIT_TO_ACTION and actions.any():  # the units are its own
+        least /= MAX_UNIT_TO_ACTION
+    return float(f"{np.clip(np.mean(actions.std(0)) / 2, least, most):.1g}")
 
 
 def _measure_units(
     observations: spaces.Space[object], actions: spaces.Space[object], recording: Recording
 ) -> BaseFacts:
     action_units: tuple[float, ...] = ()
+    limit_to_units = BaseFacts.limit_to_units
     if isinstance(actions, spaces.Box):
         played = np.array(recording.actions, np.float64).reshape(len(recording.actions), -1)
         action_units = tuple(measure_action_units(actions, played).tolist())
+        ranges = 2 * compute_limits(actions, Residual(limit=0.5, units=action_units)).ravel()
+        limit_to_units = max(limit_to_units, float(np.max(ranges / np.maximum(action_units, 1e-30))))
     entries = list_entries(observations)
     table = next(
         (part for name in name_tables(observations) for part in name.split("+") if entries[part].is_matrix), ""
@@ -187,6 +261,7 @@ def _measure_units(
     units = tuple(float(f"{value:.3g}") for value in seen.std(0))
     return BaseFacts(
         action_units=action_units,
+        limit_to_units=limit_to_units,
         observation_units=units,
         shifted_table=table,
         shifted_rows=entries[table].rows if table else 0,

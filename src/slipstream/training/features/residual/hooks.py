@@ -10,10 +10,12 @@ from typing import Any
 import numpy as np
 
 from slipstream.assembly.features import Feature, Setup
+from slipstream.assembly.fine_tuning import source
 from slipstream.config.facts import Facts
 from slipstream.config.run import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.controllers import is_copyable, name_controller
+from slipstream.envs.description import describe
 from slipstream.envs.random_actions import Act
 from slipstream.envs.registry import BatchRequest
 from slipstream.envs.residual.wrapper import Corrected
@@ -25,12 +27,12 @@ from slipstream.policies.corrected import find_base
 from slipstream.rollout import Environment
 from slipstream.training.features.residual import options
 from slipstream.training.features.residual.calibration import calibrate
-from slipstream.training.features.residual.start import start_at_base
+from slipstream.training.features.residual.start import lower_inherited_noise, start_at_base
 from slipstream.training.session.conclusion import CLOSE_SECONDS
 
 SAFETY_NOTE = (
     "the controller will see observations that have not occurred, which can defeat a safety check in it; "
-    "residual.form output rules that out"
+    "with residual.form output it sees true ones"
 )
 
 
@@ -38,6 +40,7 @@ class Hooks(Feature):
     """Trains in an environment that contains the controller. See `Feature` for each hook."""
 
     REASON = "to explore around the controller"
+    SECTION = "residual"
 
     def check_options(self) -> None:
         run = self.run
@@ -50,7 +53,7 @@ class Hooks(Feature):
         return options.describe_corrected_environment(facts, self.run.residual)
 
     def choose_options(self, facts: Facts | None, own_torso: bool) -> Json:
-        return {} if facts is None else options.choose_residual_options(self.run, facts)
+        return options.choose_residual_options(self.run, facts)
 
     def adapt_portfolio(self, portfolio: Json, facts: Facts | None) -> Json:
         return portfolio if facts is None or facts.base is None else options.list_base_candidates(portfolio, facts)
@@ -93,8 +96,23 @@ class Hooks(Feature):
             raise ConfigError(f"base: {name} cannot be copied for parallel episodes; give its class, or copies=1")
         if run.residual.limit and setup.env.head.choices:
             raise ConfigError(f"residual.limit: {run.residual.limit} is for continuous actions")
+        if run.residual.limit and not describe(setup.env).action_space.high.any():  # type: ignore[attr-defined]
+            raise ConfigError(f"residual.limit: {run.residual.limit} allows no correction of these whole numbers")
         setup.messages.append(f"the network corrects the {form} of {name}, with noise {run.residual.noise:g}")
         if form == "input":
             setup.warnings.append(SAFETY_NOTE)
         if not run.init:
             start_at_base(run, setup)
+        elif setup.objects.base_sample is not None:  # a run without one has kept the noise, and its replay must
+            inherited = source.read(run.init, setup.directory).options["residual"]
+            options.check_inherited_noise(run, inherited["noise"])
+            lower_inherited_noise(run, setup)
+
+    def announce(self, objects: UserObjects) -> str:
+        run = self.run
+        if run.residual.form != "output":
+            return ""
+        return (
+            f"note: the correction follows {name_controller(run.base)}, so it can override an interlock there, also in "
+            "training; enforce an interlock in a wrapper of the environment"
+        )

@@ -9,14 +9,16 @@ from slipstream.config.facts import BaseFacts, Facts, TableFacts
 from slipstream.config.options import Residual
 from slipstream.config.run import Run
 from slipstream.config.values import Json
+from slipstream.envs.residual.noise import NOISES_IN_SPAN
 from slipstream.envs.tables.layout import MAX_FURTHER_ACTIONS
+from slipstream.errors import ConfigError
 
-NOISES_IN_SPAN = 6  # the largest correction, in standard deviations of the initial noise
 NOISES_IN_SQUASHED_SPAN = 2  # the first actions of SAC and its relatives fill their whole range
 MAX_SPAN = 2.0  # half ranges, which reach every action from every other
 MIN_SEARCH_SPAN = 1.0  # a search calibrates its own step size
 INPUT_NOISE, INPUT_SPAN = 0.1, 2.0  # in standard deviations of a feature
 MAX_RAW_NOISE = 0.5
+EXCITATION_TO_NOISE = 3  # the largest noise of an identification, whose episodes then have `noise` as their RMS
 FINAL_EPSILON_FRACTION = 0.2
 
 
@@ -64,12 +66,17 @@ def _add_column(facts: Facts, base: BaseFacts, added: int) -> TableFacts:
     return replace(tables, names=tuple(names))
 
 
-def choose_residual_options(run: Run, facts: Facts) -> Json:
-    """Return the units of the correction, and the options with which a learner explores around the controller."""
-    base = facts.base
+def choose_residual_options(run: Run, facts: Facts | None) -> Json:
+    """Return the units of the correction, and the options with which a learner explores around the controller.
+
+    Without facts the run has a whole configuration, whose units stay.
+    """
     options = run.residual
-    if base is None or options.form == "none":
+    if options.form == "none":
         return {}
+    if facts is None or facts.base is None:
+        return _choose_exploration(run, options.noise, not options.units) if options.noise else {}
+    base = facts.base
     is_input = options.form == "input"
     noise = options.noise or (INPUT_NOISE if is_input else base.noise)
     chosen: Json = {"residual.noise": noise}
@@ -79,25 +86,49 @@ def choose_residual_options(run: Run, facts: Facts) -> Json:
         index = _find_corrected_table(facts)
         chosen["residual.units"] = base.action_units
         chosen["residual.table"] = "" if index is None or base.is_tuple else facts.tables.names[index]
-    hyper: Json = {"random_steps": 0, "random_share": 0}
-    if base.choices and not is_input:
-        hyper |= {"explore_start": noise, "explore_end": FINAL_EPSILON_FRACTION * noise, "entropy": 0.01}
-    else:
-        span = chosen["residual.span"] = _choose_span(run, noise)
-        if not (run.traits.critics or run.is_search):
-            chosen["net.log_std"] = round(math.log(min(MAX_RAW_NOISE, noise / span)), 2)
     if run.has_replay:  # the controller's action is for the original goal
         chosen["replay.hindsight"] = "none"
     if run.correlated_noise:  # with little noise its bias grows
         chosen["correlated_noise"] = 0.0
+    return chosen | _choose_exploration(run, noise, bool(base.choices) and not is_input, base.limit_to_units)
+
+
+def _choose_exploration(run: Run, noise: float, is_discrete: bool, limit_to_units: float = 2.0) -> Json:
+    chosen: Json = {}
+    hyper: Json = {"random_steps": 0, "random_share": 0}
+    if is_discrete:
+        hyper |= {"explore_start": noise, "explore_end": FINAL_EPSILON_FRACTION * noise, "entropy": 0.01}
+    else:
+        span = chosen["residual.span"] = _choose_span(run, noise, limit_to_units)
+        if run.traits.design_feedback:
+            factor = 1 if run.residual.noise else EXCITATION_TO_NOISE
+            hyper["noise"] = round(min(MAX_RAW_NOISE, factor * noise / span), 6)
+        elif not (run.traits.critics or run.is_search):
+            chosen["net.log_std"] = round(math.log(min(MAX_RAW_NOISE, noise / span)), 2)
     return chosen | {f"algo.{name}": value for name, value in hyper.items() if name in vars(run.algo)}
 
 
-def _choose_span(run: Run, noise: float) -> float:
-    span = noise * (NOISES_IN_SQUASHED_SPAN if run.traits.critics else NOISES_IN_SPAN)
-    if run.is_search:
-        span = INPUT_SPAN if run.residual.form == "input" else max(span, MIN_SEARCH_SPAN)
-    return round(min(span, MAX_SPAN, 2 * run.residual.limit or math.inf), 6)
+def _choose_span(run: Run, noise: float, limit_to_units: float) -> float:
+    """The weights of `init` keep their span, unless the limit is smaller; the correction then shrinks as a whole."""
+    options = run.residual
+    is_search = run.is_search and not run.traits.design_feedback
+    fills_span = bool(run.traits.critics) or (is_search and bool(options.noise))
+    span = noise * (NOISES_IN_SQUASHED_SPAN if fills_span else NOISES_IN_SPAN)
+    if run.is_search and not options.noise:
+        span = INPUT_SPAN if options.form == "input" else max(span, MIN_SEARCH_SPAN)
+    if run.init and options.units:
+        span = options.span
+    return round(min(span, MAX_SPAN, limit_to_units * options.limit or math.inf), 6)
+
+
+def check_inherited_noise(run: Run, source_noise: float) -> None:
+    """Raise ConfigError for less noise than that of the source of `init`, if the learner has no option for it."""
+    has_own_noise = run.traits.critics or (run.is_search and not run.traits.design_feedback)
+    if has_own_noise and run.residual.noise < source_noise:
+        raise ConfigError(
+            f"residual.noise: {run.residual.noise:g} is below the {source_noise:g} of init, whose noise "
+            f"{run.algorithm} takes with the weights; residual.limit bounds every correction"
+        )
 
 
 def list_base_candidates(portfolio: Json, facts: Facts) -> Json:

@@ -36,6 +36,15 @@ def start_at_base(run: Run, setup: Setup) -> None:
     biases[np.cumsum([0, *sizes[:-1]])] = lead
 
 
+def lower_inherited_noise(run: Run, setup: Setup) -> None:
+    """Keep the standard deviations that came with the weights of `init` within `residual.noise`."""
+    if run.residual.noise and not (run.traits.critics or run.is_search):
+        for piece in setup.pieces:
+            if piece.name == "log_std":
+                view = piece.view_in(setup.weights)
+                np.minimum(view, math.log(run.residual.noise / run.residual.span), out=view)
+
+
 def _choose_lead(run: Run, choices: Array) -> Array | float:
     """A stochastic policy follows with the probability 1 - noise."""
     if run.is_search:

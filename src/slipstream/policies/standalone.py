@@ -23,17 +23,18 @@ from slipstream.envs.core.spaces import (
     fits_cnn,
     get_action_range,
     is_image,
+    is_text,
     list_leaves,
 )
 from slipstream.experience.normalizer import CLIP
 from slipstream.experience.table_normalizer import NORMALIZED_PADDING
-from slipstream.exporting.subjects import Subject, list_subjects
 from slipstream.nets.cores import LSTM
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.heads import q_values
 from slipstream.nets.tables import Tables
 from slipstream.nets.torsos.module import TorsoModule
 from slipstream.policies.policy import Policy
+from slipstream.policies.subjects import Subject, list_subjects
 from slipstream.rollout import Array
 
 
@@ -141,6 +142,7 @@ class Standalone(nn.Module):
 
     The parameters are logits (-1e9 where masked), means and log standard deviations, or Q-values, whose maximum is then
     the value. A policy without a value function gives 0. The action is deterministic, in the environment's units.
+    A graph cannot raise, so a row with a number that is not finite gets NaN in its other floats, and keeps its state.
     """
 
     mean: Tensor
@@ -202,6 +204,8 @@ class Standalone(nn.Module):
         for i in (i for i, shifted in enumerate(self.shifted) if shifted):
             inputs[i] = ((inputs[i].double() - getattr(self, f"offset_{i}")) * getattr(self, f"factor_{i}")).float()
         provided = iter(inputs)
+        floats = [x.unsqueeze(-1).flatten(1) for x in inputs[: len(self.shifted)] if x.is_floating_point()]
+        fault = sum((x * 0).sum(1, keepdim=True).float() for x in floats)  # NaN, or else 0
         if isinstance(self.space, spaces.Box):
             obs = next(provided).reshape(-1, *self.shape)
         else:
@@ -214,7 +218,7 @@ class Standalone(nn.Module):
         mask = next(provided) if self.masks else None
         state = next(provided) if self.memory else torch.zeros(1, 0)
         starts = next(provided) if self.memory else torch.zeros(1, dtype=torch.bool)
-        (params, value), state = self.network(obs.unsqueeze(0), state, starts.unsqueeze(0))
+        (params, value), after = self.network(obs.unsqueeze(0), state, starts.unsqueeze(0))
         params, value = params[0], value[0]
         if self.by_value:
             params = q_values(params, value, self.dueling)
@@ -224,7 +228,15 @@ class Standalone(nn.Module):
             value = params.amax(-1)
         if not self.has_value:
             value = torch.zeros_like(params[:, 0])
-        outputs = {"parameters": params, "value": value, "action": self._act(params), "state_after": state}
+        action = self._act(params)
+        if isinstance(fault, Tensor):
+            params, value = params + fault, value + fault[:, 0]
+            if action.is_floating_point():
+                action = action + fault.reshape(-1, *[1] * len(self.action_space.shape)).to(action.dtype)
+            if self.memory:
+                before = torch.where(starts.unsqueeze(1), torch.zeros_like(state), state)
+                after = torch.where(fault == 0, after, before)
+        outputs = {"parameters": params, "value": value, "action": action, "state_after": after}
         return tuple(outputs[name] for name in self.outputs)
 
     def _act(self, params: Tensor) -> Tensor:
@@ -269,3 +281,19 @@ def get_action_affine(space: Space) -> dict[str, Array]:
     with np.errstate(invalid="ignore"):
         middle, stretch = np.where(finite, first + last, 0), np.where(finite, last - first, 1)
     return {"middle": middle.astype(kind), "stretch": stretch.astype(kind), "low": low, "high": high}
+
+
+def explain_lack_of_module(policy: Policy) -> str:
+    """Say why no module of tensors acts as the policy does; the text is empty if one does."""
+    described = policy.description
+    if policy.usage.follows_base:
+        return (
+            f"no correction has beaten the controller, so deploy that as it is; {policy.checkpoint} has the learned one"
+        )
+    if policy.run.hierarchy.every:
+        return "a hierarchical policy keeps subgoals; only the format policy takes it"
+    if any(decoder.parts for decoder in (policy.env.decoders if described.team else [policy.env.decoder])):
+        return "actions of Dict and Tuple spaces are not exported; the format policy takes them"
+    if any(map(is_text, list_leaves(described.observation_space))):
+        return "Text observations are not exported; the format policy takes them"
+    return ""

@@ -1,0 +1,76 @@
+"""The torch module of `Policy.as_module`: one output, as tools of attribution and further training take it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from slipstream.envs.columns import split_leaves
+from slipstream.errors import ArgumentError, unknown
+from slipstream.policies.policy import Policy
+from slipstream.policies.standalone import Standalone
+
+OUTPUTS = ("action", "probabilities", "q_values", "value", "parameters")
+
+
+class PolicyModule(nn.Module):
+    """A frozen copy of a policy, from a batch of raw observations to one output. It is differentiable in its input."""
+
+    def __init__(self, policy: Policy, output: str) -> None:
+        """Raises ConfigError if the policy has no such output."""
+        super().__init__()
+        if output not in OUTPUTS:
+            raise unknown("output", output, OUTPUTS)
+        self.standalone = standalone = Standalone(policy, masks=bool(policy.description.head.choices))
+        has_output = {
+            "probabilities": standalone.masks and not standalone.by_value,
+            "q_values": standalone.by_value,
+            "value": standalone.has_value,
+        }
+        if not has_output.get(output, True):
+            others = ", ".join(name for name in OUTPUTS if has_output.get(name, True))
+            raise ArgumentError(f"output: this policy has no {output}; it has {others}")
+        self.output = output
+        self.state_size: int = standalone.network.state_size
+        self.value_unit = policy.value_unit
+        self.eval()
+
+    def forward(self, obs: Any, mask: Tensor | None = None, state: Tensor | None = None) -> Any:
+        """Return the output `[B, ...]` for a tensor, or for a dictionary or tuple of them, as the space has them.
+
+        A recurrent policy takes each row as the first step of an episode. With a `state [B, state_size]`, which is zero
+        at that step, it returns the output and the next state.
+        """
+        standalone = self.standalone
+        parts = [torch.as_tensor(part) for _, part in split_leaves(standalone.space, obs)]
+        arrays = []
+        for part, expected in zip(parts, standalone.inputs, strict=False):
+            if part.shape[1:] != expected.shape or not part.ndim:
+                raise ArgumentError(f"{expected.name}: {list(part.shape)} is not a batch of {list(expected.shape)}")
+            arrays.append(part.to(getattr(torch, expected.dtype)))
+        rows = len(arrays[0])
+        if standalone.masks:
+            is_allowed = torch.ones(rows, standalone.head.outputs) if mask is None else torch.as_tensor(mask)
+            arrays.append(is_allowed.bool())
+        if standalone.memory:
+            arrays += [
+                torch.zeros(rows, self.state_size) if state is None else state,
+                torch.zeros(rows, dtype=torch.bool),
+            ]
+        parameters, value, action, *after = standalone(*arrays)
+        if parameters.isnan().any():
+            raise ArgumentError("observation: has a number that is not finite")
+        chosen = self._select_output(parameters, value, action)
+        return chosen if state is None else (chosen, after[0] if after else state)
+
+    def _select_output(self, parameters: Tensor, value: Tensor, action: Tensor) -> Tensor:
+        if self.output == "probabilities":
+            components = parameters.split(list(self.standalone.head.sizes), -1)  # type: ignore[no-untyped-call]
+            return torch.cat([logits.softmax(-1) for logits in components], -1)
+        if self.output == "q_values":
+            return parameters * self.value_unit
+        if self.output == "value":
+            return value * self.value_unit
+        return action if self.output == "action" else parameters
