@@ -10,7 +10,7 @@ TEST_EXTRAS := pettingzoo minigrid
 EXTRAS := export box2d atari mujoco openspiel pettingzoo minari minigrid federated sumo robotics mlflow wandb
 ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' TORCH='$(TORCH)' sh .ci/environment.sh
 
-.PHONY: demo test test-all guarantees test-first-tier test-quick kernels test-lowest test-jax test-windows published evidence docs lint extras browser bench clean new-environment
+.PHONY: demo test test-all guarantees test-first-tier test-quick kernels test-lowest test-jax test-windows published evidence docs lint extras browser compilers bench clean new-environment
 
 new-environment:
 	@$(ENVIRONMENT) create
@@ -91,7 +91,7 @@ evidence: $(VENV)/.all  # learning, compiling and exhaustive cases, which take l
 	$(PYTEST) -m "slow or not slow" benchmarks/learning
 	$(PYTEST) -m slow
 
-extras: $(VENV)/.all browser  # everything that any test needs
+extras: $(VENV)/.all browser compilers  # everything that any test needs
 
 browser:  # for the tests that open a page in one; without it they are skipped
 	@command -v chromium >/dev/null || command -v google-chrome >/dev/null || \
@@ -99,6 +99,13 @@ browser:  # for the tests that open a page in one; without it they are skipped
 	echo "Installing Chromium with apt-get, for the tests of the report page"; \
 	timeout 300 sh -c 'apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium' >/dev/null 2>&1 || \
 	echo "Chromium could not be installed; those tests are skipped"; }
+
+compilers:  # for the tests of the C export; without them those are skipped
+	@{ command -v clang && command -v x86_64-w64-mingw32-gcc; } >/dev/null || \
+	[ "$$(id -u)" != 0 ] || ! command -v apt-get >/dev/null || { \
+	echo "Installing Clang and MinGW with apt-get, for the tests of the C export"; \
+	timeout 300 sh -c 'apt-get update -qq && apt-get install -y -qq --no-install-recommends clang gcc-mingw-w64-x86-64-win32' >/dev/null 2>&1 || \
+	echo "They could not be installed; those tests are skipped"; }
 
 # The lowest versions that pyproject.toml allows, in an environment of their own (about 6 GB: torch 2.4 brings CUDA).
 # The second group of extras needs a newer Gymnasium and Ray than the first, so it is installed and tested afterwards.

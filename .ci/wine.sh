@@ -29,6 +29,7 @@ SLIPSTREAM_WINDOWS_PYTHON=$room/python CC=x86_64-w64-mingw32-gcc \
   torch==2.13.0 safetensors==0.4.3 "$room"/wheels/*.whl pytest pytest-timeout
 
 # Python under Wine needs pipes as its standard streams.
-{ echo | wine "$room/python/python.exe" -m pytest -p no:cacheprovider --noconftest tests/system/test_windows.py "$@" 2>&1 &&
+{ echo | wine "$room/python/python.exe" -m pytest -p no:cacheprovider --noconftest \
+  tests/system/test_windows.py tests/system/test_waking.py "$@" 2>&1 &&
   touch "$room/wheels/passed"; } | cat
 test -e "$room/wheels/passed"

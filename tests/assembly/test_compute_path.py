@@ -167,12 +167,14 @@ def test_a_compiled_policys_torch_module_shares_its_weights(tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("options", "precision"),
     [
-        ({}, "float32"),
-        ({"net": {"background": False}, "env_kwargs": {"noise": True}}, "bfloat16"),
-        ({"kernels": False}, "bfloat16"),
+        ({"net": {"torso": "nature"}}, "float32"),
+        ({"net": {"torso": "nature", "background": False}, "env_kwargs": {"noise": True}}, "bfloat16"),
+        ({"net": {"torso": "nips", "background": False}, "env_kwargs": {"noise": True}}, "float32"),
+        ({"net": {"torso": "nature"}, "kernels": False}, "bfloat16"),
+        ({"net": {"torso": "nips"}, "kernels": False}, "float32"),
     ],
 )
-def test_auto_precision_follows_the_density_of_the_images(
+def test_auto_precision_follows_the_torso_and_the_density_of_the_images(
     options: dict[str, Any], precision: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     import gymnasium as gym

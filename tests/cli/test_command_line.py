@@ -8,6 +8,7 @@ import os
 import re
 import threading
 import tomllib
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -165,8 +166,10 @@ def test_doctor_says_whether_bfloat16_pays(
     (line,) = [c for c in doctor.examine() if c["name"] == "bfloat16"]
     assert (line["ok"], line["needed"]) == (ok, False)
     assert words in line["text"]
-    chosen = complete_run(Run(precision="auto", algo=Hyperparameters())).precision
-    assert chosen == ("bfloat16" if ok else "float32")
+    run = Run(precision="auto", algo=Hyperparameters())
+    assert complete_run(run).precision == "float32"
+    for large in (replace(run, net=replace(run.net, torso="nature")), replace(run, copies=1_024)):
+        assert complete_run(large).precision == ("bfloat16" if ok else "float32")
 
 
 def test_doctor_knows_every_extra() -> None:

@@ -6,11 +6,8 @@ The manual's page lists the operations, and the only cells that may be refusals.
 from __future__ import annotations
 
 import csv
-import ctypes
 import re
-import runpy
 import shutil
-import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -21,6 +18,7 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
+from exported import Act, open_export
 from gymnasium import spaces
 from harness import environment
 from policy_kinds import KINDS, ROWS, Kind, OwnTorso
@@ -46,7 +44,6 @@ TRAITS: dict[str, Callable[[ss.Policy], bool]] = {
     ),
 }
 REFUSALS = {trait: re.findall("`(.*?)`", cell) for trait, cell in re.findall(r"^\| (with .*?) \| (.*?) \|", PAGE, re.M)}
-Act = Callable[[Any, Any], Any]  # from an observation and a mask to an action, within one episode
 
 
 @dataclass
@@ -115,14 +112,6 @@ def pad_sequences(space: spaces.Space, obs: Any) -> Any:
     return rows
 
 
-def list_entries(space: spaces.Space, obs: Any) -> Iterator[np.ndarray]:
-    if isinstance(space, spaces.Dict | spaces.Tuple):
-        for key, part in space.spaces.items() if isinstance(space, spaces.Dict) else enumerate(space):
-            yield from list_entries(part, obs[key])
-    else:
-        yield np.asarray(obs)
-
-
 def check_verdict(trained: Trained, place: Path) -> None:
     verdict = trained.result.verdict
     assert trained.result.updates
@@ -163,32 +152,21 @@ def check_policy_file(trained: Trained, place: Path) -> None:
     trained.assert_acts_alike(begin_episode)
 
 
-def check_onnx(trained: Trained, place: Path) -> None:
-    file = trained.export("onnx", place)
-    example = runpy.run_path(str(ROOT / "examples/run_onnx.py"))
-    session = example["onnxruntime"].InferenceSession(file)
-    assert [output.name for output in session.get_outputs()][:3] == OUTPUTS
-    trained.assert_acts_alike(lambda: example["Episode"](session).act, is_padded=True)
-
-
-def check_torch_format(format: str, trained: Trained, place: Path) -> None:
-    if format == "torchscript" and not has_torchscript():
-        pytest.skip("this torch has no TorchScript")
+def check_export(format: str, trained: Trained, place: Path) -> None:
+    if (format == "torchscript" and not has_torchscript()) or (format == "c" and not shutil.which("cc")):
+        pytest.skip(f"this machine cannot write {format}")
     file = trained.export(format, place)
-    with file.open("rb") as opened:
-        module = torch.jit.load(opened) if format == "torchscript" else torch.export.load(opened).module()
-    size = trained.policy.state_size
+    trained.assert_acts_alike(open_export(file, format, trained.policy), is_padded=True)
+
+
+def check_module(trained: Trained, place: Path) -> None:
+    module = trained.policy.as_module()
 
     def begin_episode() -> Act:
-        memory = [torch.zeros(1, size), torch.ones(1, dtype=torch.bool)] if size else []
+        state = torch.zeros(1, module.state_size)
 
         def act(obs: Any, mask: Any) -> Any:
-            entries = [*list_entries(trained.kind.observations, obs), *([] if mask is None else [mask])]
-            tensors = [
-                torch.tensor(entry[None], dtype=torch.float32 if entry.dtype == np.int8 else None) for entry in entries
-            ]
-            _, _, action, *state = module(*tensors, *memory)
-            memory[:] = [state[0], torch.zeros(1, dtype=torch.bool)] if size else []
+            action, state[:] = module(make_batch(obs), None if mask is None else mask[None], state)
             return action[0].numpy()
 
         return act
@@ -196,42 +174,27 @@ def check_torch_format(format: str, trained: Trained, place: Path) -> None:
     trained.assert_acts_alike(begin_episode, is_padded=True)
 
 
-def check_numpy(trained: Trained, place: Path) -> None:
-    policy = dict(np.load(trained.export("numpy", place)))
-    example = runpy.run_path(str(ROOT / "examples/run_numpy.py"))
-
-    def begin_episode() -> Act:
-        state = example["make_state"](policy)
-        return lambda obs, mask: example["act"](policy, example["make_batch"](obs), mask, state)[0]
-
-    trained.assert_acts_alike(begin_episode, is_padded=True)
+def make_batch(obs: Any) -> Any:
+    if isinstance(obs, dict):
+        return {key: make_batch(entry) for key, entry in obs.items()}
+    return tuple(map(make_batch, obs)) if isinstance(obs, tuple) else np.asarray(obs)[None]
 
 
-def check_c(trained: Trained, place: Path) -> None:
-    if not shutil.which("cc"):
-        pytest.skip("needs a C compiler")
-    trained.export("c", place)
-    (place / "main.c").write_text(
-        '#include "policy"\n'
-        "void act(const double *given, const unsigned char *mask, float *state, double *chosen) {\n"
-        "    policy_input observation[POLICY_OBSERVATIONS];\n"
-        "    policy_action action[POLICY_ACTIONS];\n"
-        "    for (int i = 0; i < POLICY_OBSERVATIONS; i++) observation[i] = (policy_input)given[i];\n"
-        "    policy_act(observation, mask, state, action);\n"
-        "    for (int i = 0; i < POLICY_ACTIONS; i++) chosen[i] = (double)action[i];\n"
-        "}\n"
-    )
-    flags = ["-std=c99", "-Wall", "-Wextra", "-pedantic", "-Werror", "-shared", "-fPIC"]
-    subprocess.run(["cc", *flags, "main.c", "-o", "main.so"], cwd=place, check=True)
-    library = ctypes.CDLL(str(place / "main.so"))
-
-    def act(state: np.ndarray, obs: Any, mask: Any) -> Any:
-        numbers = np.concatenate(list(list_entries(trained.kind.observations, obs)), None, dtype=np.float64)
-        action = np.zeros(trained.kind.actions.shape or 1)
-        library.act(numbers.ctypes, None if mask is None else mask.ctypes, state.ctypes, action.ctypes)
-        return action
-
-    trained.assert_acts_alike(lambda: partial(act, np.zeros(trained.policy.state_size + 1, np.float32)), is_padded=True)
+def check_distribution(trained: Trained, place: Path) -> None:
+    policy = trained.policy
+    space = trained.kind.actions
+    for steps in trained.episodes:
+        policy.reset()
+        for obs, mask, action in steps:
+            found = policy.distribution(obs, mask)
+            policy.act(obs, action_mask=mask, deterministic=True)
+            if isinstance(space, spaces.Box):
+                assert found.mean == pytest.approx(np.ravel(action))
+            elif isinstance(space, spaces.Discrete):
+                scores = found.q_values if found.probabilities is None else found.probabilities
+                assert scores[action - space.start] == pytest.approx(scores.max(), abs=1e-5)
+            else:
+                assert found.probabilities.sum() == pytest.approx(len(policy.description.head.sizes))
 
 
 def check_serve(trained: Trained, place: Path) -> None:
@@ -302,11 +265,13 @@ OPERATIONS: dict[str, Callable[[Trained, Path], None]] = {
     "eval --against": check_against,
     "eval --save": check_save,
     "export policy": check_policy_file,
-    "export onnx": check_onnx,
-    "export torch.export": partial(check_torch_format, "torch.export"),
-    "export torchscript": partial(check_torch_format, "torchscript"),
-    "export numpy": check_numpy,
-    "export c": check_c,
+    "export onnx": partial(check_export, "onnx"),
+    "export torch.export": partial(check_export, "torch.export"),
+    "export torchscript": partial(check_export, "torchscript"),
+    "export numpy": partial(check_export, "numpy"),
+    "export c": partial(check_export, "c"),
+    "as_module": check_module,
+    "distribution": check_distribution,
     "serve": check_serve,
     "init": check_init,
     "init with another algorithm": check_init_with_another_algorithm,

@@ -87,6 +87,52 @@ def test_the_model_is_the_plant_in_its_own_units(cart: ss.Result) -> None:
 
 
 @pytest.mark.trains
+def test_python_control_takes_the_model_and_finds_its_gain(cart: ss.Result) -> None:
+    control = pytest.importorskip("control")
+    model = ss.linear_model(cart)
+    g = model.gamma**0.5
+    assert control.dlqr(g * model.A, g * model.B, model.Q, model.R, model.N)[0] == pytest.approx(model.K, abs=0.02)
+    closed = control.ss(model.A - model.B @ model.K, model.B, np.eye(model.outputs, len(model.A)), 0, dt=1)
+    assert np.abs(closed.poles()).max() == pytest.approx(abs(model.poles[0]))
+    assert (model.is_closed_loop, model.description) == (False, "A and B are of the plant, and u is its action")
+    assert (model.projection, model.offset) == (pytest.approx(np.eye(2)), pytest.approx(0, abs=1e-6))
+
+
+@pytest.mark.trains
+def test_a_fine_tuned_regulator_keeps_its_model(cart: ss.Result, tmp_path: Path) -> None:
+    tuned = ss.train(Cart, init=cart, algorithm="cmaes", total_steps=2_000, verdict=False, run=tmp_path, show="none")
+    model, original = ss.linear_model(tuned), ss.linear_model(cart)
+    for name in ("A", "B", "Q", "K", "x0", "gamma"):
+        assert getattr(model, name) == pytest.approx(getattr(original, name))
+    assert "before it was fine-tuned" in model.description
+
+
+@pytest.mark.trains
+def test_with_a_controller_the_model_says_that_it_is_the_closed_loop(tmp_path: Path) -> None:
+    run = ss.train(Cart, base=push_gently, run=tmp_path, **OPTIONS)
+    assert run.verdict.beats_base
+    with pytest.warns(UserWarning, match="closed loop with the controller push_gently, not of the plant"):
+        model = ss.linear_model(run)
+    assert model.actions == ["correction of action"]
+    assert model.states[:3] == ["observation[0] (t)", "observation[1] (t)", "base_action (t)"]
+
+
+@pytest.mark.trains
+def test_the_projection_of_many_sensors_gives_the_policys_actions(tmp_path: Path) -> None:
+    run = ss.train(Mirrored, verdict=False, run=tmp_path, **OPTIONS)
+    model, policy, env = ss.linear_model(run), ss.load(run), Mirrored()
+    assert model.projection.shape == (model.outputs, len(model.features)) == (model.outputs, 60)
+    obs, _ = env.reset(seed=0)
+    window, action = np.zeros(len(model.states)), np.zeros(1)
+    for _ in range(40):
+        newest = np.append(model.projection @ obs + model.offset, action)
+        window = np.concatenate([newest, window[: -len(newest)]])
+        action = policy.act(obs)
+        obs, *_ = env.step(action)
+    assert action == pytest.approx(model.u0 - model.K @ (window - model.x0), abs=2e-3)
+
+
+@pytest.mark.trains
 def test_its_c_header_is_small(cart: ss.Result, tmp_path: Path) -> None:
     assert ss.export(cart, out=tmp_path / "cart.h").bytes < 30_000
 

@@ -111,6 +111,10 @@ def test_the_grid_in_words(algos: str, updates: str, said: str) -> None:
     assert compare.describe_grid(build_grid(algos, updates, "none")) == said
 
 
+def test_a_search_is_compared_under_its_only_rule() -> None:
+    assert [cell.update for cell in build_grid("lqr,cmaes", "lock,hogwild,server", "none")] == ["lock", "lock"]
+
+
 def test_exploration_methods_multiply_the_configurations() -> None:
     cells = build_grid("ppo,dqn", "lock", "none", "none,rnd")
     assert [c.label for c in cells] == ["ppo explore=none", "ppo explore=rnd", "dqn explore=none", "dqn explore=rnd"]

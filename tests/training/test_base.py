@@ -90,7 +90,10 @@ def test_a_policy_file_names_its_controller_and_never_imports_it(corrected: ss.R
 @pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler")
 def test_a_c_header_beside_the_controller_acts_as_the_policy(corrected: ss.Result, tmp_path: Path) -> None:
     exported = ss.export(corrected, out=tmp_path / "policy.h")
-    assert "followed by the action of open_too_far; add action to that" in exported.deployment
+    assert (
+        "the action of open_too_far, clipped to the bounds of the actions; the observation is followed by u"
+        in exported.deployment
+    )
     (tmp_path / "main.c").write_text(DEPLOYMENT)
     subprocess.run(["cc", "-o", "main", "main.c", "-lm"], cwd=tmp_path, check=True)
     observations = np.random.default_rng(0).uniform(-1, 1, (20, 2)).astype(np.float32)
@@ -149,7 +152,7 @@ def test_a_correction_of_the_input_warns_and_shows_its_shifts(tmp_path: Path) ->
     assert run.verdict.beats_base
     assert run.verdict.corrections["obs_1"][1] == pytest.approx(-0.2, abs=0.1)
     assert "can defeat a safety check" in str(run.verdict)
-    assert "residual.form output rules that out" in (tmp_path / "log.jsonl").read_text()
+    assert "with residual.form output it sees true ones" in (tmp_path / "log.jsonl").read_text()
 
 
 def name_sign_late(obs: np.ndarray) -> int:

@@ -13,7 +13,9 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.assembly.architecture import is_value_based
+from slipstream.assembly.environment import make_environment
 from slipstream.config.options import Residual
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs import external
 from slipstream.envs.core.spaces import decode_observations, nest_values
 from slipstream.envs.families.multi_agent.rows import Agents
@@ -75,7 +77,8 @@ def _open_environments(policy: Policy) -> Environment:
     has_masks = external.owns(objects.env or run.env) or _has_masks(policy)
     stand_in = partial(external.StandIn, described.observation_space, described.action_space, has_masks=has_masks)
     alone = replace(run, base="", residual=Residual(), env_kwargs={}, max_rows=0, exclusive=False, divergence_limit=0.0)
-    return open_environments(policy, alone, replace(objects, env=stand_in), COPIES)
+    # The stand-in has the network's spaces, which with a controller are not the plant's.
+    return make_environment(alone, replace(objects, env=stand_in), COPIES, derive_seeds(run, Role.EVALUATION, 1))
 
 
 def _has_masks(policy: Policy) -> bool:

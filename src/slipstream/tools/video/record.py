@@ -30,9 +30,11 @@ from slipstream.evaluation.episodes import (
 )
 from slipstream.evaluation.estimate import describe_seed
 from slipstream.evaluation.players import make_policy_player
+from slipstream.evaluation.verdict_file import read_scenarios
 from slipstream.policies.corrected import find_base
 from slipstream.policies.loading import load
 from slipstream.policies.policy import announce_steps, get_artifact_path
+from slipstream.store import checkpoint
 from slipstream.system.desktop import has_display
 from slipstream.tools.video import encoder, render
 from slipstream.training.session.stop_signals import catch_stop_signals
@@ -117,6 +119,8 @@ def record_video(
     if policy.needs_base:
         find_base(policy.run, policy.objects)
     announce_steps(policy.run, policy.objects, "watch", f"the actions of {episodes} episodes")
+    if seed is None and policy.file is None:  # the winner of a race has another seed than its verdict
+        seed = read_scenarios(checkpoint.find_run_directory(policy.checkpoint), policy.run.seed).seed
     options = policy.run if seed is None else run_from_dict({"seed": seed}, policy.run)
     deterministic = policy.deterministic if deterministic is None else deterministic
     sequence = derive_seeds(options, Role.EVALUATION, 1)
