@@ -70,6 +70,7 @@ def test_the_plain_eval_callback_asks_for_no_mask_and_returns_are_raw() -> None:
 
 
 @pytest.mark.parametrize("seeded", [False, True])
+@pytest.mark.trains
 def test_the_old_gym_is_converted(tmp_path: Path, seeded: bool) -> None:
     old, _ = pytest.importorskip("gym"), pytest.importorskip("shimmy")
 

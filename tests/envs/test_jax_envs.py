@@ -108,6 +108,7 @@ def test_agents_with_other_spaces_and_a_time_limit() -> None:
 
 
 @needs_jax
+@pytest.mark.trains
 def test_a_battle_is_recorded_resumed_replayed_and_watched(tmp_path: Path) -> None:
     program = (
         "import sys, slipstream as ss\n"

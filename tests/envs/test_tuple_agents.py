@@ -74,6 +74,7 @@ def test_they_learn(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "env", ["lbforaging:Foraging-5x5-2p-1f-v3", "rware:rware-tiny-2ag-v2", "highway_env:intersection-multi-agent-v1"]
 )
+@pytest.mark.trains
 def test_public_environments_train_as_multi_agent_ones(env: str, tmp_path: Path) -> None:
     pytest.importorskip(env.partition(":")[0], reason="in `make test-jax`")
     run = ss.train(

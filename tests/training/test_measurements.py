@@ -63,6 +63,23 @@ def test_shared_state_is_found_without_a_seed(shared: bool, visible: bool) -> No
         assert bool(find_shared_state(first(), Local(second), 1e-5, [] if visible else [20] * 10)) == shared
 
 
+class TwoDays(Plant):
+    """Its episodes take turns, whatever the seed."""
+
+    def __init__(self) -> None:
+        super().__init__({}, random.Random())
+        self.day = 0
+
+    def reset(self, *, seed=None, options=None):
+        self.day = 1 - self.day
+        self.noise.seed(self.day)
+        return super().reset()
+
+
+def test_episodes_that_take_turns_are_not_taken_for_shared_state() -> None:
+    assert find_shared_state(make_player(TwoDays(), 0), Local(partial(make_player, TwoDays(), 1)), 1e-5, []) == ""
+
+
 class Regulator(Plant):
     """A seeded environment that counts its resets in `world`, and keeps its `shared` attributes there."""
 

@@ -116,6 +116,8 @@ def find_shared_state(
             return ""
         if generators != get_global_generators() or _record_trajectory(player, None, steps) != alone:
             break
+        if not confirmed and _record_trajectory(player, None, steps) != alone:  # two episodes take turns
+            break
         if time.monotonic() > deadline:  # one environment is the safe choice
             return SHARED
     else:

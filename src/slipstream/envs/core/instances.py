@@ -150,6 +150,8 @@ def refuse_vectorized(env: object) -> None:
 def refuse_functional(env: object) -> None:
     """Raise ConfigError for an environment of gymnax or JaxMARL, whose methods take a key and a state."""
     libraries = {kind.__module__.partition(".")[0] for kind in type(env).__mro__}
+    if "gymnasium" in libraries:  # their own wrappers
+        return
     if "gymnax" in libraries:
         raise ConfigError(
             f"env: {type(env).__name__} is written in JAX for gymnax, which is trained by a registered name, as "
