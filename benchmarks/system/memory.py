@@ -66,15 +66,17 @@ class Tank(gym.Env):
         return self.observe(), -cost, False, self.time == 20, {}
 
 
-def measure_command(command: psutil.Process, folder: Path) -> tuple[float, int]:
-    """Return the MiB of all its processes, and the simulators that they hold, open or closed."""
+def measure_command(command: psutil.Process, folder: Path) -> tuple[float, int, int]:
+    """Return the MiB of all its processes, the simulators that they hold, and the processes that have loaded torch."""
     mib = 0.0
     simulators = 0
+    with_torch = 0
     for process in [command, *command.children(recursive=True)]:
-        with suppress(psutil.Error):  # it has ended meanwhile
+        with suppress(psutil.Error, OSError):  # it has ended meanwhile
             mib += process.memory_full_info().pss / 2**20
             simulators += len(list(folder.glob(f"{process.pid}-*.alive")))
-    return mib, simulators
+            with_torch += "libtorch" in Path(f"/proc/{process.pid}/maps").read_text()
+    return mib, simulators, with_torch
 
 
 def main() -> None:
@@ -96,10 +98,11 @@ def main() -> None:
             raise subprocess.CalledProcessError(command.returncode, command.args)
         opened = len([*folder.glob("*.alive"), *folder.glob("*.freed")])
     print(f"{cpu()}; {opened} simulators were opened\n")
-    print("| minutes | MiB | most simulators in memory |\n| --- | --- | --- |")
+    print("| minutes | MiB | most simulators in memory | most processes with torch |\n| --- | --- | --- | --- |")
     for number, period in enumerate(np.array_split(np.array(samples), PERIODS)):
         span = f"{number * minutes / PERIODS:g} to {(number + 1) * minutes / PERIODS:g}"
-        print(f"| {span} | {median_and_range(period[:, 0].tolist(), '.0f')} | {period[:, 1].max():.0f} |")
+        _, simulators, with_torch = period.max(0)
+        print(f"| {span} | {median_and_range(period[:, 0].tolist(), '.0f')} | {simulators:.0f} | {with_torch:.0f} |")
 
 
 if __name__ == "__main__":
