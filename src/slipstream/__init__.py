@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from slipstream.plugins import declare_places as _declare_places
 from slipstream.version import __version__ as __version__
 
 if TYPE_CHECKING:
@@ -38,6 +39,17 @@ if TYPE_CHECKING:
     from slipstream.training.live_run import LiveRun, start
     from slipstream.training.session.result import Result
     from slipstream.training.train import resume, train
+
+_declare_places(
+    algorithms="algos",
+    rules="rules",
+    samplers="experience.replay_buffer.samplers",
+    compressions="rules.compression",
+    learners="learners",
+    features="training.features",
+    former_algorithms="compat.algorithms",
+    preloaded_jobs="evaluation.protocol.control",
+)
 
 _PLACES = {
     "train": "training.train", "resume": "training.train", "Result": "training.session.result",

@@ -24,7 +24,7 @@ from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.options import Limits, Net, Watch
 from slipstream.config.presets import find_preset, find_preset_for_options
 from slipstream.config.reference import read_field_docs
-from slipstream.config.registry import PACKAGE, find_rule, get_hyperparameter_class, list_built_in_names
+from slipstream.config.registry import find_rule, get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import expand_aliases
 from slipstream.config.run import Run
 from slipstream.config.values import nest_options
@@ -35,6 +35,7 @@ from slipstream.envs.families.multi_agent import pettingzoo_envs
 from slipstream.envs.families.multi_agent import rows as multi_agent
 from slipstream.envs.families.traffic import scenes
 from slipstream.errors import ConfigError, SlipstreamError, nearest, unknown
+from slipstream.nets.kernels.definitions import PACKAGE
 
 
 def other(hint: Any, value: Any) -> Any:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import importlib
 from collections.abc import Callable
 
+from slipstream import plugins
 from slipstream.algos._tensor_loss import tensor_loss as tensor_loss
 
 FORMER = (
@@ -19,7 +19,7 @@ def former_names(algorithm: str) -> Callable[[str], object]:
     def look_up(name: str) -> object:
         if name not in FORMER.split():
             raise AttributeError(f"the module of {algorithm} has no attribute {name!r}")
-        former = importlib.import_module("slipstream.compat.algorithms")
+        former = plugins.load_module("former_algorithms")
         return former.GRADIENTS[algorithm] if name == "differentiate" else former.NAMES[name]
 
     return look_up

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import functools
-import importlib
 from typing import Protocol
 
+from slipstream import plugins
 from slipstream.config.facts import Facts
-from slipstream.config.registry import PACKAGE
 from slipstream.config.run import Run
 from slipstream.config.values import Json
-
-FOLDER = PACKAGE / "training" / "features"
 
 
 class PlanHooks(Protocol):
@@ -36,14 +33,13 @@ class PlanHooks(Protocol):
 @functools.cache
 def list_feature_names() -> list[str]:
     """List the folders of the features."""
-    return sorted(file.parent.name for file in FOLDER.glob("*/hooks.py"))
+    return sorted(file.parent.name for file in plugins.locate_folder("features").glob("*/hooks.py"))
 
 
 def list_features(run: Run) -> list[PlanHooks]:
     """Make the hooks of each feature that the run uses. The others are not imported."""
     used = []
     for name in list_feature_names():
-        package = f"slipstream.training.features.{name}"
-        if importlib.import_module(package).is_used(run):
-            used.append(importlib.import_module(f"{package}.hooks").Hooks(run))
+        if plugins.load_module("features", name).is_used(run):
+            used.append(plugins.load_module("features", name, "hooks").Hooks(run))
     return used

@@ -21,39 +21,33 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
+from slipstream import plugins
 from slipstream.config.contracts import Algorithm, Compression, Contract, ReplaySampler, UpdateRule
 from slipstream.config.declarations import read_declarations
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, unknown
-
-PACKAGE = Path(__file__).parents[1]
 
 
 @dataclass(frozen=True)
 class ComponentKind:
     """A kind of component that is chosen by name."""
 
-    what: str  # the group of entry points is slipstream.{what}
+    what: str  # its group of plug-ins; that of entry points is slipstream.{what}
     title: str
-    room: str  # the package of the built-in ones
     contract: type[Contract]
     example: str  # a file of the user's
 
     @property
     def folder(self) -> Path:
         """The folder of the built-in ones, one file each."""
-        return PACKAGE.joinpath(*self.room.split(".")[1:])
+        return plugins.locate_folder(self.what)
 
 
 KINDS = {  # by the option that chooses one
-    "algorithm": ComponentKind("algorithms", "algorithms", "slipstream.algos", Algorithm, "myalgo.py"),
-    "update": ComponentKind("rules", "update rules", "slipstream.rules", UpdateRule, "myrule.py"),
-    "replay.kind": ComponentKind(
-        "samplers", "samplers of replay", "slipstream.experience.replay_buffer.samplers", ReplaySampler, "mysampler.py"
-    ),
-    "compress": ComponentKind(
-        "compressions", "compressions", "slipstream.rules.compression", Compression, "mycompression.py"
-    ),
+    "algorithm": ComponentKind("algorithms", "algorithms", Algorithm, "myalgo.py"),
+    "update": ComponentKind("rules", "update rules", UpdateRule, "myrule.py"),
+    "replay.kind": ComponentKind("samplers", "samplers of replay", ReplaySampler, "mysampler.py"),
+    "compress": ComponentKind("compressions", "compressions", Compression, "mycompression.py"),
 }
 
 
@@ -196,7 +190,7 @@ def _load_component(option: str, name: str, path: str = "", changed: int = 0) ->
     if path:
         module = import_file(option, path)
     elif name in list_built_in_names(option):
-        module = importlib.import_module(f"{kind.room}.{name}")
+        module = plugins.load_module(kind.what, name)
     else:
         module = _import(option, name, list_entry_points(option).get(name, name))
     where = f"{option}: {name}" + (

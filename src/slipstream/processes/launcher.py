@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import atexit
 import gc
-import importlib
 import json
 import os
 import pickle
@@ -29,6 +28,7 @@ import time
 from contextlib import suppress
 from typing import Any
 
+from slipstream import plugins
 from slipstream.config.machine import PATIENT, SINGLE_THREADED, limit_to_one_thread
 from slipstream.processes.jobs import execute_job, leave_error
 from slipstream.system import orphans, signals, standby
@@ -38,7 +38,6 @@ from slipstream.system.processes import call_after_fork, die_with_parent, hold_s
 from slipstream.system.resources import list_allowed_cores, list_limits
 
 NEEDS_TORCH = signals.INTERRUPT
-JOB_MODULES = ("slipstream.evaluation.protocol.control",)  # of higher layers, whose jobs must start quickly
 IDLE_SECONDS = 300.0  # after which a launcher without a run ends
 
 
@@ -222,8 +221,7 @@ def main() -> None:
         from slipstream.errors import ConfigError
         from slipstream.nets.kernels import library
 
-        for name in JOB_MODULES:
-            importlib.import_module(name)
+        plugins.load_module("preloaded_jobs")  # they must start quickly
         with suppress(ConfigError):  # each job meets it again
             library.find()
         if stays:  # one import serves all later commands
