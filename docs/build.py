@@ -18,15 +18,15 @@ import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.config.facts import DEAR_SECONDS, Access, Facts, Machine
 from slipstream.config.files import SCHEDULES, run_from_dict
-from slipstream.config.plan import list_values
 from slipstream.config.reference import Option, group_options, list_options
 from slipstream.config.registry import find_algorithm, get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import read_request
-from slipstream.config.resolver import resolve
 from slipstream.config.values import ALIASES, get_option_types
 from slipstream.evaluation import fresh_episodes as fresh
 from slipstream.evaluation import trend
 from slipstream.evaluation.protocol import claims
+from slipstream.planning.plan import list_values
+from slipstream.planning.resolver import resolve
 from slipstream.training.race import reach, refinement, reserve, schedule
 from slipstream.training.session import conclusion
 

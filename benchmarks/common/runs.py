@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.config.run import Run
+from slipstream.planning.completion import complete_run
 
 
 def run_of(env: str) -> Run:

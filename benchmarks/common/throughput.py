@@ -19,8 +19,8 @@ from typing import Any
 from benchmarks.common.watching import logged_span, watched
 from slipstream.assembly.policy_copy import PolicyCopy
 from slipstream.assembly.worker_context import WorkerContext
-from slipstream.config.completion import complete_run
 from slipstream.config.seeding import Role, derive_seeds
+from slipstream.planning.completion import complete_run
 from slipstream.system.allocator import keep_freed_memory
 
 GAME = "PongNoFrameskip-v4"

@@ -27,10 +27,10 @@ import slipstream as ss
 from benchmarks.common.figures import about, median_and_range
 from benchmarks.learning.demanding import scoring
 from slipstream.assembly import store_contents
-from slipstream.config.completion import complete_run
 from slipstream.evolution.batches import EpisodeBatch, Purpose
 from slipstream.evolution.space import Space
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.planning.completion import complete_run
 from slipstream.tools.replay.search import play_batch
 from slipstream.workers.evolution.player import PopulationPlayer
 

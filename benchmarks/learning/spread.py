@@ -21,10 +21,10 @@ import numpy as np
 
 import slipstream as ss
 from slipstream.assembly.environment import make_environment
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.envs.families.multi_agent import rows, simple_spread
+from slipstream.planning.completion import complete_run
 
 ENV = "pettingzoo:mpe/simple_spread_v4"
 ORDERS = list(itertools.permutations(range(3)))

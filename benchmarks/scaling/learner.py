@@ -3,7 +3,8 @@
     python -m benchmarks.scaling.learner [--parts shards model] [--turns 5]
 
 shards  the learner alone with minibatches of 960, on one core and with two shards on two, in turns
-model   the costs of `config/throughput.py` on an environment of 20 us; real runs on one and two cores beside the model;
+model   the costs of `planning/throughput.py` on an environment of 20 us; real runs on one and two cores
+beside the model;
         and predictions for more cores. These assume that a core is as fast beside others as alone
 
 Pinning needs Linux.
@@ -31,14 +32,14 @@ from benchmarks.common.processes import on_cores
 from slipstream.assembly.pipeline import make_sink
 from slipstream.assembly.store_contents import plan_store
 from slipstream.assembly.worker_context import WorkerContext
-from slipstream.config import throughput
-from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
-from slipstream.config.plan import Plan
-from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.throughput import Costs
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.planning import throughput
+from slipstream.planning.completion import complete_run
+from slipstream.planning.plan import Plan
+from slipstream.planning.resolver import resolve_again
+from slipstream.planning.throughput import Costs
 from slipstream.store import recording
 from slipstream.store.parameters import Store, create
 from slipstream.workers.actor import Actor

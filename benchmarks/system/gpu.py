@@ -18,8 +18,8 @@ from itertools import pairwise
 import slipstream as ss
 from benchmarks.common.figures import about, median_and_range
 from benchmarks.system.lockstep import compare_updates
-from slipstream.config.devices import find_gpu
 from slipstream.nets.device import find_device
+from slipstream.planning.devices import find_gpu
 
 MAX_ERROR = 0.05  # a GPU's convolutions round to TF32, and Adam magnifies the rounding of tiny gradients
 COLUMNS = {"steps/s": ",.0f", "host CPU ms/step": ".3g", "learner busy": ".0%", "GPU busy": ".0%"}

@@ -13,9 +13,9 @@ import numpy as np
 from slipstream.assembly import store_contents
 from slipstream.assembly.pipeline import make_sink
 from slipstream.assembly.worker_context import WorkerContext
-from slipstream.config.completion import complete_run
 from slipstream.config.run import Run
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.planning.completion import complete_run
 from slipstream.store import parameters
 from slipstream.store.counters import Counter
 from slipstream.store.named_numbers import NamedNumbers

@@ -30,11 +30,11 @@ from benchmarks.common.figures import about
 from slipstream.assembly import store_contents
 from slipstream.assembly.updates import make_rule
 from slipstream.assembly.worker_context import WorkerContext
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import limit_to_one_thread
 from slipstream.config.presets import find_preset
 from slipstream.config.run import UserObjects
+from slipstream.planning.completion import complete_run
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Header, Word
 from slipstream.store.named_numbers import NamedNumbers

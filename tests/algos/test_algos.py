@@ -16,10 +16,10 @@ import torch
 
 from slipstream.compat.algorithms import GRADIENTS
 from slipstream.compat.numpy_backprop import make_derivative
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.registry import find_algorithm, get_hyperparameter_class, list_built_in_names
 from slipstream.errors import ConfigError
+from slipstream.planning.completion import complete_run
 from slipstream.rollout import Batch
 
 ALGORITHMS = [

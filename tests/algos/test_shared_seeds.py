@@ -14,7 +14,7 @@ from plants import Match
 
 import slipstream as ss
 from slipstream.config.facts import Facts
-from slipstream.config.resolver import resolve_again
+from slipstream.planning.resolver import resolve_again
 from slipstream.returns import subtract_shared_luck
 
 

@@ -179,7 +179,7 @@ def test_auto_precision_follows_the_torso_and_the_density_of_the_images(
 ) -> None:
     import gymnasium as gym
 
-    from slipstream.config import completion
+    from slipstream.planning import completion
 
     def images(noise: bool = False) -> gym.Env[Any, Any]:
         env, rng = gym.make("CartPole-v1"), np.random.default_rng(0)

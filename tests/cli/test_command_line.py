@@ -156,8 +156,8 @@ def test_doctor_says_whether_bfloat16_pays(
 ) -> None:
     from slipstream.algos.a3c import Hyperparameters
     from slipstream.config import machine
-    from slipstream.config.completion import complete_run
     from slipstream.config.run import Run
+    from slipstream.planning.completion import complete_run
     from slipstream.tools import doctor
 
     if text is not None:

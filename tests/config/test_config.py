@@ -17,9 +17,7 @@ from hypothesis import strategies as st
 
 import slipstream.envs.builtin.hidden_cartpole  # noqa: F401  (registers our environments)
 from slipstream.cli.train_options import train_options
-from slipstream.config import completion
 from slipstream.config import presets as preset
-from slipstream.config.completion import complete_run
 from slipstream.config.files import list_differences, load_config, run_from_dict, run_to_dict, save_config
 from slipstream.config.options import Limits, Net, Watch
 from slipstream.config.presets import find_preset, find_preset_for_options
@@ -36,6 +34,8 @@ from slipstream.envs.families.multi_agent import rows as multi_agent
 from slipstream.envs.families.traffic import scenes
 from slipstream.errors import ConfigError, SlipstreamError, nearest, unknown
 from slipstream.nets.kernels.definitions import PACKAGE
+from slipstream.planning import completion
+from slipstream.planning.completion import complete_run
 
 
 def other(hint: Any, value: Any) -> Any:

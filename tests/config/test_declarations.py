@@ -6,14 +6,14 @@ from dataclasses import dataclass
 
 import pytest
 
-from slipstream.config.checks import explain_condition, list_run_settings
-from slipstream.config.completion import complete_run
 from slipstream.config.declarations import check_declared_ranges, option
 from slipstream.config.files import run_from_dict
 from slipstream.config.ranges import FRACTION
 from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
-from slipstream.config.unused_options import Built
 from slipstream.errors import ConfigError
+from slipstream.planning.checks import explain_condition, list_run_settings
+from slipstream.planning.completion import complete_run
+from slipstream.planning.unused_options import Built
 
 ALGORITHMS = list_built_in_names("algorithm")
 

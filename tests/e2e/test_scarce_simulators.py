@@ -18,12 +18,12 @@ import slipstream as ss
 from slipstream.config.env_indices import count_open_envs
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.request import read_request
-from slipstream.config.resolver import resolve
 from slipstream.envs.core import module_state
 from slipstream.evaluation.choice import choose_policy
 from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.estimate import estimate_player
 from slipstream.evaluation.protocol.staging import Staging
+from slipstream.planning.resolver import resolve
 from slipstream.system.locks import lock_file
 from slipstream.training.race.budget import describe_reach
 

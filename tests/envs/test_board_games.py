@@ -16,12 +16,12 @@ from hypothesis import strategies as st
 
 from slipstream.assembly.environment import make_environment
 from slipstream.assembly.torch_network import make_network
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.config.run import UserObjects
 from slipstream.envs.families.board_games.rows import Boards, load, make, owns
 from slipstream.errors import ConfigError
+from slipstream.planning.completion import complete_run
 from slipstream.store import checkpoint
 
 TTT, FOUR, DOTS = "openspiel:tic_tac_toe", "openspiel:connect_four", "openspiel:dots_and_boxes"

@@ -10,10 +10,10 @@ import pytest
 import slipstream as ss
 from slipstream.assembly.environment import make_environment
 from slipstream.assembly.torch_network import make_network
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.config.run import UserObjects
+from slipstream.planning.completion import complete_run
 
 pytest.importorskip("mujoco")
 ROBOTS = {"HalfCheetah-v5": (17, 6), "Hopper-v5": (11, 3), "Walker2d-v5": (17, 6)}

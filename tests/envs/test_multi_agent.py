@@ -12,12 +12,12 @@ import pytest
 from helpers import collector
 
 from slipstream.assembly.environment import make_environment
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.envs.families.multi_agent import pettingzoo_envs, simple_spread
 from slipstream.envs.families.multi_agent.rows import Agents, InputOptions
 from slipstream.errors import ConfigError, RunFailed
+from slipstream.planning.completion import complete_run
 from slipstream.returns import gae
 
 SEEDS = np.random.SeedSequence(0)

@@ -13,10 +13,10 @@ from goal_envs import Reach
 
 import slipstream as ss
 from slipstream.assembly import store_contents
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.envs.wrappers.time_limit import Shortened
+from slipstream.planning.completion import complete_run
 
 
 @pytest.mark.parametrize(("limit", "steps"), [(5, 5), (50, Reach.most)])

@@ -26,13 +26,13 @@ from plants import Calendar, Match, Valve, open_valve
 
 import slipstream as ss
 from slipstream.config.argument_values import are_same, copy_argument
-from slipstream.config.completion import complete_run
 from slipstream.config.env_indices import count_open_envs
 from slipstream.config.facts import Facts
-from slipstream.config.resolver import resolve_again
 from slipstream.envs.core.kept_envs import KeptEnvironments
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.experience.logs.step_log import StepLog, read_logged_steps
+from slipstream.planning.completion import complete_run
+from slipstream.planning.resolver import resolve_again
 from slipstream.tools.report.write import report
 from slipstream.training.race import budget
 
@@ -227,7 +227,7 @@ def test_max_envs_accepts_the_plan_that_it_has_made(algorithm: str, monkeypatch:
     for facts, most in itertools.product(kinds, [1, 2, 3, 9]):
         plan = plan_for("Plant" if facts else "Pendulum-v1", {"algorithm": algorithm, "max_envs": most}, facts)
         for cores in (1, 2, 64):
-            monkeypatch.setattr("slipstream.config.completion.count_usable_cores", lambda cores=cores: cores)
+            monkeypatch.setattr("slipstream.planning.completion.count_usable_cores", lambda cores=cores: cores)
             assert count_open_envs(complete_run(resolve_again(plan, cores=cores).run)) <= most
 
 

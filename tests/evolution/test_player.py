@@ -10,11 +10,11 @@ import numpy as np
 import pytest
 
 from slipstream.assembly import store_contents
-from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
 from slipstream.evolution.batches import EpisodeBatch, Purpose
 from slipstream.examination.planning import make_plan, make_request
 from slipstream.nets.kernels.library import get_library
+from slipstream.planning.completion import complete_run
 from slipstream.tools.replay.search import play_batch
 from slipstream.workers.evolution.player import PopulationPlayer
 

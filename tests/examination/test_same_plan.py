@@ -8,11 +8,11 @@ import pytest
 from own_envs import Target
 
 import slipstream as ss
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_to_dict
-from slipstream.config.throughput import MIN_CORES
 from slipstream.examination import planning, probe
 from slipstream.examination.step_cost import StepCost
+from slipstream.planning.completion import complete_run
+from slipstream.planning.throughput import MIN_CORES
 from slipstream.training.opening import finalize_plan
 
 STEP_SECONDS = 40e-6

@@ -16,10 +16,10 @@ from gymnasium import spaces
 import slipstream as ss
 from benchmarks.learning.demanding.scoring import TASKS
 from benchmarks.learning.matrices import NO_TABLES, Depot, Queue, Rooms, Window, recognize_tables
-from slipstream.config import portfolio
 from slipstream.config.run import Run, UserObjects
 from slipstream.examination import probe
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.planning import portfolio
 
 STEPS = 12_000
 

@@ -11,11 +11,11 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.errors import ConfigError
 from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing, count_slot_bytes
 from slipstream.nets.distributions import Head
+from slipstream.planning.completion import complete_run
 from slipstream.rollout import get_rollout_shapes
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase

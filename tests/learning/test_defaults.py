@@ -13,10 +13,10 @@ from plans import plan_for
 
 import slipstream as ss
 from slipstream.cli.train_options import train_options
-from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
 from slipstream.config.files import list_differences
 from slipstream.config.run import Run
+from slipstream.planning.completion import complete_run
 
 CONTINUOUS = ["", "a3c", "appo", "impala", "sac", "td3", "tqc"]
 DISCRETE = ["", "dqn", "nstep_q"]

@@ -11,10 +11,10 @@ from kernels import needs_kernels as compiled
 from slipstream.assembly.environment import make_environment
 from slipstream.assembly.policy_copy import PolicyCopy
 from slipstream.compat import sparse_backprop
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.config.seeding import Role, derive_seeds
+from slipstream.planning.completion import complete_run
 from slipstream.workers.updates.autograd import Backward
 
 SIZES = (0, 1, 3, 8, 31, 64, 65, 96, 128, 160, 200, 256, 257, 300)  # about the edges of registers, blocks and strips

@@ -24,12 +24,12 @@ from slipstream.assembly import store_contents
 from slipstream.assembly.updates import make_rule
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config import options
-from slipstream.config.completion import complete_run
-from slipstream.config.features import list_feature_names
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.config.run import Run, UserObjects
 from slipstream.nets.kernels.library import get_library
+from slipstream.planning.completion import complete_run
+from slipstream.planning.features import list_feature_names
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
 from slipstream.store.named_numbers import NamedNumbers

@@ -27,7 +27,6 @@ import pytest
 
 import slipstream as ss
 from slipstream.cli import main as cli
-from slipstream.config.completion import complete_run
 from slipstream.config.contracts import Algorithm
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Hierarchy, Limits, Net, Replay, Residual, Rule, Split, Watch
@@ -35,6 +34,7 @@ from slipstream.config.registry import get_hyperparameter_class, list_built_in_n
 from slipstream.config.run import Run
 from slipstream.config.values import ALIASES
 from slipstream.config.yaml_files import read_yaml
+from slipstream.planning.completion import complete_run
 from slipstream.store.counters import EPISODE_RING_SIZE, Counter
 from slipstream.store.layout import Layout
 from slipstream.store.parameters import Segment, Store, initialize

@@ -12,9 +12,9 @@ from goal_envs import Reach
 from gymnasium import spaces
 
 import slipstream as ss
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.registry import list_built_in_names
+from slipstream.planning.completion import complete_run
 
 PAGE = Path(__file__).parents[2] / "docs/algorithms/index.md"
 HEAD, _, *ROWS = [

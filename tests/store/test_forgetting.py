@@ -17,11 +17,11 @@ import slipstream as ss
 from slipstream.assembly.environment import make_environment
 from slipstream.assembly.forgetting import plan_forgetting
 from slipstream.assembly.policy_copy import PolicyCopy
-from slipstream.config.completion import complete_run
 from slipstream.envs.description import describe
 from slipstream.envs.random_actions import sample_random_actions
 from slipstream.examination.planning import make_plan, make_request
 from slipstream.experience.normalizer import Normalizer
+from slipstream.planning.completion import complete_run
 from slipstream.store.forgetting import Forgetting
 from slipstream.store.running_stats import compute_invariant_mean_and_scale, compute_moments
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from slipstream.config.facts import Facts
-from slipstream.config.plan import Plan
 from slipstream.config.request import read_request
 from slipstream.config.run import UserObjects
 from slipstream.examination.planning import make_plan
+from slipstream.planning.plan import Plan
 
 
 def plan_for(env: str, options: Mapping[str, object], facts: Facts | None = None) -> Plan:

@@ -11,9 +11,9 @@ from gymnasium import spaces
 from helpers import open_store
 
 from slipstream.assembly import store_contents
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.run import UserObjects
+from slipstream.planning.completion import complete_run
 from slipstream.store.checkpoint import save_checkpoint
 from slipstream.store.layout import Header
 

@@ -20,10 +20,10 @@ import numpy as np
 import pytest
 
 from slipstream.cli.train_options import train_options
-from slipstream.config.completion import complete_run
 from slipstream.config.files import load_config, run_from_dict, save_config
 from slipstream.config.presets import find_preset
 from slipstream.errors import ConfigError
+from slipstream.planning.completion import complete_run
 from slipstream.tools.report import charts, control, server
 from slipstream.tools.report.listing import find_runs
 from slipstream.tools.report.page import format_duration, format_number, render_content, render_document

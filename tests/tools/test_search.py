@@ -17,7 +17,7 @@ import pytest
 from harness import command, finish, start
 
 from slipstream.config.files import load_config, run_from_dict
-from slipstream.config.search_ranges import Choice, SearchRange, get_search_space, parse_range
+from slipstream.planning.search_ranges import Choice, SearchRange, get_search_space, parse_range
 from slipstream.tools.search.metrics import Metric, parse_metric
 from slipstream.tools.search.study import Study, open_study
 

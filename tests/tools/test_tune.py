@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from slipstream.cli import tune_workers
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import find_preset
 from slipstream.errors import ConfigError, Interrupted
+from slipstream.planning.completion import complete_run
 from slipstream.tools.tune import tuning
 from slipstream.training.session import speed
 from slipstream.training.session.speed import (

@@ -16,14 +16,14 @@ import slipstream as ss
 from slipstream.assembly.remedies import list_causes_of_no_progress
 from slipstream.cli import main as cli
 from slipstream.cli.train_options import parse_train_arguments
-from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_from_dict
-from slipstream.config.portfolio import list_burdens, list_candidates
 from slipstream.config.registry import find_algorithm, list_built_in_names
-from slipstream.config.resolver import resolve_again
 from slipstream.config.values import nest_options
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.planning.completion import complete_run
+from slipstream.planning.portfolio import list_burdens, list_candidates
+from slipstream.planning.resolver import resolve_again
 from slipstream.policies.kind import describe_policy
 from slipstream.tools.report.write import report
 from slipstream.training.race import budget, standings

@@ -18,11 +18,11 @@ from table_envs import Offers
 
 import slipstream as ss
 from slipstream.cli import main as cli
-from slipstream.config import portfolio
 from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.estimate import Estimate, estimate_player
 from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison
 from slipstream.evaluation.protocol.staging import Staging
+from slipstream.planning import portfolio
 from slipstream.training.race import budget
 
 QUIET = {"show": "none", "workers": 1}

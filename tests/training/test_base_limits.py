@@ -13,13 +13,13 @@ from gymnasium import spaces
 from plants import Match, Valve
 
 import slipstream as ss
-from slipstream.config import portfolio
-from slipstream.config.completion import complete_run
 from slipstream.config.options import Residual
-from slipstream.config.resolver import resolve_again
 from slipstream.envs.controllers import ControlledEpisode, Situation
 from slipstream.envs.residual.forms import OutputForm
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.planning import portfolio
+from slipstream.planning.completion import complete_run
+from slipstream.planning.resolver import resolve_again
 from slipstream.training.race import budget
 
 QUIET: dict[str, Any] = {"workers": 1, "show": "none"}

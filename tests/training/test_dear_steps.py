@@ -17,8 +17,8 @@ from plants import Match, name_sign
 import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.config.facts import Facts
-from slipstream.config.portfolio import list_candidates
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.planning.portfolio import list_candidates
 from slipstream.tools.report.write import report
 from slipstream.training.race import budget
 from slipstream.training.race.reach import describe_reach

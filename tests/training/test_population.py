@@ -15,7 +15,7 @@ from harness import finish, start
 
 import slipstream as ss
 from slipstream.config.files import load_config
-from slipstream.config.search_ranges import Choice, SearchRange, get_changeable_ranges
+from slipstream.planning.search_ranges import Choice, SearchRange, get_changeable_ranges
 from slipstream.tools.report.write import report
 
 QUICK: dict[str, Any] = {"target_return": None, "show": "none", "copies": 2, "population": 3}

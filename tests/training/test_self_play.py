@@ -14,7 +14,6 @@ from helpers import collector
 from slipstream.assembly import store_contents
 from slipstream.assembly.environment import make_environment
 from slipstream.assembly.torch_network import make_network
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.families.board_games.rows import Boards, make
@@ -22,6 +21,7 @@ from slipstream.errors import ConfigError
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy import flatten
+from slipstream.planning.completion import complete_run
 from slipstream.store import checkpoint
 from slipstream.store.layout import Layout
 from slipstream.store.parameters import Segment, Store, initialize

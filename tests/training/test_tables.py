@@ -13,9 +13,9 @@ from gymnasium import spaces
 from table_envs import Heaters, Neighbours, Offers, choose_best_offer
 
 import slipstream as ss
-from slipstream.config import portfolio
 from slipstream.errors import ConfigError
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.planning import portfolio
 
 QUICK: dict[str, Any] = {"workers": 1, "show": "none", "verdict": False, "total_steps": 6_000}
 

@@ -17,10 +17,10 @@ from plants import Logged, Match, name_sign
 import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.config.files import load_config
-from slipstream.config.portfolio import load_portfolio
-from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
 from slipstream.evaluation import scheduler
 from slipstream.examination import probe
+from slipstream.planning.portfolio import load_portfolio
+from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
 from slipstream.training.race import budget, reserve, schedule
 from slipstream.training.race import referee as best_checkpoint
 from slipstream.training.race.delivery import deliver

@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
+from slipstream.planning.completion import complete_run
 from slipstream.watch import health
 from slipstream.watch.health import Health
 

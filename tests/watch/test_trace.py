@@ -13,9 +13,9 @@ import numpy as np
 import pytest
 from helpers import assert_wellformed
 
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict, save_config
 from slipstream.errors import ConfigError
+from slipstream.planning.completion import complete_run
 from slipstream.store import timing
 from slipstream.store.counters import ROW, Counter
 from slipstream.tools import timeline as trace

@@ -16,9 +16,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import slipstream as ss
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict, save_config
 from slipstream.errors import ConfigError
+from slipstream.planning.completion import complete_run
 from slipstream.watch.log import Log, read
 from slipstream.watch.trackers import Trackers, to_mlflow_name
 
@@ -204,6 +204,6 @@ def arguments(pid: str) -> str:
 
 
 def test_a_tracker_that_is_not_installed_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("slipstream.config.checks.find_spec", lambda name: None)
+    monkeypatch.setattr("slipstream.planning.checks.find_spec", lambda name: None)
     with pytest.raises(ConfigError, match=r"watch.mlflow: needs mlflow: pip install 'slipstream-rl\[mlflow\]'"):
         complete_run(run_from_dict({"env": "CartPole-v1", "watch": {"mlflow": "experiment"}}))

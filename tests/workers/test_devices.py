@@ -18,13 +18,13 @@ from simulated_gpu import SITE, SimulatedGpu
 import slipstream as ss
 from benchmarks.system.lockstep import Lockstep, compare_updates
 from slipstream.algos import ppo
-from slipstream.config.devices import Gpu, find_gpu
 from slipstream.config.facts import Facts
-from slipstream.config.resolver import resolve_again
 from slipstream.nets import transfers
 from slipstream.nets.device import list_devices
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.nets.transfers import download, upload
+from slipstream.planning.devices import Gpu, find_gpu
+from slipstream.planning.resolver import resolve_again
 from slipstream.store.counters import Counter
 from slipstream.tools import doctor
 
@@ -246,7 +246,7 @@ def test_auto_takes_the_gpu_and_keeps_the_algorithm(device):
     ],
 )
 def test_auto_takes_the_gpu_only_for_a_large_network(options, facts, pays, monkeypatch):
-    monkeypatch.setattr("slipstream.config.devices.examine_gpus", lambda: [Gpu("cuda:0", "card", "")])
+    monkeypatch.setattr("slipstream.planning.devices.examine_gpus", lambda: [Gpu("cuda:0", "card", "")])
     assert plan_for("mine", {"device": "auto", **options}, facts).run.device == ("cuda" if pays else "cpu")
 
 

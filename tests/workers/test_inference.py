@@ -17,12 +17,12 @@ from harness import until
 from slipstream.assembly import store_contents
 from slipstream.assembly.pipeline import make_sink
 from slipstream.assembly.worker_context import WorkerContext
-from slipstream.config.completion import complete_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Split
 from slipstream.config.run import Run, UserObjects
 from slipstream.errors import ConfigError
 from slipstream.experience.inference_client import Mailbox
+from slipstream.planning.completion import complete_run
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word
 from slipstream.store.parameters import Segment, Store, initialize

@@ -14,15 +14,15 @@ from plants import Masked, Valve
 
 import slipstream as ss
 from slipstream.algos.compiled import ppo
-from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
 from slipstream.config.options import Net
-from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run
-from slipstream.config.throughput import count_batch_samples
 from slipstream.examination import probe
 from slipstream.examination.planning import make_plan, make_request
 from slipstream.nets.kernels.policy import CompiledPolicy
+from slipstream.planning.completion import complete_run
+from slipstream.planning.resolver import resolve_again
+from slipstream.planning.throughput import count_batch_samples
 from slipstream.store import recording
 from slipstream.system import resources
 from slipstream.workers.updates import bursts, shards

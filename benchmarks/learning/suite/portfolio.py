@@ -26,9 +26,9 @@ import slipstream as ss
 from benchmarks.learning.demanding import scoring as demanding
 from benchmarks.learning.remedies import get_pool
 from benchmarks.learning.suite import scoring as suite
-from slipstream.config import portfolio
 from slipstream.config.values import Json, nest_options
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.planning import portfolio
 from slipstream.training.race import trainer as turns
 
 SCORES = Path(__file__).with_name("portfolio_scores.json")

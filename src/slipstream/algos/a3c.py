@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any, Literal
 import numpy as np
 
 from slipstream.algos import former_names, impala, tensor_loss
-from slipstream.config import derivation
 from slipstream.config.declarations import check_declared_ranges, option
-from slipstream.config.derivation import Derived, Options
 from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
 from slipstream.errors import ConfigError
+from slipstream.planning import derivation
+from slipstream.planning.derivation import Derived, Options
 from slipstream.returns import gae, normalized
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled

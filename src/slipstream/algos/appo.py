@@ -23,9 +23,9 @@ from slipstream.algos.ppo import (
     too_far,
 )
 from slipstream.config.declarations import option
-from slipstream.config.derivation import Derived, Options
 from slipstream.config.facts import Facts
 from slipstream.config.ranges import NOT_NEGATIVE
+from slipstream.planning.derivation import Derived, Options
 from slipstream.returns import vtrace
 from slipstream.rollout import Array, Rollout
 from slipstream.twins import compiled_twin

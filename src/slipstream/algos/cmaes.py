@@ -15,9 +15,9 @@ from dataclasses import dataclass
 import numpy as np
 
 from slipstream.config.declarations import on_in_new_runs, option
-from slipstream.config.derivation import Derived, Options
 from slipstream.config.facts import Facts
 from slipstream.config.ranges import AT_LEAST_ONE, NOT_NEGATIVE, POSITIVE, at_least
+from slipstream.planning.derivation import Derived, Options
 from slipstream.rollout import Array
 
 SEARCH = {

@@ -14,12 +14,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.algos import former_names, tensor_loss
-from slipstream.config import derivation
 from slipstream.config.declarations import check_declared_ranges, excludes, option, requires
-from slipstream.config.derivation import Derived, Options
 from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK, Range
+from slipstream.planning import derivation
+from slipstream.planning.derivation import Derived, Options
 from slipstream.schedule import Shape
 from slipstream.twins import compiled_twin
 

@@ -10,10 +10,10 @@ from dataclasses import dataclass
 import numpy as np
 
 from slipstream.config.declarations import option
-from slipstream.config.derivation import Derived, Options
 from slipstream.config.facts import Facts
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, POSITIVE, Range
 from slipstream.nets.small.feedback import MAX_OUTPUTS
+from slipstream.planning.derivation import Derived, Options
 from slipstream.rollout import Array
 
 SEARCH = {"gamma": (0.98, 0.999), "noise": (0.1, 1.0), "rivals": [4, 8], "net.lags": [4, 16, 32]}

@@ -23,14 +23,14 @@ from slipstream.algos._minibatches import advantage_sums as advantage_sums
 from slipstream.algos._minibatches import into_minibatches as into_minibatches
 from slipstream.algos._minibatches import minibatch as minibatch
 from slipstream.algos._minibatches import standardize as standardize
-from slipstream.config import derivation
 from slipstream.config.declarations import check_declared_ranges, option, requires
-from slipstream.config.derivation import Derived, Options
 from slipstream.config.facts import Facts
-from slipstream.config.long_runs import derive_long_run, is_long_run
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
-from slipstream.config.table_defaults import uses_tables
+from slipstream.planning import derivation
+from slipstream.planning.derivation import Derived, Options
+from slipstream.planning.long_runs import derive_long_run, is_long_run
+from slipstream.planning.table_defaults import uses_tables
 from slipstream.returns import gae, normalized
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
@@ -143,7 +143,7 @@ class Hyperparameters:
 
 
 def derive_defaults(facts: Facts, asked: Options, usual_rule: str = "sync") -> Derived:
-    """Derive the options for an environment without a preset; `config/batch.py` adapts them to the workers."""
+    """Derive the options for an environment without a preset; `planning/batch.py` adapts them to the workers."""
     if facts.game:
         return _derive_for_game(facts, asked, usual_rule)
     options = _derive_batch(facts, asked, usual_rule) | _derive_step_size(facts, asked)

@@ -15,13 +15,13 @@ from slipstream.algos import former_names, tensor_loss
 from slipstream.algos.sac import PRESETS as SAC
 from slipstream.algos.sac import REPLAY, SPLIT, TURNS, check_decay, check_rewards, clip_to_value_range, explore
 from slipstream.algos.sac import SEARCH as SAC_SEARCH
-from slipstream.config import derivation
 from slipstream.config.contracts import Critics
 from slipstream.config.declarations import check_declared_ranges, option
-from slipstream.config.derivation import Derived, Options
 from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK
+from slipstream.planning import derivation
+from slipstream.planning.derivation import Derived, Options
 from slipstream.rollout import Array
 from slipstream.schedule import Shape
 from slipstream.twins import compiled_twin

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from slipstream.algos import tensor_loss
 from slipstream.algos.sac import explore, target_update
-from slipstream.config import derivation
 from slipstream.config.contracts import Critics
 from slipstream.config.declarations import check_declared_ranges, option
-from slipstream.config.derivation import Derived, Options
 from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK, POSITIVE, at_least
 from slipstream.errors import ConfigError
+from slipstream.planning import derivation
+from slipstream.planning.derivation import Derived, Options
 from slipstream.schedule import Shape
 
 if TYPE_CHECKING:

@@ -8,9 +8,7 @@ from pathlib import Path
 from typing import Any, Protocol, cast
 
 from slipstream.assembly.worker_context import WorkerContext
-from slipstream.config import features
 from slipstream.config.facts import Facts
-from slipstream.config.plan import Plan
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.description import Description
@@ -23,6 +21,8 @@ from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.exploration.action_noise import ActionNoise
 from slipstream.nets.pieces import Piece
+from slipstream.planning import features
+from slipstream.planning.plan import Plan
 from slipstream.rollout import Array, Environment, RolloutTransform
 from slipstream.store.layout import Snapshot
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from slipstream.assembly.tables import locate_raw_tables
-from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run
-from slipstream.config.search_defaults import AVERAGES
 from slipstream.config.values import Json, nest_options
 from slipstream.envs.description import Description
 from slipstream.envs.tables.layout import name_tables
 from slipstream.errors import ConfigError
+from slipstream.planning.checks import check_run
+from slipstream.planning.search_defaults import AVERAGES
 
 LONG_HORIZON = 0.999
 

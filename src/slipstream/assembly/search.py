@@ -10,7 +10,6 @@ from gymnasium import spaces
 
 from slipstream.assembly.tables import locate_network_tables
 from slipstream.config.run import Run
-from slipstream.config.search_defaults import MAX_ACTIONS, MAX_FEATURES
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description
@@ -24,6 +23,7 @@ from slipstream.identification import recording
 from slipstream.identification.director import Identification
 from slipstream.nets.small.blocks import Blocks
 from slipstream.nets.small.feedback import MAX_WINDOW, UNBOUNDED, Feedback
+from slipstream.planning.search_defaults import MAX_ACTIONS, MAX_FEATURES
 from slipstream.rollout import Array, Environment
 
 MAX_LINEAR_WEIGHTS = 5_000  # beyond them, a search needs more generations than a gradient needs updates

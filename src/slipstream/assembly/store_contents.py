@@ -38,7 +38,6 @@ from slipstream.assembly.updates import (
 from slipstream.config.process_layout import Topology
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
-from slipstream.config.unused_options import Built, list_unused_options
 from slipstream.envs import description, registry
 from slipstream.envs.core.fingerprint import compute_fingerprint
 from slipstream.envs.core.native_vector import Native
@@ -57,6 +56,7 @@ from slipstream.experience.replay_buffer.buffer import describe
 from slipstream.experience.rollout_queue import count_slot_bytes
 from slipstream.nets.kernels.library import Library
 from slipstream.nets.small.batched import SmallNetwork
+from slipstream.planning.unused_options import Built, list_unused_options
 from slipstream.rollout import Environment
 from slipstream.store.layout import Layout, pad_to_cache_line
 from slipstream.store.optimizer import get_state_layout

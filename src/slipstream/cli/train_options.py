@@ -18,10 +18,10 @@ from slipstream.config.argument_types import Mapping, OptionalEnvName
 from slipstream.config.facts import Access
 from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import read_request
-from slipstream.config.resolver import draft_run
 from slipstream.config.run import Run
 from slipstream.config.values import ALIASES, Json, get_option_types
 from slipstream.errors import ConfigError
+from slipstream.planning.resolver import draft_run
 
 OF_THE_COMMAND = {
     "preset": True,

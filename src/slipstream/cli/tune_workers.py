@@ -10,11 +10,11 @@ from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_known_options
 from slipstream.cli.train_options import train_options
 from slipstream.config.argument_types import EnvName
-from slipstream.config.completion import complete_run
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.planning.completion import complete_run
 from slipstream.tools.tune.tuning import COPIES, PROXY, tune
 from slipstream.training.segments import join_cluster
 from slipstream.training.session.speed import (

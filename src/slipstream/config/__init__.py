@@ -1,1 +1,1 @@
-"""A run's options: groups, checks, presets and the registry."""
+"""The declarations of a run's options and of an environment's facts, their files, presets and the registry."""

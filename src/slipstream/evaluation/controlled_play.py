@@ -12,7 +12,6 @@ from gymnasium import spaces
 from slipstream.config.options import Residual
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
-from slipstream.config.time_limits import get_time_limit
 from slipstream.envs.controllers import Controller
 from slipstream.envs.random_actions import sample_random_actions
 from slipstream.envs.residual.forms import measure_action_units
@@ -21,6 +20,7 @@ from slipstream.envs.sampled_steps import Samples
 from slipstream.evaluation.players import ControllerPlayer
 from slipstream.examination.tables.evidence import AMPLE_STEPS
 from slipstream.nets.distributions import Head
+from slipstream.planning.time_limits import get_time_limit
 from slipstream.rollout import Array, Environment
 
 MAX_SECONDS, TIME_FRACTION = 5.0, 0.05  # the latter of a limit of time

@@ -17,12 +17,8 @@ import gymnasium as gym
 import numpy as np
 
 from slipstream.assembly.environment import build_request, make_environment
-from slipstream.config.completion import complete_run
-from slipstream.config.defaults import needs_global_seeds
-from slipstream.config.env_limits import MemoryShortage
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_to_dict
-from slipstream.config.plan import OptionSource
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.typed_options import TrainOptions
@@ -37,6 +33,10 @@ from slipstream.examination.planning import make_plan, make_request
 from slipstream.examination.precision import decide_precision
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.seeding import Seeding, check_seeding
+from slipstream.planning.completion import complete_run
+from slipstream.planning.defaults import needs_global_seeds
+from slipstream.planning.env_limits import MemoryShortage
+from slipstream.planning.plan import OptionSource
 from slipstream.policies.policy import announce_steps
 
 RANDOM_PLAY_SECONDS = 2.0  # of the random play that the figures are of

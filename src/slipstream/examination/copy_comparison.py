@@ -11,7 +11,6 @@ from slipstream.assembly.environment import make_environment
 from slipstream.config.facts import Facts
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
-from slipstream.config.time_limits import get_time_limit
 from slipstream.envs import registry
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.remote import Local, Remote
@@ -19,6 +18,7 @@ from slipstream.errors import RunFailed, SlipstreamError, format_one_line
 from slipstream.examination.probe_actions import make_act
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.shared_state import Repetition, SeededCopy, find_shared_clock, find_shared_state
+from slipstream.planning.time_limits import get_time_limit
 from slipstream.rollout import Environment
 from slipstream.system.resources import measure_own_mib, read_own_clock
 

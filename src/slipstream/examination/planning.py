@@ -16,14 +16,10 @@ from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.assembly.user_objects import collect_user_objects, find_unsendable, separate_large_arguments
 from slipstream.config import arguments
-from slipstream.config.devices import MIN_IMAGE_FEATURES, choose_device
-from slipstream.config.env_limits import WORKER_MIB
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import count_usable_cores, measure_free_memory
-from slipstream.config.plan import Plan
 from slipstream.config.request import Request, read_request
-from slipstream.config.resolver import draft_run, is_derived, resolve, resolve_again
 from slipstream.config.run import EXTERNAL, LocalValue, Residual, Run, UserObjects
 from slipstream.config.user_objects import ControllerSample
 from slipstream.config.values import KWARGS, Json
@@ -44,6 +40,10 @@ from slipstream.experience.logs.steps import is_table
 from slipstream.nets import policy_file
 from slipstream.nets.kernels import library
 from slipstream.nets.kernels.timing import time_gradient
+from slipstream.planning.devices import MIN_IMAGE_FEATURES, choose_device
+from slipstream.planning.env_limits import WORKER_MIB
+from slipstream.planning.plan import Plan
+from slipstream.planning.resolver import draft_run, is_derived, resolve, resolve_again
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy
 from slipstream.processes.launcher import Launcher

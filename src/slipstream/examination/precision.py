@@ -11,11 +11,11 @@ from typing import Literal
 from slipstream.assembly import compute_path
 from slipstream.assembly.environment import make_environment
 from slipstream.config import machine
-from slipstream.config.completion import LARGE_TORSO, gains_by_bfloat16
-from slipstream.config.plan import OptionSource, Origin, Plan
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.examination import probe
+from slipstream.planning.completion import LARGE_TORSO, gains_by_bfloat16
+from slipstream.planning.plan import OptionSource, Origin, Plan
 from slipstream.processes.launcher import Launcher
 from slipstream.store.checkpoint import write_file
 

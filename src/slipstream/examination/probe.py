@@ -19,14 +19,11 @@ from gymnasium import spaces
 from slipstream.algos.compiled import has_kernels
 from slipstream.assembly.environment import make_environment, seed_worker
 from slipstream.assembly.features import list_features
-from slipstream.config.defaults import rank_algorithms
 from slipstream.config.facts import Facts
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
-from slipstream.config.throughput import MIN_CORES
-from slipstream.config.time_limits import get_time_limit
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.envs.core.goals import find_outermost_method
@@ -48,6 +45,9 @@ from slipstream.examination.reuse import add_reuse
 from slipstream.examination.shared_state import SeededCopy
 from slipstream.examination.step_cost import MIN_TIMED_STEPS
 from slipstream.examination.tables.evidence import AMPLE_STEPS, find_tables, needs_evidence
+from slipstream.planning.defaults import rank_algorithms
+from slipstream.planning.throughput import MIN_CORES
+from slipstream.planning.time_limits import get_time_limit
 from slipstream.processes.jobs import get_loading_seconds
 from slipstream.processes.launcher import Launcher, announce_torch
 from slipstream.processes.process_pool import ProcessPool, ThreadPool

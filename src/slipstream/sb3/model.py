@@ -20,8 +20,6 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.assembly.fine_tuning import sb3_zip
-from slipstream.config.completion import complete_run
-from slipstream.config.devices import list_working_gpus
 from slipstream.config.machine import describe_machine
 from slipstream.config.request import read_request
 from slipstream.config.run import EXTERNAL, Run, UserObjects
@@ -31,6 +29,8 @@ from slipstream.envs.external import StandIn
 from slipstream.errors import ArgumentError, ConfigError, explain_read_errors
 from slipstream.examination.planning import make_plan
 from slipstream.nets.policy_file import PolicyFile
+from slipstream.planning.completion import complete_run
+from slipstream.planning.devices import list_working_gpus
 from slipstream.policies.loading import load, make_untrained_policy
 from slipstream.policies.policy import Policy
 from slipstream.sb3 import callbacks, original, saving

@@ -8,9 +8,9 @@ import shutil
 import sys
 from importlib.metadata import PackageNotFoundError, version
 
-from slipstream.config.devices import examine_gpus
 from slipstream.config.machine import count_usable_cores, is_installed
 from slipstream.config.values import Json
+from slipstream.planning.devices import examine_gpus
 from slipstream.system.shared_memory import list_segment_directories
 
 

@@ -7,12 +7,12 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from slipstream.config.checks import check_resumed
-from slipstream.config.completion import complete_run
 from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.files import run_from_dict
 from slipstream.config.values import KWARGS, Json, nest_options
 from slipstream.errors import ConfigError, abbreviate_value, nearest
+from slipstream.planning.checks import check_resumed
+from slipstream.planning.completion import complete_run
 from slipstream.training.session.context import Context, Service, UserCodeRaised
 
 if TYPE_CHECKING:

@@ -17,16 +17,11 @@ from slipstream.assembly.features import list_features
 from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
 from slipstream.config.argument_values import are_same
 from slipstream.config.arguments import External
-from slipstream.config.checks import check_resumed
-from slipstream.config.completion import complete_run
 from slipstream.config.env_indices import count_open_envs
 from slipstream.config.facts import Facts
 from slipstream.config.files import load_config, run_from_dict
-from slipstream.config.plan import OptionSource, Origin, Plan, list_values
 from slipstream.config.request import Request
-from slipstream.config.resolver import resolve, resolve_again
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.time_limits import parse_duration
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import name_controller
@@ -44,6 +39,11 @@ from slipstream.examination.planning import (
     name_opponent,
 )
 from slipstream.examination.precision import decide_precision
+from slipstream.planning.checks import check_resumed
+from slipstream.planning.completion import complete_run
+from slipstream.planning.plan import OptionSource, Origin, Plan, list_values
+from slipstream.planning.resolver import resolve, resolve_again
+from slipstream.planning.time_limits import parse_duration
 from slipstream.policies.corrected import check_same_base
 from slipstream.processes.launcher import Launcher, reclaim
 from slipstream.processes.simulator_pool import SimulatorPool, close_pool, find_open_pool

@@ -26,11 +26,11 @@ from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.files import run_from_dict, run_to_dict, save_config
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.search_ranges import get_changeable_ranges
 from slipstream.config.values import flatten_options, nest_options
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.protocol.control import Control
+from slipstream.planning.search_ranges import get_changeable_ranges
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.system.files import copy_tree, replace_path

@@ -8,7 +8,6 @@ import warnings
 from dataclasses import replace
 from pathlib import Path
 
-from slipstream.config.checks import check_resumed
 from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.request import Request
 from slipstream.config.run import UserObjects
@@ -16,6 +15,7 @@ from slipstream.config.values import Json, nest_options
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, explain_read_errors
 from slipstream.experience.logs.data_frames import is_data_frame
+from slipstream.planning.checks import check_resumed
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.system.desktop import join_command

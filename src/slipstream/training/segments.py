@@ -11,21 +11,21 @@ from pathlib import Path
 
 from slipstream.assembly import compute_path
 from slipstream.assembly.user_objects import capture_modules, override_env_kwargs, separate_large_arguments
-from slipstream.config.batch import raise_limits_for_workers
-from slipstream.config.checks import check_resumed, check_run
-from slipstream.config.completion import complete_run
-from slipstream.config.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.config.files import list_differences, load_config, run_from_dict
-from slipstream.config.plan import Plan
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, Split, UserObjects
-from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.protocol.control import Control
+from slipstream.planning.batch import raise_limits_for_workers
+from slipstream.planning.checks import check_resumed, check_run
+from slipstream.planning.completion import complete_run
+from slipstream.planning.devices import MIN_IMAGE_FEATURES, choose_device
+from slipstream.planning.plan import Plan
+from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.processes.launcher import Launcher
 from slipstream.processes.simulator_pool import SimulatorPool, find_open_pool
 from slipstream.store import checkpoint

@@ -6,10 +6,10 @@ from slipstream.assembly.fine_tuning import sb3_zip
 from slipstream.config.contracts import Algorithm
 from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.request import find_foreign_options
-from slipstream.config.search_defaults import list_gradient_options
 from slipstream.config.values import Json, flatten_options
 from slipstream.errors import ConfigError
 from slipstream.nets.policy_file import PolicyFile
+from slipstream.planning.search_defaults import list_gradient_options
 
 NOT_INHERITED = (
     "seed",

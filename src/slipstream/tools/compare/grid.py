@@ -22,13 +22,13 @@ from pathlib import Path
 from typing import get_args, get_type_hints
 
 from slipstream.config.argument_types import OptionalEnvName
-from slipstream.config.completion import complete_run
 from slipstream.config.presets import find_preset
 from slipstream.config.registry import find_algorithm, find_rule, list_built_in_names, parse_compression
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, Interrupted, unknown
+from slipstream.planning.completion import complete_run
 from slipstream.store.checkpoint import write_file
 from slipstream.system.desktop import join_command
 from slipstream.system.files import open_descriptor

@@ -21,11 +21,11 @@ from slipstream.assembly import store_contents
 from slipstream.assembly.run_parts import RunParts
 from slipstream.assembly.updates import make_rule
 from slipstream.assembly.worker_context import WorkerContext
-from slipstream.config.completion import complete_run
 from slipstream.config.machine import limit_to_one_thread
 from slipstream.config.run import Run, UserObjects
 from slipstream.errors import ConfigError
 from slipstream.evaluation.evaluate import measure
+from slipstream.planning.completion import complete_run
 from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
 from slipstream.store.layout import Header

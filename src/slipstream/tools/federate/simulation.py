@@ -12,11 +12,11 @@ from slipstream.assembly.user_objects import write_user_objects
 from slipstream.config.facts import Access
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.request import expand_aliases
-from slipstream.config.resolver import draft_run, is_derived
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.planning.resolver import draft_run, is_derived
 from slipstream.tools.federate.settings import Federation
 from slipstream.training.session.run_directory import make_directory
 

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.request import SEARCH_HEADING
 from slipstream.config.run import Run
-from slipstream.config.search_ranges import Choice, SearchRange
 from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.config.yaml_files import to_yaml
 from slipstream.errors import ConfigError, RunFailed
+from slipstream.planning.search_ranges import Choice, SearchRange
 from slipstream.store.checkpoint import write_file
 from slipstream.tools.search.metrics import Metric
 from slipstream.tools.search.study import Tell, format_value

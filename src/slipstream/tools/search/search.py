@@ -10,13 +10,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from slipstream.config.argument_types import EnvName, Mapping
-from slipstream.config.completion import complete_run
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run
-from slipstream.config.search_ranges import get_search_space
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, quote_shell_word
+from slipstream.planning.completion import complete_run
+from slipstream.planning.search_ranges import get_search_space
 from slipstream.tools.search import results
 from slipstream.tools.search.metrics import parse_metric
 from slipstream.tools.search.study import Study, open_study

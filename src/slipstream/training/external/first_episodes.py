@@ -11,7 +11,6 @@ from typing import Any
 import gymnasium as gym
 import numpy as np
 
-from slipstream.config.batch import MIN_SIMULATORS
 from slipstream.config.facts import EXPENSIVE_SECONDS, Facts
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
@@ -22,6 +21,7 @@ from slipstream.examination import probe, random_play
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.experience.streams import Report
+from slipstream.planning.batch import MIN_SIMULATORS
 from slipstream.rollout import Array
 
 MAX_BYTES = 2**26  # of the observations that are kept

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from slipstream.config.completion import complete_run
 from slipstream.config.facts import Access
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.plan import Plan
 from slipstream.config.registry import find_algorithm
 from slipstream.config.request import Request, read_request
-from slipstream.config.resolver import draft_run
 from slipstream.config.run import EXTERNAL, Run, UserObjects
-from slipstream.config.time_limits import parse_duration
 from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.examination.planning import Examine, make_plan
+from slipstream.planning.completion import complete_run
+from slipstream.planning.plan import Plan
+from slipstream.planning.resolver import draft_run
+from slipstream.planning.time_limits import parse_duration
 
 OF_THE_PROGRAM = {
     "the program decides how many episodes are open": (

@@ -9,14 +9,14 @@ from pathlib import Path
 
 from slipstream.assembly.features import list_features
 from slipstream.config.files import load_config
-from slipstream.config.plan import Plan
-from slipstream.config.portfolio import classify_learner, list_candidates
 from slipstream.config.run import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import VerdictLimits
+from slipstream.planning.plan import Plan
+from slipstream.planning.portfolio import classify_learner, list_candidates
 from slipstream.policies.kind import describe_policy
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint

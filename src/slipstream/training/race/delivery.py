@@ -10,15 +10,15 @@ from dataclasses import replace
 from pathlib import Path
 
 from slipstream.config import arguments
-from slipstream.config.completion import complete_run
 from slipstream.config.files import load_config
-from slipstream.config.plan import Plan
-from slipstream.config.resolver import resolve_again
 from slipstream.config.run import UserObjects
 from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json, nest_options
 from slipstream.envs.controllers import name_controller
 from slipstream.errors import ConfigError
+from slipstream.planning.completion import complete_run
+from slipstream.planning.plan import Plan
+from slipstream.planning.resolver import resolve_again
 from slipstream.system.desktop import join_command
 from slipstream.system.files import copy_tree, replace_path
 

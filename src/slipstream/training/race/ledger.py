@@ -10,12 +10,12 @@ from pathlib import Path
 from slipstream.config import arguments
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_from_dict, run_to_dict, write_file
-from slipstream.config.plan import Plan
 from slipstream.config.request import Request
 from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json
 from slipstream.errors import explain_read_errors
 from slipstream.evaluation.validation import ValidationSet
+from slipstream.planning.plan import Plan
 
 FILE = "budget.json"
 Returns = list[float | None]  # of the validation episodes in their order; None where the environment has raised

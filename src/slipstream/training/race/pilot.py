@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from slipstream.config.portfolio import classify_learner
-from slipstream.config.time_limits import estimate_speed
 from slipstream.errors import SlipstreamError
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.players import StoredPolicy
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.validation import Validation, ValidationSet
+from slipstream.planning.portfolio import classify_learner
+from slipstream.planning.time_limits import estimate_speed
 from slipstream.training.race.ledger import Ledger, TrialRecord
 from slipstream.training.race.schedule import TimeSlice
 from slipstream.training.race.state import BudgetState, count_node_cores

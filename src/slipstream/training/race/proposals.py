@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from itertools import combinations, islice
 
-from slipstream.config.portfolio import OFF_POLICY, classify_learner, widen_network
-from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.planning.portfolio import OFF_POLICY, classify_learner, widen_network
+from slipstream.planning.resolver import resolve_again
 from slipstream.training.race.ledger import TrialRecord
 from slipstream.training.race.standings import rank_trials
 from slipstream.training.race.state import BudgetState

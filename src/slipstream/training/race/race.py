@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from functools import partial
 
-from slipstream.config.portfolio import OFF_POLICY
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError, TooManyCopies
+from slipstream.planning.portfolio import OFF_POLICY
 from slipstream.training.callbacks import ChangeRefused
 from slipstream.training.race import refinement, schedule, standings
 from slipstream.training.race.ledger import Bracket, TrialRecord

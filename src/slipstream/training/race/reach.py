@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import math
 
-from slipstream.config.plan import Plan
-from slipstream.config.time_limits import estimate_speed
+from slipstream.planning.plan import Plan
+from slipstream.planning.time_limits import estimate_speed
 from slipstream.training.race.schedule import round_steps
 
 # A rule of thumb for reaching a tuned controller from scratch. An easy problem needs a fifth of it.

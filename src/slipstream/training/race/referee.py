@@ -12,7 +12,6 @@ from statistics import fmean
 
 from slipstream.assembly.environment import find_spare_index
 from slipstream.config.files import load_config
-from slipstream.config.portfolio import list_burdens
 from slipstream.config.values import Json
 from slipstream.errors import SlipstreamError, format_one_line
 from slipstream.evaluation.episodes import PlayedEpisode, list_returns
@@ -20,6 +19,7 @@ from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.repeats import is_one_episode
 from slipstream.evaluation.validation import Validation, ValidationSet
+from slipstream.planning.portfolio import list_burdens
 from slipstream.training.race import standings
 from slipstream.training.race.delivery import deliver
 from slipstream.training.race.ledger import BestCheckpoint, Returns, TrialRecord

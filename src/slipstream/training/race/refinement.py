@@ -11,10 +11,10 @@ from dataclasses import replace
 
 from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.fine_tuning.inheritance import inherit_options
-from slipstream.config.plan import Plan
-from slipstream.config.portfolio import MODEL_BASED, POLICY_GRADIENT, SEARCH, TABLES, classify_learner
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.planning.plan import Plan
+from slipstream.planning.portfolio import MODEL_BASED, POLICY_GRADIENT, SEARCH, TABLES, classify_learner
 from slipstream.training.race import schedule, standings
 from slipstream.training.race.ledger import Bracket, TrialRecord
 from slipstream.training.race.state import BudgetState

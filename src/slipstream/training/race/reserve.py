@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.evaluation.layout import POLICY_EPISODES
 from slipstream.evaluation.protocol.claims import MIN_EPISODES
 from slipstream.evaluation.protocol.control import Control
+from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.training.race.state import BudgetState
 from slipstream.training.session.conclusion import TIME_FRACTION
 from slipstream.training.session.first_control import measure_duration

@@ -10,15 +10,15 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from slipstream.config.completion import complete_run
-from slipstream.config.env_limits import USABLE_FRACTION, estimate_mib
-from slipstream.config.plan import OptionSource, Origin, Plan, list_values
-from slipstream.config.resolver import LAYOUT_OPTIONS, resolve_again
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.evaluation.protocol.control import Control
 from slipstream.examination.precision import decide_precision
+from slipstream.planning.completion import complete_run
+from slipstream.planning.env_limits import USABLE_FRACTION, estimate_mib
+from slipstream.planning.plan import OptionSource, Origin, Plan, list_values
+from slipstream.planning.resolver import LAYOUT_OPTIONS, resolve_again
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.training.race.ledger import Ledger

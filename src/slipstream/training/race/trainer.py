@@ -6,11 +6,11 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from slipstream.config import long_runs
 from slipstream.config.files import load_config
-from slipstream.config.portfolio import MODEL_BASED, POLICY_GRADIENT, SEARCH
 from slipstream.config.run import Run
-from slipstream.config.time_limits import estimate_speed
+from slipstream.planning import long_runs
+from slipstream.planning.portfolio import MODEL_BASED, POLICY_GRADIENT, SEARCH
+from slipstream.planning.time_limits import estimate_speed
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.race import refinement

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from slipstream.config.files import run_to_dict
 from slipstream.config.process_layout import Topology
-from slipstream.config.time_limits import TIME_TOLERANCE
+from slipstream.planning.time_limits import TIME_TOLERANCE
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word, compute_checksum

@@ -7,9 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from slipstream.config.machine import count_usable_cores
-from slipstream.config.plan import Plan
 from slipstream.config.run import UserObjects
-from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE, get_time_limit
 from slipstream.errors import ConfigError
 from slipstream.evaluation.advice import suggest_test
 from slipstream.evaluation.finished_run import find_refusal
@@ -18,6 +16,8 @@ from slipstream.evaluation.opponents import Opponents
 from slipstream.evaluation.protocol.claims import MIN_EPISODES, NO_CONTROL
 from slipstream.evaluation.protocol.control import Control
 from slipstream.evaluation.protocol.duration import Duration
+from slipstream.planning.plan import Plan
+from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE, get_time_limit
 from slipstream.training.session.conclusion import MAX_TEST_SECONDS
 
 EPISODE_FRACTION = 0.2  # of the time of training; a test of longer episodes would not fit anyway

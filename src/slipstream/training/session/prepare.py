@@ -6,11 +6,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from slipstream.assembly.features import list_features
-from slipstream.config.env_limits import WORKER_MIB
 from slipstream.config.machine import measure_free_memory
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.planning.env_limits import WORKER_MIB
 from slipstream.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.processes.waiting import wait_for
 from slipstream.store import checkpoint

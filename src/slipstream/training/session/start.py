@@ -9,8 +9,8 @@ from slipstream.assembly import compute_path
 from slipstream.assembly.user_objects import locate_callables
 from slipstream.config.files import run_to_dict, write_file
 from slipstream.config.machine import describe_machine
-from slipstream.config.plan import GIVEN, Plan
 from slipstream.config.values import Json
+from slipstream.planning.plan import GIVEN, Plan
 from slipstream.store import recording
 from slipstream.store.layout import Header
 from slipstream.training.session.context import Context

@@ -6,11 +6,11 @@ import math
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from slipstream.config.completion import complete_run
-from slipstream.config.plan import Plan
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.planning.completion import complete_run
+from slipstream.planning.plan import Plan
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks, StopRule
 from slipstream.training.segments import Segments

@@ -9,8 +9,8 @@ import numpy as np
 
 from slipstream.assembly.architecture import is_value_based
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.time_limits import get_time_limit
 from slipstream.envs.description import Description
+from slipstream.planning.time_limits import get_time_limit
 from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
 from slipstream.training.features.cloning.clone import Clone

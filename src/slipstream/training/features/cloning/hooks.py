@@ -13,7 +13,6 @@ from slipstream.assembly.features import Feature, GradientHook, LearningPolicy, 
 from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.facts import Facts
-from slipstream.config.plan import Plan
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.description import Description, describe
@@ -24,6 +23,7 @@ from slipstream.evaluation.controlled_play import ask_controller, sample_control
 from slipstream.evaluation.players import ConstantPlayer, ControllerPlayer
 from slipstream.experience.logs.observation_check import check_observations
 from slipstream.exploration.action_noise import ActionNoise, EpsilonGreedy
+from slipstream.planning.plan import Plan
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
 from slipstream.training.features.cloning import shared_clone

@@ -5,8 +5,8 @@ from __future__ import annotations
 from slipstream.config.facts import Facts
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
-from slipstream.config.time_limits import get_time_limit
 from slipstream.config.values import Json
+from slipstream.planning.time_limits import get_time_limit
 
 USUAL_FRACTION, MAX_FRACTION = 0.1, 0.6  # of the steps, for cloning
 MIN_STEPS, MAX_STEPS = 3_000, 15_000

@@ -8,10 +8,10 @@ from functools import partial
 from pathlib import Path
 
 from slipstream.assembly.fine_tuning import source
-from slipstream.config.plan import Plan, list_values
-from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run, UserObjects
 from slipstream.evaluation.jobs import borrow_simulators, run_jobs
+from slipstream.planning.plan import Plan, list_values
+from slipstream.planning.resolver import resolve_again
 from slipstream.store import checkpoint
 from slipstream.training.features.cloning.teachers import clone_teacher
 

@@ -13,7 +13,6 @@ from slipstream.config.facts import BaseFacts, Facts
 from slipstream.config.options import Residual
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
-from slipstream.config.time_limits import get_time_limit
 from slipstream.envs.columns import split_leaves
 from slipstream.envs.controller_sample import take_sample
 from slipstream.envs.controllers import Controller, Situation, list_parameters
@@ -28,6 +27,7 @@ from slipstream.errors import ConfigError
 from slipstream.evaluation.episodes import ENDLESS, PlayedEpisode, list_returns, play_episodes, stop_at
 from slipstream.evaluation.player import Player
 from slipstream.evaluation.players import ControllerPlayer
+from slipstream.planning.time_limits import get_time_limit
 from slipstream.policies.corrected import find_base
 from slipstream.rollout import Array, Environment
 

@@ -11,16 +11,9 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import pairwise
 
-from slipstream.config import defaults
-from slipstream.config.batch import BatchPlan
-from slipstream.config.completion import complete_run
-from slipstream.config.derivation import REFERENCE_WORKERS, count_reference_workers
-from slipstream.config.env_limits import fit_environments
 from slipstream.config.facts import Access, Facts, Machine
-from slipstream.config.features import list_features
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Split
-from slipstream.config.plan import OptionSource, Origin, Plan, list_values
 from slipstream.config.presets import (
     find_derived_preset,
     find_preset,
@@ -31,10 +24,17 @@ from slipstream.config.presets import (
 from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.request import Request, find_foreign_options, is_exclusive
 from slipstream.config.run import Run
-from slipstream.config.throughput import Costs
-from slipstream.config.time_limits import estimate_speed, get_time_limit, shorten_rollouts
 from slipstream.config.values import KWARGS, Json, flatten_options, nest_options
 from slipstream.errors import ConfigError
+from slipstream.planning import defaults
+from slipstream.planning.batch import BatchPlan
+from slipstream.planning.completion import complete_run
+from slipstream.planning.derivation import REFERENCE_WORKERS, count_reference_workers
+from slipstream.planning.env_limits import fit_environments
+from slipstream.planning.features import list_features
+from slipstream.planning.plan import OptionSource, Origin, Plan, list_values
+from slipstream.planning.throughput import Costs
+from slipstream.planning.time_limits import estimate_speed, get_time_limit, shorten_rollouts
 
 MAX_LIGHT_WEIGHTS = 50_000  # of an MLP's hidden layers, up to which learning is faster than a Python environment
 # These select the preset or say what is trained, so every intermediate plan has them.

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from slipstream.config.derivation import Derived, Options, starts_from_weights
 from slipstream.config.facts import Facts
-from slipstream.config.plan import list_values
 from slipstream.config.run import EXTERNAL, Run
 from slipstream.errors import ConfigError
+from slipstream.planning.derivation import Derived, Options, starts_from_weights
+from slipstream.planning.plan import list_values
 
 AVERAGES = (0.5, 0.85, 0.97)  # about 2, 7 and 30 steps
 COPIES = 48  # over which one call of the policy is spread

@@ -13,10 +13,10 @@ from plans import plan_for
 
 import slipstream as ss
 from slipstream.config import machine
-from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
-from slipstream.config.plan import Plan
-from slipstream.config.resolver import resolve_again
+from slipstream.planning.completion import complete_run
+from slipstream.planning.plan import Plan
+from slipstream.planning.resolver import resolve_again
 from slipstream.system import resources
 
 

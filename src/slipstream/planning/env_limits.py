@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from slipstream.config.batch import BatchPlan
 from slipstream.config.env_indices import count_open_envs
 from slipstream.config.facts import Facts
 from slipstream.config.run import MAX_LEARNERS, Run
-from slipstream.config.time_limits import get_time_limit
+from slipstream.planning.batch import BatchPlan
+from slipstream.planning.time_limits import get_time_limit
 
 WORKER_MIB = 12  # of its own, in a worker of the smallest run (measured)
 OPENING_FRACTION = 0.04  # of a limit of time, in which a worker opens its environments once

@@ -6,18 +6,18 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from slipstream.config.completion import complete_run
-from slipstream.config.features import list_features
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Net
-from slipstream.config.plan import Plan
 from slipstream.config.request import find_foreign_options, list_algorithms_with
-from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run
-from slipstream.config.search_defaults import MAX_ACTIONS, MAX_FEATURES
 from slipstream.config.values import Json, nest_options
 from slipstream.config.yaml_files import read_yaml
 from slipstream.errors import ConfigError, format_one_line
+from slipstream.planning.completion import complete_run
+from slipstream.planning.features import list_features
+from slipstream.planning.plan import Plan
+from slipstream.planning.resolver import resolve_again
+from slipstream.planning.search_defaults import MAX_ACTIONS, MAX_FEATURES
 
 SECTIONS = {"categorical": "discrete", "multi": "discrete", "mixed": "any"}  # by the kind of the policy's head
 MAX_WIDTH = 512
@@ -75,7 +75,7 @@ def load_portfolio(has_dear_steps: bool = False) -> Json:
     usual = dict(read_yaml(Path(__file__).with_suffix(".yaml")))
     if not has_dear_steps:
         return usual
-    frugal = {"default": usual["default"]} | dict(read_yaml(Path(__file__).with_name("portfolio_dear.yaml")))
+    frugal = {"default": usual["default"]} | dict(read_yaml(Path(__file__).with_name("portfolio_frugal.yaml")))
     return frugal | {name: sections for name, sections in usual.items() if name not in frugal}
 
 

@@ -9,12 +9,13 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from slipstream.config.completion import complete_run
-from slipstream.config.derivation import REFERENCE_WORKERS
 from slipstream.config.registry import find_algorithm, find_rule, get_defaults_name
 from slipstream.config.run import Run
-from slipstream.config.search_defaults import lay_out_search
-from slipstream.config.throughput import (
+from slipstream.errors import ConfigError
+from slipstream.planning.completion import complete_run
+from slipstream.planning.derivation import REFERENCE_WORKERS
+from slipstream.planning.search_defaults import lay_out_search
+from slipstream.planning.throughput import (
     MAX_SHARDS,
     MIN_CORES,
     MIN_SHARD_ROWS,
@@ -22,7 +23,6 @@ from slipstream.config.throughput import (
     choose_layout,
     count_batch_samples,
 )
-from slipstream.errors import ConfigError
 
 MIN_SIMULATORS = 8  # the fewest environments that are opened if they wait off the CPU
 LIGHT_COPIES, LIGHT_STEPS = 8, 60  # a small network acts fastest on this many environments; the shortest rollouts then

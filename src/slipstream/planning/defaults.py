@@ -9,9 +9,13 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from slipstream.config.batch import MIN_SIMULATORS
 from slipstream.config.contracts import Algorithm
-from slipstream.config.derivation import (
+from slipstream.config.facts import Facts
+from slipstream.config.registry import find_algorithm, get_defaults_name
+from slipstream.config.request import find_foreign_options
+from slipstream.config.run import Run
+from slipstream.planning.batch import MIN_SIMULATORS
+from slipstream.planning.derivation import (
     FEW_STEPS,
     REFERENCE_WORKERS,
     VERY_FEW_STEPS,
@@ -20,12 +24,8 @@ from slipstream.config.derivation import (
     get_step_budget,
     has_few_steps,
 )
-from slipstream.config.facts import Facts
-from slipstream.config.registry import find_algorithm, get_defaults_name
-from slipstream.config.request import find_foreign_options
-from slipstream.config.run import Run
-from slipstream.config.search_defaults import derive_small_policy
-from slipstream.config.table_defaults import derive_tables, uses_tables
+from slipstream.planning.search_defaults import derive_small_policy
+from slipstream.planning.table_defaults import derive_tables, uses_tables
 
 LONG_EPISODE = 120  # steps: two of the shortest rollouts
 MAX_SMALL_FEATURES = 12  # up to which two layers of 64 units learn as well as wider ones

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from slipstream.config.checks import check_run
-from slipstream.config.devices import find_gpu
-from slipstream.config.features import list_features
 from slipstream.config.machine import count_usable_cores, detect_native_bfloat16
 from slipstream.config.registry import make_name_absolute, make_spec_absolute
 from slipstream.config.run import Run
+from slipstream.planning.checks import check_run
+from slipstream.planning.devices import find_gpu
+from slipstream.planning.features import list_features
 
 USUAL_LAGS = 8
 LARGE_TORSO = "nature"

@@ -11,9 +11,9 @@ from slipstream.config.declarations import Condition, Declaration, Setting, list
 from slipstream.config.env_indices import count_open_envs
 from slipstream.config.registry import find_algorithm, find_rule, find_sampler, list_built_in_names, parse_compression
 from slipstream.config.run import Run
-from slipstream.config.search_defaults import check_search
-from slipstream.config.time_limits import parse_duration
 from slipstream.errors import ConfigError, unknown
+from slipstream.planning.search_defaults import check_search
+from slipstream.planning.time_limits import parse_duration
 
 TRAIT = "run.traits."  # the message of a condition on a trait may name the algorithms that have it, as {able}
 EXTRAS = {  # an option of `watch` -> its module, and the extra that installs it

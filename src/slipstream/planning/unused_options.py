@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from slipstream.config.checks import explain_condition, list_run_settings
-from slipstream.config.features import list_features
 from slipstream.config.files import run_from_dict
-from slipstream.config.plan import list_values
 from slipstream.config.presets import find_preset, find_variant
 from slipstream.config.run import Run
+from slipstream.planning.checks import explain_condition, list_run_settings
+from slipstream.planning.features import list_features
+from slipstream.planning.plan import list_values
 
 
 @dataclass(frozen=True)

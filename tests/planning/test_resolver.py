@@ -16,18 +16,19 @@ from plans import plan_for
 import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.cli.train_options import BOOLEANS, list_option_types, parse_train_arguments, train_options
-from slipstream.config import hints, portfolio
-from slipstream.config.completion import complete_run
+from slipstream.config import hints
 from slipstream.config.facts import Access, Facts
 from slipstream.config.files import load_config, run_to_dict
-from slipstream.config.plan import OptionSource, list_values
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import Request
-from slipstream.config.resolver import LAYOUT_OPTIONS, resolve, resolve_again
 from slipstream.config.values import ALIASES, nest_options
 from slipstream.errors import ConfigError
 from slipstream.nets.kernels import library
+from slipstream.planning import portfolio
+from slipstream.planning.completion import complete_run
+from slipstream.planning.plan import OptionSource, list_values
+from slipstream.planning.resolver import LAYOUT_OPTIONS, resolve, resolve_again
 
 SMALL = Facts("gaussian", features=4, dimensions=1)
 SLOW = replace(SMALL, expensive=True, waits=True)

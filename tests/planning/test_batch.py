@@ -10,16 +10,16 @@ import pytest
 from plans import plan_for
 
 from slipstream.config import presets
-from slipstream.config.completion import complete_run
 from slipstream.config.facts import Facts
-from slipstream.config.plan import Plan
 from slipstream.config.registry import list_built_in_names
-from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run
 from slipstream.envs import registry
 from slipstream.errors import ConfigError
 from slipstream.examination import planning
 from slipstream.nets.kernels import library
+from slipstream.planning.completion import complete_run
+from slipstream.planning.plan import Plan
+from slipstream.planning.resolver import resolve_again
 
 CORES = [*range(1, 13), 16, 24, 32, 48, 64, 128]
 SMALL = Facts("gaussian", features=4)

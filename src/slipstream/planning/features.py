@@ -38,8 +38,5 @@ def list_feature_names() -> list[str]:
 
 def list_features(run: Run) -> list[PlanHooks]:
     """Make the hooks of each feature that the run uses. The others are not imported."""
-    used = []
-    for name in list_feature_names():
-        if plugins.load_module("features", name).is_used(run):
-            used.append(plugins.load_module("features", name, "hooks").Hooks(run))
-    return used
+    used = [name for name in list_feature_names() if plugins.load_module("features", name).is_used(run)]
+    return [plugins.load_module("features", name, "hooks").Hooks(run) for name in used]
