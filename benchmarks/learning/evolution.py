@@ -27,12 +27,12 @@ import slipstream as ss
 from benchmarks.common.figures import about, median_and_range
 from benchmarks.learning.demanding import scoring
 from slipstream.assembly import store_contents
-from slipstream.evolution.batches import EpisodeBatch, Purpose
-from slipstream.evolution.space import Space
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.learners.search.batches import EpisodeBatch, Purpose
+from slipstream.learners.search.evolution.space import Space
+from slipstream.learners.search.replayer import play_batch
+from slipstream.learners.search.workers.player import PopulationPlayer
 from slipstream.planning.completion import complete_run
-from slipstream.tools.replay.search import play_batch
-from slipstream.workers.evolution.player import PopulationPlayer
 
 TASKS = ["BallBeam", "CrissCross", "CarPark", "Futures", "LostSales"]
 CORES = 2

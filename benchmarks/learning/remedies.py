@@ -33,7 +33,7 @@ from benchmarks.learning.defaults.measure import by_policy, mean_return, score_p
 from benchmarks.learning.demanding import scoring
 from benchmarks.learning.suite import scoring as suite
 from slipstream.config.values import nest_options
-from slipstream.planning import long_runs
+from slipstream.planning.decisions import long_runs
 
 Options = tuple[tuple[str, Any], ...]
 TABLE: Options = (("net.torso", "table"),)

@@ -4,8 +4,8 @@
 
 shards  the learner alone with minibatches of 960, on one core and with two shards on two, in turns
 model   the costs of `planning/throughput.py` on an environment of 20 us; real runs on one and two cores
-beside the model;
-        and predictions for more cores. These assume that a core is as fast beside others as alone
+beside
+        the model; and predictions for more cores. These assume that a core is as fast beside others as alone
 
 Pinning needs Linux.
 """

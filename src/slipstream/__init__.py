@@ -47,7 +47,7 @@ _declare_places(
     compressions="rules.compression",
     learners="learners",
     features="training.features",
-    former_algorithms="compat.algorithms",
+    former_names="compat",
     preloaded_jobs="evaluation.protocol.control",
 )
 

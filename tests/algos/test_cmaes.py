@@ -7,14 +7,14 @@ import pytest
 
 from slipstream.algos import cmaes
 from slipstream.config.options import Net
-from slipstream.evolution import calibration
-from slipstream.evolution.failures import Failures
-from slipstream.evolution.incumbent import Incumbent
-from slipstream.evolution.measurement import Measurement
-from slipstream.evolution.noise import Effort
-from slipstream.evolution.space import Space, count_used_units
+from slipstream.learners.search.evolution import calibration
+from slipstream.learners.search.evolution.failures import Failures
+from slipstream.learners.search.evolution.incumbent import Incumbent
+from slipstream.learners.search.evolution.measurement import Measurement
+from slipstream.learners.search.evolution.noise import Effort
+from slipstream.learners.search.evolution.space import Space
 from slipstream.nets.distributions import Head
-from slipstream.nets.small.blocks import Blocks
+from slipstream.nets.small.blocks import Blocks, count_used_units
 
 
 def minimize(hessian: np.ndarray, generations: int, **options: int) -> cmaes.Search:

@@ -17,10 +17,10 @@ from harness import Live, train, until
 
 import slipstream as ss
 from slipstream.cli import main as cli
+from slipstream.learners.gradients.one_update import find
 from slipstream.store import checkpoint
 from slipstream.store.recording import ENTRY, HEADER, PIECES, Kind, read
 from slipstream.tools.replay.diff import diff
-from slipstream.tools.replay.one_update import find
 
 SMALL: dict[str, Any] = {
     "copies": 4,

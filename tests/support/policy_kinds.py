@@ -16,8 +16,8 @@ from torch import nn
 from slipstream.config.options import Net
 from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.values import get_option_types
+from slipstream.nets.small.blocks import AVERAGES
 from slipstream.nets.torsos.kind import list_torsos
-from slipstream.planning.search_defaults import AVERAGES
 
 ROWS = 5
 VECTOR = spaces.Box(-1, 1, (3,))

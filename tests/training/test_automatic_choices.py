@@ -13,6 +13,7 @@ import pytest
 from policy_kinds import CHOICE, ROW_VALVES, TABLE, VALVES, VECTOR, OwnTorso, Plant
 
 import slipstream as ss
+from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.remedies import list_causes_of_no_progress
 from slipstream.cli import main as cli
 from slipstream.cli.train_options import parse_train_arguments
@@ -22,9 +23,8 @@ from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.values import nest_options
 from slipstream.examination.planning import make_plan, make_request
 from slipstream.planning.completion import complete_run
-from slipstream.planning.portfolio import list_burdens, list_candidates
+from slipstream.planning.portfolio import list_candidates
 from slipstream.planning.resolver import resolve_again
-from slipstream.policies.kind import describe_policy
 from slipstream.tools.report.write import report
 from slipstream.training.race import budget, standings
 
@@ -93,8 +93,9 @@ def test_without_a_core_no_candidate_has_a_memory() -> None:
     ],
 )
 def test_a_policy_has_a_name_and_its_burdens(options: dict[str, Any], burdens: list[str], kind: str) -> None:
-    assert list_burdens(make_run(options), make_run({})) == burdens
-    assert describe_policy(make_run(options), None, parent=make_run({})) == kind.replace(" x ", " \u00d7 ")
+    policy = make_policy_kind(make_run(options))
+    assert policy.list_burdens(make_run({}).net) == burdens
+    assert policy.describe(None, parent=make_policy_kind(make_run({}))) == kind.replace(" x ", " \u00d7 ")
 
 
 @pytest.mark.parametrize(("gain", "wins"), [(0.0, False), (0.2, False), (1.0, True)])

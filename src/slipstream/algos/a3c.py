@@ -14,12 +14,9 @@ import numpy as np
 
 from slipstream.algos import former_names, impala, tensor_loss
 from slipstream.config.declarations import check_declared_ranges, option
-from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
 from slipstream.errors import ConfigError
-from slipstream.planning import derivation
-from slipstream.planning.derivation import Derived, Options
 from slipstream.returns import gae, normalized
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
@@ -89,13 +86,6 @@ class Hyperparameters:
         """The targets for off-policy rollouts: V-trace, which equals the on-policy targets without policy lag."""
         same = ("gamma", "entropy", "entropy_schedule", "schedule_steps", "value_coefficient")
         return impala.Hyperparameters(trace_lambda=self.gae_lambda, **{name: getattr(self, name) for name in same})
-
-
-def derive_defaults(facts: Facts, asked: Options) -> Derived:
-    """Derive the options for an environment without a preset."""
-    if asked.get("algo.hindsight"):
-        return derivation.derive_short_rollouts(facts, {})
-    return derivation.derive_short_rollouts(facts, {"algo.gae_lambda": 0.9})
 
 
 @compiled_twin("algos/compiled/policy_gradient.py:differentiate_a3c")

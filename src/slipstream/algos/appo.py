@@ -23,9 +23,7 @@ from slipstream.algos.ppo import (
     too_far,
 )
 from slipstream.config.declarations import option
-from slipstream.config.facts import Facts
 from slipstream.config.ranges import NOT_NEGATIVE
-from slipstream.planning.derivation import Derived, Options
 from slipstream.returns import vtrace
 from slipstream.rollout import Array, Rollout
 from slipstream.twins import compiled_twin
@@ -69,11 +67,6 @@ class Hyperparameters(ppo.Hyperparameters):
     """V-trace's bound on the importance weights of TD errors and of the policy gradient."""
     c_bar: float = option(1.0, NOT_NEGATIVE)
     """V-trace's bound on the importance weights of the trace."""
-
-
-def derive_defaults(facts: Facts, asked: Options) -> Derived:
-    """Derive PPO's options, for one learner."""
-    return ppo.derive_defaults(facts, asked, usual_rule="lock")
 
 
 @compiled_twin("algos/compiled/ppo.py:prepare_off_policy")

@@ -1,7 +1,7 @@
 """CMA-ES: the covariance matrix adaptation evolution strategy (Hansen 2016, arXiv 1604.00772), on a small policy.
 
 Equations have the numbers of that tutorial. Beyond `full_covariance` weights the covariance is diagonal (Ros and Hansen
-2008). This file is the update alone; `evolution/` decides which episodes rank the candidates.
+2008). This file is the update alone; `learners/search/evolution/` decides which episodes rank the candidates.
 
 The state is plain arrays rather than an object of the packages `cma` or `cmaes`. Theirs can be stored only by pickle,
 and a stored run must resume and replay in later versions.
@@ -14,12 +14,12 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from slipstream.algos import former_names
 from slipstream.config.declarations import on_in_new_runs, option
-from slipstream.config.facts import Facts
 from slipstream.config.ranges import AT_LEAST_ONE, NOT_NEGATIVE, POSITIVE, at_least
-from slipstream.planning.derivation import Derived, Options
 from slipstream.rollout import Array
 
+DEFAULTS_OF = "cmaes"
 SEARCH = {
     "step_size": (0.05, 1.0),
     "population": [12, 16, 32],
@@ -46,16 +46,6 @@ class Hyperparameters:
     """The most weights with a full covariance matrix; more get a diagonal one."""
     active: bool | None = on_in_new_runs(documented=True)
     """Also reduce the variance in the directions of the worst candidates (active CMA). On unless it is false."""
-
-
-def derive_defaults(facts: Facts, asked: Options) -> Derived:
-    """Derive the options for an environment without a preset."""
-    options: Options = {"total_steps": 3_000_000}
-    lines = []
-    if facts.lockstep >= 1_000 and not facts.returns and "algo.episode_steps" not in asked:
-        options["algo.episode_steps"] = facts.lockstep
-        lines.append(f"episodes are cut after {facts.lockstep:,} steps, as none ended sooner (algo.episode_steps)")
-    return options, lines
 
 
 class Search:
@@ -152,3 +142,6 @@ class Search:
         if self.generation % max(1, n // 20) == 0:  # C changes slowly, and its decomposition takes O(n^3)
             variances, self.axes = np.linalg.eigh(self.covariance)
             self.deviations = np.sqrt(np.maximum(variances, 1e-14 * variances[-1]))
+
+
+__getattr__ = former_names("cmaes")

@@ -15,11 +15,8 @@ from numpy.typing import NDArray
 
 from slipstream.algos import former_names, tensor_loss
 from slipstream.config.declarations import check_declared_ranges, excludes, option, requires
-from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK, Range
-from slipstream.planning import derivation
-from slipstream.planning.derivation import Derived, Options
 from slipstream.schedule import Shape
 from slipstream.twins import compiled_twin
 
@@ -102,31 +99,6 @@ class Hyperparameters:
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_declared_ranges(self, "algo.")
-
-
-def derive_defaults(facts: Facts, asked: Options) -> Derived:
-    """Derive the options for an environment without a preset."""
-    options, _ = derivation.derive_off_policy(facts, asked)
-    relabels = (options | asked).get("replay.hindsight", "none") != "none"
-    options["algo.n_step"] = 1 if relabels or facts.two_players else 3
-    options["algo.explore_steps"] = min(100_000, derivation.get_step_budget(asked) // 5)
-    if facts.images or facts.two_players:
-        return options, []
-    options["workers"] = 1
-    options["replay.samples_per_insert"] = 16.0
-    options["algo.huber"] = False
-    options["algo.learning_rate_schedule"] = "linear"
-    options["algo.explore_end"] = 0.02
-    if not {"algo.target_every", "algo.tau"} & set(asked):
-        options["algo.target_every"] = 1
-        options["algo.tau"] = 0.02
-    if not {"replay.alpha", "replay.beta"} & set(asked):
-        options["replay.kind"] = "uniform"
-    if not derivation.has_few_steps(facts, asked, derivation.VERY_FEW_STEPS):
-        return options, []
-    options["replay.samples_per_insert"] = 256.0  # two updates for each step
-    options["algo.dueling"] = True
-    return derivation.adapt_to_few_steps(facts, asked, options)
 
 
 def target_update(hyper: Hyperparameters, since: int) -> float:

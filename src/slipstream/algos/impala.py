@@ -14,12 +14,9 @@ import numpy as np
 
 from slipstream.algos import former_names, tensor_loss
 from slipstream.config.declarations import check_declared_ranges, option
-from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
 from slipstream.errors import ConfigError
-from slipstream.planning import derivation
-from slipstream.planning.derivation import Derived, Options
 from slipstream.returns import vtrace
 from slipstream.rollout import Rollout
 from slipstream.schedule import Shape, scheduled
@@ -89,13 +86,6 @@ class Hyperparameters:
             raise ConfigError(
                 f"algo.c_bar: {self.c_bar} is more than rho_bar {self.rho_bar} (Espeholt et al., sec. 4.1)"
             )
-
-
-def derive_defaults(facts: Facts, asked: Options) -> Derived:
-    """Derive the options for an environment without a preset."""
-    if asked.get("algo.hindsight"):
-        return derivation.derive_short_rollouts(facts, {})
-    return derivation.derive_short_rollouts(facts, {"algo.trace_lambda": 0.9})
 
 
 @compiled_twin("algos/compiled/policy_gradient.py:differentiate_impala")

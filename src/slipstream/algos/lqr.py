@@ -1,6 +1,6 @@
 """The linear-quadratic regulator (Kalman 1960) of an identified plant: certainty equivalence (Mania et al. 2019).
 
-This file is the control design alone. `identification/` fits the model, and races the designs on the plant.
+This file is the control design alone. `learners/search/` fits the model, and races the designs on the plant.
 """
 
 from __future__ import annotations
@@ -9,17 +9,14 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from slipstream.algos import former_names
 from slipstream.config.declarations import option
-from slipstream.config.facts import Facts
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, POSITIVE, Range
-from slipstream.nets.small.feedback import MAX_OUTPUTS
-from slipstream.planning.derivation import Derived, Options
 from slipstream.rollout import Array
 
+DEFAULTS_OF = "lqr"
 SEARCH = {"gamma": (0.98, 0.999), "noise": (0.1, 1.0), "rivals": [4, 8], "net.lags": [4, 16, 32]}
-MAX_LAGS, MAX_STATES = 64, 400  # of the default window
 MAX_ITERATIONS, TOLERANCE = 1_000, 1e-5
-COPIES = 8
 
 
 @dataclass(frozen=True)
@@ -35,21 +32,6 @@ class Hyperparameters:
     """The most designs that race the incumbent after each fit."""
     episode_steps: int = option(10_000, AT_LEAST_ONE)
     """Steps after which an episode of a race is cut."""
-
-
-def derive_defaults(facts: Facts, asked: Options) -> Derived:
-    """Derive the options for an environment without a preset."""
-    row = min(facts.features, MAX_OUTPUTS) + facts.dimensions
-    options: Options = {"total_steps": 100_000, "copies": COPIES, "net.lags": max(1, min(MAX_LAGS, MAX_STATES // row))}
-    lines = []
-    if facts.action_scale != 1:
-        options["algo.noise"] = facts.action_scale
-    if facts.lockstep >= 1_000 and not (facts.length or "algo.episode_steps" in asked):
-        options["algo.episode_steps"] = facts.lockstep
-        lines.append(f"episodes are cut after {facts.lockstep:,} steps, as none ended sooner (algo.episode_steps)")
-    if facts.features > MAX_OUTPUTS:
-        lines.append(f"the model has the first {MAX_OUTPUTS} principal components of {facts.features} features")
-    return options, lines
 
 
 def design_feedback(hyper: Hyperparameters, dynamics: Array, cost: Array, actions: int) -> Array | None:
@@ -89,3 +71,6 @@ def design_feedback(hyper: Hyperparameters, dynamics: Array, cost: Array, action
         if has_filled_window and np.abs(gain - before).max() <= TOLERANCE * np.abs(gain).max():
             break
     return gain if np.linalg.eigvalsh(curvature)[0] > 0 else None
+
+
+__getattr__ = former_names("lqr")

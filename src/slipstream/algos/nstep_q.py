@@ -14,11 +14,8 @@ from numpy.typing import NDArray
 
 from slipstream.algos import former_names, tensor_loss
 from slipstream.config.declarations import check_declared_ranges, option
-from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK
-from slipstream.planning import derivation
-from slipstream.planning.derivation import Derived, Options
 from slipstream.returns import n_step_returns
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape
@@ -80,13 +77,6 @@ class Hyperparameters:
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_declared_ranges(self, "algo.")
-
-
-def derive_defaults(facts: Facts, asked: Options) -> Derived:
-    """Derive the options for an environment without a preset."""
-    if facts.images or facts.two_players:
-        return {}, []
-    return {"algo.learning_rate": 2e-3, "algo.explore_steps": min(20_000, derivation.get_step_budget(asked) // 5)}, []
 
 
 def target_update(hyper: Hyperparameters, since: int) -> float:

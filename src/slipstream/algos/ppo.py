@@ -12,7 +12,7 @@ towards a slowly moving copy of the policy make self-play converge in games of h
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
@@ -24,13 +24,8 @@ from slipstream.algos._minibatches import into_minibatches as into_minibatches
 from slipstream.algos._minibatches import minibatch as minibatch
 from slipstream.algos._minibatches import standardize as standardize
 from slipstream.config.declarations import check_declared_ranges, option, requires
-from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
-from slipstream.planning import derivation
-from slipstream.planning.derivation import Derived, Options
-from slipstream.planning.long_runs import derive_long_run, is_long_run
-from slipstream.planning.table_defaults import uses_tables
 from slipstream.returns import gae, normalized
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
@@ -42,7 +37,7 @@ if TYPE_CHECKING:
     from slipstream.nets.policy import Policy
     from slipstream.nets.tensors import Terms
 
-DEFAULTS_OF = "ppo"
+DEFAULTS_OF = "ppo"  # its presets, and the decisions of `planning/decisions/ppo.py`
 BONUS = True  # see `into_minibatches`
 TURNS = True  # see `prepare`
 LOG_IMPORTANCE = math.log(100)  # the decoupled objective caps pi / mu
@@ -140,110 +135,6 @@ class Hyperparameters:
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_declared_ranges(self, "algo.")
-
-
-def derive_defaults(facts: Facts, asked: Options, usual_rule: str = "sync") -> Derived:
-    """Derive the options for an environment without a preset; `planning/batch.py` adapts them to the workers."""
-    if facts.game:
-        return _derive_for_game(facts, asked, usual_rule)
-    options = _derive_batch(facts, asked, usual_rule) | _derive_step_size(facts, asked)
-    if not (facts.dimensions or facts.images or asked.get("init")):
-        # At this learning rate a discrete policy would otherwise be deterministic before its critic is accurate.
-        options["algo.entropy"] = 0.05
-        if uses_tables(asked):  # a choice among many rows has a large entropy
-            options["algo.entropy"] = 0.02
-        options["algo.entropy_schedule"] = "linear"
-    if facts.dimensions:
-        # The noise has a norm of 1, but at least 0.5 in each dimension.
-        options["net.log_std"] = round(math.log(1 / min(4, facts.dimensions)) / 2, 2)
-        options["correlated_noise"] = 0.3
-        if facts.sparse is None and not facts.images:  # a distant reward needs the longer traces of the default
-            options["algo.gae_lambda"] = 0.9
-    lines: list[str] = []
-    if is_long_run(facts, asked):
-        of_long_run, lines = derive_long_run(facts, asked, _derive_batch_size(asked))
-        options |= of_long_run
-    used = options | asked
-    if desired := used["algo.desired_kl"]:
-        rate = used["algo.learning_rate"]
-        lines.append(f"learning rate at most {rate:g}, lower while the KL divergence exceeds {desired:g}")
-    return options, lines
-
-
-def _derive_batch_size(asked: Options, images: bool = False) -> int:
-    """The batch grows with the budget. 15/16 of a power of two also divides among 3, 5, 6, 10 and 12 workers."""
-    size = derivation.round_to_power_of_two(3 * math.sqrt(derivation.get_step_budget(asked)), 512, 8192)
-    if images:
-        size = 1024
-    return size // 16 * 15
-
-
-def _derive_batch(facts: Facts, asked: Options, usual_rule: str) -> Options:
-    environments = 8  # of all workers together
-    batch = _derive_batch_size(asked, facts.images)
-    if uses_tables(asked):  # a step of this network costs more calls, which more environments share
-        environments = max(environments, batch // 60)
-    elif is_long_run(facts, asked):  # so that a batch has the luck of many episodes
-        environments = batch // 30
-    workers = derivation.count_reference_workers(asked)
-    copies = min(facts.most_copies or environments, environments // workers // facts.agents)
-    group = max(1, asked.get("algo.group_size", 1))
-    copies = max(1, asked.get("copies", -(-copies // group) * group))
-    rows = copies * facts.agents
-    steps = max(1, asked.get("algo.rollout_steps", max(15, math.ceil(batch / (workers * rows)))))
-    update = asked.get("update", usual_rule)
-    samples = steps * rows
-    if update == "sync":  # the workers' minibatches are then one
-        samples *= workers
-    minibatch = max(30, min(240, batch // 4), batch // 8)
-    if is_long_run(facts, asked):
-        minibatch = 240 if uses_tables(asked) else 480
-    return {
-        "update": update,
-        "copies": copies,
-        "algo.rollout_steps": steps,
-        "algo.minibatches": max(1, samples // minibatch),
-    }
-
-
-def _derive_step_size(facts: Facts, asked: Options) -> Options:
-    options = {"algo.epochs": 10, "algo.learning_rate": 3e-3, "algo.desired_kl": 0.03, "algo.entropy": 0.01}
-    if facts.images:
-        options["algo.epochs"] = 4
-        options["algo.desired_kl"] = 0.02
-        if facts.features >= 1_000:  # the CNN of a smaller grid is small enough for an MLP's learning rate
-            options["algo.learning_rate"] = 5e-4
-    if uses_tables(asked) and not derivation.has_few_steps(facts, asked, derivation.FEW_STEPS):
-        options["algo.epochs"] = 4  # every row is a sample, so an epoch costs more and teaches more
-    if derivation.starts_from_weights(asked):  # trained weights are only fine-tuned
-        options["algo.learning_rate"] = 3e-4
-    if facts.actions == "gaussian":  # its entropy has no maximum, so a bonus would grow it without end
-        options["algo.entropy"] = 0.0
-    return options
-
-
-def _derive_for_game(facts: Facts, asked: Options, usual_rule: str) -> Derived:
-    """Play many games at once, as moves are cheap, and with entropy, so that the games stay varied."""
-    budget = derivation.get_step_budget(asked)
-    workers = derivation.count_reference_workers(asked)
-    copies = max(1, asked.get("copies", _derive_batch_size(asked) // (workers * 30)))
-    options = _derive_batch(replace(facts, agents=1), asked | {"copies": copies, "workers": workers}, usual_rule)
-    options |= _derive_step_size(facts, asked)
-    options |= {"algo.epochs": 4, "algo.gae_lambda": 0.9, "algo.desired_kl": 0.0, "algo.learning_rate": 2e-3}
-    lines = [f"self-play in {workers * copies} games: for a budget of {budget:,} moves"]
-    if facts.mixed_strategies:
-        options |= {"algo.minibatches": 4, "algo.normalize_over": "rollout", "algo.magnet": 0.2}
-        options["algo.learning_rate"] = float(f"{min(3e-3, 1.3 / math.sqrt(budget)):.1g}")
-        if facts.discrete:  # the entropy stays: as it decays to 0, the policy becomes exploitable again
-            options["algo.entropy"] = 0.1
-        lines.append("magnetic mirror descent (algo.magnet), as information is hidden; its policy is sampled")
-        return options, lines
-    options |= {"algo.minibatches": 8, "algo.normalize_advantages": False}
-    if facts.discrete:  # beside advantages in units of the result, entropy counts most where no move matters
-        options["algo.entropy"] = float(f"{min(0.2, 2 / (facts.length or 200)):.1g}")
-        moves = f"random games have about {facts.length:.0f} moves" if facts.length else "no random game ended"
-        lines.append(f"entropy {options['algo.entropy']:g}: {moves}")
-    return options, lines
 
 
 def magnet_update(hyper: Hyperparameters) -> float | None:

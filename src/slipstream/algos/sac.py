@@ -17,12 +17,9 @@ from numpy.typing import NDArray
 from slipstream.algos import former_names, tensor_loss
 from slipstream.config.contracts import Critics
 from slipstream.config.declarations import check_declared_ranges, option
-from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK, POSITIVE
 from slipstream.errors import ConfigError
-from slipstream.planning import derivation
-from slipstream.planning.derivation import Derived, Options
 from slipstream.schedule import Shape
 from slipstream.twins import compiled_twin
 
@@ -119,14 +116,6 @@ class Hyperparameters:
         check_decay(self.weight_decay, self.learning_rate)
         if self.chosen > self.critics:
             raise ConfigError(f"algo.chosen: {self.chosen} is more than the {self.critics} critics there are")
-
-
-def derive_defaults(facts: Facts, asked: Options) -> Derived:
-    """Derive the options for an environment without a preset."""
-    options, lines = derivation.derive_off_policy(facts, asked)
-    if asked.get("normalize_rewards", True) and "reward_scale" not in asked:
-        options["algo.initial_temperature"] = 0.05  # normalized rewards are about 0.1
-    return options, lines
 
 
 def check_decay(weight_decay: float, learning_rate: float) -> None:

@@ -17,11 +17,8 @@ from slipstream.algos.sac import REPLAY, SPLIT, TURNS, check_decay, check_reward
 from slipstream.algos.sac import SEARCH as SAC_SEARCH
 from slipstream.config.contracts import Critics
 from slipstream.config.declarations import check_declared_ranges, option
-from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK
-from slipstream.planning import derivation
-from slipstream.planning.derivation import Derived, Options
 from slipstream.rollout import Array
 from slipstream.schedule import Shape
 from slipstream.twins import compiled_twin
@@ -105,11 +102,6 @@ class Hyperparameters:
         check_declared_ranges(self, "algo.")
         check_rewards(self.lowest_reward, self.highest_reward)
         check_decay(self.weight_decay, self.learning_rate)
-
-
-def derive_defaults(facts: Facts, asked: Options) -> Derived:
-    """Derive the options for an environment without a preset."""
-    return derivation.derive_off_policy(facts, asked)
 
 
 def critics(hyper: Hyperparameters) -> Critics:

@@ -45,7 +45,6 @@ __all__ = [
     "target_update",
 ]
 DEFAULTS_OF = "tqc"
-derive_defaults = sac.derive_defaults
 SEARCH = {**sac.SEARCH, "dropped": [0, 2, 5]}
 
 

@@ -10,16 +10,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
-from slipstream.algos import tensor_loss
+from slipstream.algos import former_names, tensor_loss
 from slipstream.algos.sac import explore, target_update
 from slipstream.config.contracts import Critics
 from slipstream.config.declarations import check_declared_ranges, option
-from slipstream.config.facts import Facts
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK, POSITIVE, at_least
 from slipstream.errors import ConfigError
-from slipstream.planning import derivation
-from slipstream.planning.derivation import Derived, Options
 from slipstream.schedule import Shape
 
 if TYPE_CHECKING:
@@ -115,22 +112,6 @@ class Hyperparameters:
             raise ConfigError(f"algo.critic_hidden: {self.critic_hidden} needs at least one layer, each with units")
 
 
-def derive_defaults(facts: Facts, asked: Options) -> Derived:
-    """Derive the options for an environment without a preset."""
-    options = derivation.derive_relabelling(facts, asked)
-    budget = derivation.get_step_budget(asked)
-    if budget > derivation.VERY_FEW_STEPS:
-        options["net.hidden"] = (256, 256)
-    else:  # there are few updates, so the networks are smaller and the steps larger
-        options["algo.n_step"] = 1 if options else 3
-        options["algo.critic_hidden"] = (128, 128)
-        options["algo.learning_rate"] = 3e-3
-        options["algo.tau"] = 0.03
-        options["algo.policy_delay"] = 2
-        options["algo.random_steps"] = budget // 20
-    return derivation.adapt_to_few_steps(facts, asked, options)
-
-
 def critics(hyper: Hyperparameters) -> Critics:
     """The specification of the Q-networks."""
     return Critics(hyper.critics, hyper.atoms, hidden=hyper.critic_hidden, support=hyper.support)
@@ -204,3 +185,6 @@ def projected(returns: Tensor, probabilities: Tensor, support: float) -> Tensor:
     return (
         torch.zeros_like(probabilities).scatter_add_(1, index, probabilities - above).scatter_add_(1, index + 1, above)
     )
+
+
+__getattr__ = former_names("xqc")

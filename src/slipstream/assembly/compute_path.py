@@ -81,7 +81,7 @@ def get_torso_name(run: Run, env: Description) -> str:
 
 
 def _find_uncovered_option(run: Run, objects: UserObjects) -> str:
-    if not (has_kernels(run.traits) or run.is_search):
+    if run.traits.has_loss and not has_kernels(run.traits):
         return run.algorithm if run.algorithm in list_built_in_names("algorithm") else "a custom algorithm"
     if objects.torso is not None:
         return "a custom torso"

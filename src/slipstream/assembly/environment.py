@@ -35,6 +35,7 @@ from slipstream.errors import ConfigError
 from slipstream.experience.logs.step_log import StepLog
 from slipstream.nets.distributions import Head
 from slipstream.nets.torsos.kind import list_image_torsos
+from slipstream.planning.learner_kind import find_learner
 from slipstream.rollout import Environment
 
 if TYPE_CHECKING:
@@ -115,7 +116,10 @@ def make_environment(
         time_limit=run.time_limit if training else 0,
         outputs=outputs,
         same_step=training and run.autoreset == "same_step",
-        single=asked.single or objects.reads_environment or run.is_search or (training and run.group_size > 1),
+        single=asked.single
+        or objects.reads_environment
+        or find_learner(run.algorithm).seeds_episodes
+        or (training and run.group_size > 1),
     )
     if objects.stand_in is None:
         asked = replace(asked, wrappers=_list_wrappers(run, objects, training))

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 from slipstream.assembly.architecture import is_value_based
 from slipstream.assembly.environment import Described
 from slipstream.assembly.features import Feature, list_features
-from slipstream.assembly.network import AnyNetwork, Compiled
+from slipstream.assembly.flat_network import AnyNetwork, Compiled
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.envs.description import Description, describe

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol, cast
 
+from slipstream.assembly.policy_kind import PolicyKind
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.facts import Facts
 from slipstream.config.run import Run, UserObjects
@@ -22,6 +23,7 @@ from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.exploration.action_noise import ActionNoise
 from slipstream.nets.pieces import Piece
 from slipstream.planning import features
+from slipstream.planning.decisions.procedures import Procedure
 from slipstream.planning.plan import Plan
 from slipstream.rollout import Array, Environment, RolloutTransform
 from slipstream.store.layout import Snapshot
@@ -66,8 +68,8 @@ class GradientHook(Protocol):
 class Feature:
     """Hooks that change nothing. A feature's `Hooks` overrides those that it needs."""
 
-    REASON = ""
-    """Why `choose_options` chooses its options."""
+    PROCEDURE: Procedure | None = None
+    """The record of the decision that `choose_options` makes."""
     SECTION = ""
     """The section of its options. If the user changes one in a whole configuration, `choose_options` is asked again."""
     CHANGES_OBSERVATIONS = False
@@ -146,6 +148,10 @@ class Feature:
         return b""
 
     # -- acting
+
+    def wrap_policy(self, kind: PolicyKind) -> PolicyKind:
+        """Return the kind of policy that contains the learned one."""
+        return kind
 
     def adapt_request(self, request: BatchRequest) -> BatchRequest:
         """Change how environments are made."""

@@ -2,27 +2,16 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 import numpy as np
 
 from slipstream.assembly.architecture import derive_weights_seed
-from slipstream.assembly.network import Compiled, FlatNetwork
+from slipstream.assembly.flat_network import Compiled, FlatNetwork, Traits
 from slipstream.config.run import Run
 from slipstream.nets.kernels.policy import CompiledPolicy
-from slipstream.nets.small.batched import SmallNetwork
+from slipstream.nets.numpy_network import NumpyNetwork
 from slipstream.rollout import Array, Environment
 
 BACKGROUND_STEPS = 100
-
-
-@dataclass(frozen=True)
-class Traits:
-    """Whether a network has an MLP torso and convolutions, and the spans of its weights that decay."""
-
-    mlp: bool
-    images: bool
-    decaying: tuple[tuple[int, int], ...]
 
 
 def _sample_observations(run: Run, network: Compiled, env: Environment) -> Array:
@@ -52,8 +41,6 @@ def measure_density(run: Run, network: Compiled, env: Environment) -> float:
 
 def initialize(run: Run, flat: FlatNetwork, env: Environment, own_torso: bool = False) -> Traits:
     """Fill the weights; a CNN's background comes from the first observations. A torso of the user's keeps its own."""
-    if run.is_search:  # a small policy begins at 0, and `init` fills its base
-        return Traits(mlp=run.net.base, images=False, decaying=())
     traits = _initialize_orthogonal(run, flat, env)
     rng, pieces = np.random.default_rng(derive_weights_seed(run)), {piece.name: piece for piece in flat.pieces}
     for name, piece in () if run.net.orthogonal else pieces.items():
@@ -74,7 +61,7 @@ def _initialize_orthogonal(run: Run, flat: FlatNetwork, env: Environment) -> Tra
         decaying = tuple((piece.offset, piece.end) for piece in flat.pieces if piece.decays)
         return Traits(mlp=not images, images=images, decaying=decaying)
 
-    assert not isinstance(network, SmallNetwork)
+    assert not isinstance(network, NumpyNetwork)
     from slipstream.assembly.torch_network import has_dense_torso, has_torso, show_first
     from slipstream.nets.policy import list_weight_decay_spans as decaying_of
     from slipstream.nets.torsos.joined import Joined

@@ -1,4 +1,4 @@
-"""The network of a run over flat vectors of weights and gradients: compiled, or a torch module.
+"""Builds a run's network, in the kernels or in torch.
 
 torch is imported only where `compute_path.choose` needs it.
 """
@@ -6,16 +6,14 @@ torch is imported only where `compute_path.choose` needs it.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeAlias
-
-import numpy as np
 
 from slipstream.assembly import compute_path
 from slipstream.assembly.architecture import make_relative_goals, resolve_architecture
+from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.environment import Described, describe_critics
-from slipstream.assembly.search import lay_out_blocks, lay_out_feedback
+from slipstream.assembly.flat_network import AnyNetwork, Compiled, FlatNetwork
 from slipstream.assembly.tables import locate_network_tables
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
@@ -23,75 +21,26 @@ from slipstream.envs.description import Description, describe
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.library import Library
 from slipstream.nets.kernels.policy import CompiledPolicy
-from slipstream.nets.pieces import Piece
-from slipstream.nets.small.batched import Base, SmallNetwork
 from slipstream.nets.torsos.kind import list_torsos
-from slipstream.rollout import Array, Forward
 from slipstream.store.optimizer import TargetUpdate
-
-if TYPE_CHECKING:
-    from slipstream.nets.multi_policy import Network
-
-Compiled = CompiledPolicy | CompiledActorCritic
-TorchFree = Compiled | SmallNetwork
-AnyNetwork: TypeAlias = "Network | TorchFree"
-
-
-@dataclass(frozen=True)
-class FlatNetwork:
-    """A network whose parameters and gradients are views of `weights` and `gradient`."""
-
-    network: AnyNetwork
-    weights: Array
-    gradient: Array
-    pieces: list[Piece]
-    run: Run
-
-    def make_acting_functions(self) -> tuple[Forward, Forward]:
-        """The functions for the distribution parameters and for the values of one step."""
-        if isinstance(self.network, TorchFree):
-            return self.network.act, self.network.value
-        from slipstream.nets.acting import choose_forward, make_compiled_forward
-
-        if not self.run.autograd:
-            from slipstream.compat.numpy_acting import make_numpy_forward
-
-            return choose_forward(self.network, make_numpy_forward)
-        if kernels := compute_path.get_kernels(self.run):
-            return choose_forward(self.network, partial(make_compiled_forward, kernels, self.weights))
-        return choose_forward(self.network)
 
 
 def make_flat_network(run: Run, objects: UserObjects, source: Described, on_device: bool = False) -> FlatNetwork:
     """The run's network, to be filled with weights. `on_device`: they are copied to the run's device."""
-    if run.is_search:
-        small = make_small_network(run, objects, source)
-        return FlatNetwork(small, small.weights, np.zeros_like(small.weights), small.pieces, run)
-    return _make_differentiable_network(run, objects, describe(source), on_device)
+    return make_policy_kind(run).build(objects, describe(source), on_device)
 
 
-def make_small_network(run: Run, objects: UserObjects, source: Described) -> SmallNetwork:
-    """Make the network of a search; its weights are 0."""
-    env = describe(source)
-    blocks = lay_out_blocks(run, env)
-    feedback = lay_out_feedback(run, env)
-    if not run.net.base:
-        return SmallNetwork(blocks, None, feedback)
-    flat = _make_differentiable_network(run, objects, env, on_device=False)
-    act, _ = flat.make_acting_functions()
-    return SmallNetwork(blocks, Base(flat.weights, flat.pieces, flat.network.state_size, act), feedback)
-
-
-def _make_differentiable_network(run: Run, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:
+def make_differentiable_network(run: Run, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:
+    """Make the network that `net` describes."""
     path = compute_path.choose(run, objects, env)
     if isinstance(path, Library) and not (on_device and run.device != "cpu"):
         network = make_compiled_network(path, run, env)
         return FlatNetwork(network, network.flat.weights, network.flat.gradient, network.flat.pieces, run)
-    from slipstream.assembly.torch_network import make_network
+    from slipstream.assembly.torch_network import build_module
     from slipstream.nets.device import select_device
     from slipstream.nets.policy import flatten, locate_parameters
 
-    module = make_network(run, objects, env, only_base=True)
+    module = build_module(run, objects, env)
     return FlatNetwork(
         module, *flatten(module, on_device and select_device(run.device)), locate_parameters(module)[0], run
     )

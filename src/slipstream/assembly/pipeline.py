@@ -10,7 +10,7 @@ import numpy as np
 from slipstream.assembly.environment import Described
 from slipstream.assembly.exploration import make_sampler, marks_revisits
 from slipstream.assembly.features import list_features, needs_raw_observations
-from slipstream.assembly.network import AnyNetwork, Compiled, TorchFree
+from slipstream.assembly.flat_network import AnyNetwork, Compiled, TorchFree
 from slipstream.assembly.normalization import get_moment_sizes
 from slipstream.assembly.policy_copy import PolicyCopy
 from slipstream.assembly.worker_context import WorkerContext

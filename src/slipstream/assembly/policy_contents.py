@@ -8,17 +8,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from slipstream.assembly.environment import describe_critics
+from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.user_objects import locate_callables, resolve_environment
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.registry import find_algorithm, list_built_in_names, shorten_name
+from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
 from slipstream.config.user_objects import ControllerSample
-from slipstream.config.values import Json
 from slipstream.envs import factories, registry
-from slipstream.envs.controllers import name_controller
 from slipstream.envs.core import registrations
 from slipstream.envs.families.multi_agent import pettingzoo_envs
 from slipstream.errors import ConfigError
@@ -37,8 +35,7 @@ def collect_policy_contents(
 ) -> PolicyFile:
     """The policy of a run, without its description and its counts."""
     config = run_to_dict(run)
-    options = {name: config[name] for name in OPTIONS} | _find_equivalent_algorithm(run)
-    options["base"] = name_controller(run.base)  # without its place, so that nothing is imported
+    options = {name: config[name] for name in OPTIONS}
     custom = run.net.torso if not run.net.torso.isalnum() else ""
     options["net"]["torso"] = "auto" if custom else run.net.torso
     for (section, name), default in LEFT_OUT.items():
@@ -46,38 +43,16 @@ def collect_policy_contents(
     if objects.torso is not None:
         custom = locate_callables(objects)["torso"]["defined"]
     stored = objects.env is None and not any(isinstance(v, arguments.External) for v in run.env_kwargs.values())
-    return PolicyFile(
+    file = PolicyFile(
         options,
         weights={piece.name: piece.view_in(weights).copy() for piece in pieces},
         moments=moments.copy(),
         env=drop_folder(run.env).rpartition("/")[2] if registry.is_python(run.env) and ":" in run.env else run.env,
         env_kwargs=config["env_kwargs"] if stored else None,
         custom_torso=custom,
-        base_sample=vars(objects.base_sample) if run.base and objects.base_sample else None,
     )
-
-
-def _find_equivalent_algorithm(run: Run) -> Json:
-    """Find the built-in algorithm with the same network and the same way of acting as a custom one."""
-    if run.algorithm in list_built_in_names("algorithm"):
-        return {}
-    if run.is_search:
-        return {"algorithm": "cmaes", "algo": {}}
-    algo: Json = {"gamma": run.algo.gamma}
-    if (critics := describe_critics(run)) is not None:
-        if critics.support:
-            shape = {"critic_hidden": list(critics.hidden or run.net.hidden), "atoms": critics.quantiles}
-            return {"algorithm": "xqc", "algo": algo | shape | {"critics": critics.count, "support": critics.support}}
-        algo |= {"critics": critics.count, "layer_norm": critics.layer_norm}
-        if critics.noise is not None:
-            return {"algorithm": "td3", "algo": algo | {"noise": critics.noise}}
-        return {"algorithm": "tqc", "algo": algo | {"quantiles": critics.quantiles, "dropped": 0}}
-    if find_algorithm(run.algorithm).by_value:
-        return {
-            "algorithm": "dqn",
-            "algo": algo | {"dueling": run.dueling, "quantiles": vars(run.algo).get("quantiles", 0)},
-        }
-    return {"algorithm": "a3c", "algo": algo}
+    make_policy_kind(run).store(file, objects)
+    return file
 
 
 class NotIncluded:

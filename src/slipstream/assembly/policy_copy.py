@@ -5,7 +5,8 @@ from __future__ import annotations
 from slipstream.assembly.environment import Described
 from slipstream.assembly.exploration import make_exploration
 from slipstream.assembly.features import list_features
-from slipstream.assembly.network import AnyNetwork, magnet_update, make_flat_network, target_update
+from slipstream.assembly.flat_network import AnyNetwork
+from slipstream.assembly.network import magnet_update, make_flat_network, target_update
 from slipstream.assembly.normalization import make_normalizer
 from slipstream.config.run import Run, UserObjects
 from slipstream.store.layout import Snapshot

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.tables import locate_raw_tables
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run
@@ -12,7 +13,6 @@ from slipstream.envs.description import Description
 from slipstream.envs.tables.layout import name_tables
 from slipstream.errors import ConfigError
 from slipstream.planning.checks import check_run
-from slipstream.planning.search_defaults import AVERAGES
 
 LONG_HORIZON = 0.999
 
@@ -69,9 +69,9 @@ def offer_memory(run: Run, cause: str) -> list[Remedy]:
     """List the kind of memory that a policy without any could have."""
     if run.net.has_state:
         return []
-    if run.is_search and not run.net.base:
-        return [Remedy(cause, f"--net.averages {' '.join(map(str, AVERAGES))}", {"net.averages": AVERAGES})]
-    return [Remedy(cause, "--net.core lstm", {"net.core": "lstm"})]
+    option, value = make_policy_kind(run).traits.recurrence
+    words = " ".join(map(str, value)) if isinstance(value, tuple) else value
+    return [Remedy(cause, f"--{option} {words}", {option: value})]
 
 
 def list_causes_of_no_progress(run: Run, env: Description | None, is_sparse: bool) -> list[str]:
@@ -89,7 +89,7 @@ def list_causes_of_no_progress(run: Run, env: Description | None, is_sparse: boo
     if 0 < vars(run.algo).get("gamma", 1) < LONG_HORIZON:
         remedies.append(Remedy("consequences come late", f"--algo.gamma {LONG_HORIZON}", {"algo.gamma": LONG_HORIZON}))
     causes = list_remedies(run, env, remedies)
-    if run.is_search:
+    if make_policy_kind(run).traits.is_small:
         causes.append("rewards are too sparse for a small policy" if is_sparse else "the policy is too small")
         causes[-1] += " (try another --algo)"
     return [*causes, "the reward does not depend on the actions", "the budget is too small (--total-steps)"]

@@ -15,27 +15,15 @@ from gymnasium import spaces
 from numpy.typing import NDArray
 
 from slipstream.assembly import compute_path, setup_messages
-from slipstream.assembly.environment import describe_critics, make_environment
+from slipstream.assembly.builder import make_builder, make_policy_kind
+from slipstream.assembly.environment import make_environment
 from slipstream.assembly.features import Setup, list_features
 from slipstream.assembly.fine_tuning import source, transfer
+from slipstream.assembly.flat_network import AnyNetwork, FlatNetwork, Traits
 from slipstream.assembly.forgetting import plan_forgetting
-from slipstream.assembly.initial_weights import Traits, initialize
-from slipstream.assembly.network import AnyNetwork, FlatNetwork, can_shard, make_flat_network, target_update
+from slipstream.assembly.network import can_shard
 from slipstream.assembly.normalization import get_moment_sizes
-from slipstream.assembly.pipeline import (
-    describe_buffer_row,
-    get_inference_shapes,
-    get_ring_shapes,
-)
 from slipstream.assembly.run_parts import RunParts
-from slipstream.assembly.search import MESSAGES, BoardShape, count_state_floats, require_copies
-from slipstream.assembly.updates import (
-    count_exchanged_sums,
-    get_weight_decay,
-    make_compressor,
-    make_kl_control,
-)
-from slipstream.config.process_layout import Topology
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs import description, registry
@@ -47,21 +35,12 @@ from slipstream.envs.families.multi_agent import rows as agents
 from slipstream.envs.families.turn_based.rows import Turns
 from slipstream.envs.space_changes import differs_in_rows, list_space_changes
 from slipstream.errors import ConfigError, explain_read_errors
-from slipstream.evolution import state as search_state
-from slipstream.experience import inference_client
 from slipstream.experience.logs.observation_check import check_observations
 from slipstream.experience.replay_buffer import demonstrations
-from slipstream.experience.replay_buffer.buffer import count_buffer_bytes as memory_size
-from slipstream.experience.replay_buffer.buffer import describe
-from slipstream.experience.rollout_queue import count_slot_bytes
 from slipstream.nets.kernels.library import Library
-from slipstream.nets.small.batched import SmallNetwork
 from slipstream.planning.unused_options import Built, list_unused_options
 from slipstream.rollout import Environment
-from slipstream.store.layout import Layout, pad_to_cache_line
-from slipstream.store.optimizer import get_state_layout
-
-MAX_CHECKSUMMED_PIECES = 1_000  # for more parameters, a checksum of each would make the recording too large
+from slipstream.store.layout import Layout
 
 
 def plan_store(
@@ -78,10 +57,11 @@ def plan_store(
     with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0), training=True)) as env:
         _check_turns(run, env)
         _check_groups(run, env)
-        flat = make_flat_network(run, objects, env)
-        if run.is_search:
-            require_copies(run, env)
-        traits = initialize(run, flat, env, own_torso=objects.torso is not None or "." in run.net.torso)
+        builder = make_builder(run)
+        policy = make_policy_kind(run)
+        flat = policy.build(objects, description.describe(env), on_device=False)
+        builder.check_environment(env)
+        traits = policy.initialize(flat, env, own_torso=objects.torso is not None or "." in run.net.torso)
         setup = Setup(objects, directory, env, flat.pieces, flat.weights)
         if isinstance(env, agents.Agents):
             setup.warnings += env.warnings
@@ -92,8 +72,9 @@ def plan_store(
         if run.replay.demonstrations:
             _keep_demonstrations(run, setup)
         forgetting = plan_forgetting(run, objects, description.describe(env), flat.pieces)
-        layout = replace(_plan_layout(run, env, flat, traits), forgetting=forgetting)
-        return layout, flat.weights, _describe_parts(run, setup, flat.network, traits)
+        parts = _describe_parts(run, setup, flat.network, traits)
+        layout = builder.plan_layout(env, flat, traits, parts)
+        return replace(layout, forgetting=forgetting), flat.weights, parts
 
 
 def _check_turns(run: Run, env: Environment) -> None:
@@ -175,94 +156,15 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         unused=list_unused_options(built),
         initial_checksum=crc32(setup.weights.tobytes()),
     )
-    if run.is_search and not run.net.base:
-        parts.path = "computed by NumPy"
+    if computed_by := make_policy_kind(run).traits.computed_by:
+        parts.path = f"computed by {computed_by}"
     if run.device != "cpu":
         parts.path += f"; torch learns on {run.device}"
     if isinstance(env, agents.Agents):
         parts.agents = env.names
         for number, group in enumerate(env.parts):
             parts.networks[group.name] = [env.names[agent] for agent in np.flatnonzero(env.network == number)]
-    if run.has_replay:
-        parts.memory = describe(*describe_buffer_row(run, env, network))
     return parts
-
-
-def _plan_layout(run: Run, env: Environment, flat: FlatNetwork, traits: Traits) -> Layout:
-    network = flat.network
-    if isinstance(network, SmallNetwork):
-        return _plan_search_layout(run, env, network)
-    size = len(flat.weights)
-    replicas = run.worker_count if run.update_rule.replicated else 0
-    has_target = target_update(run) is not None
-    by_kl = make_kl_control(run) is not None
-    layout = Layout(
-        weights=size,
-        optimizer=get_state_layout(run.algo.optimizer, size, run.rule_options, has_target, replicas, by_kl=by_kl),
-        moments=sum(get_moment_sizes(run, env)),
-        workers=run.worker_count + len(run.processes.hubs),
-        offers=run.update_rule.meets,
-        in_place=run.update_rule.in_place,
-        checksums=run.check_reads,
-        uplink=_plan_uplink(run, size),
-        rollouts=_plan_ring(run, env, network),
-        replay=_plan_replay_buffer(run, env, network),
-        learners=run.replay.learners,
-        replicas=replicas,
-        resting=network.resting,
-        sums=count_exchanged_sums(run, len(network.beginnings)),
-        unit_columns=_list_unit_columns(run, flat),
-    )
-    if run.split.inference == "server":
-        mailbox = inference_client.count_mailbox_bytes(get_inference_shapes(run, env, network))
-        layout = replace(layout, questions=run.halves * mailbox)
-    if len(flat.pieces) <= MAX_CHECKSUMMED_PIECES:
-        layout = replace(layout, pieces=tuple(piece.offset for piece in flat.pieces))
-    if get_weight_decay(run):
-        layout = replace(layout, decaying=traits.decaying)
-    if run.processes.topology is Topology.ROUNDS:
-        layout = replace(layout, kept=run.slots_per_actor)
-    if len(network.beginnings) > 1:
-        layout = replace(layout, networks=network.beginnings)
-    return layout
-
-
-def _plan_search_layout(run: Run, env: Environment, network: SmallNetwork) -> Layout:
-    described = description.describe(env)
-    shape = BoardShape.from_run(run, described)
-    return Layout(
-        weights=len(network.weights),
-        optimizer=((search_state.NAME, count_state_floats(run, described)),),
-        moments=sum(get_moment_sizes(run, env)),
-        workers=run.worker_count + 1,
-        checksums=run.check_reads,
-        rollouts=(MESSAGES, pad_to_cache_line(8 * shape.message_size)),
-        pieces=tuple(piece.offset for piece in network.pieces),
-        sums=shape.board_size,
-    )
-
-
-def _list_unit_columns(run: Run, flat: FlatNetwork) -> tuple[tuple[int, ...], ...]:
-    """See `Layout.unit_columns`: the weights of categorical critics."""
-    critics = describe_critics(run)
-    if critics is None or not critics.support:
-        return ()
-    return tuple((piece.offset, *piece.shape) for piece in flat.pieces if piece.name.split(".")[-2:-1] == ["weights"])
-
-
-def _plan_replay_buffer(run: Run, env: Environment, network: AnyNetwork) -> tuple[int, int]:
-    """Return the rows of each actor in the replay buffer, and its bytes."""
-    if not run.has_replay:
-        return 0, 0
-    rows = run.replay_rows // env.agents
-    if rows < run.least_rows:
-        least = run.least_rows * env.agents * run.worker_count * run.copies
-        raise ConfigError(
-            f"replay.capacity: {run.replay.capacity} is too small for {env.agents} agents in each of {run.copies} "
-            f"copies of {run.worker_count} actors: the minimum is {least}"
-        )
-    row, _ = describe_buffer_row(run, env, network)
-    return rows, memory_size(row, run.worker_count, rows, sum(get_moment_sizes(run, env)))
 
 
 def _fingerprint_environment(run: Run, objects: UserObjects, env: Environment) -> str | None:
@@ -306,21 +208,3 @@ def check_demonstrations(run: Run, env: Environment) -> None:
         raise ConfigError(f"{said}environments of Gymnasium with one agent, not for {run.env}")
     if isinstance(env.decoder.space, spaces.Dict | spaces.Tuple):
         raise ConfigError(f"{said}actions without parts, those of {run.env} are {env.decoder.space}")
-
-
-def _plan_uplink(run: Run, size: int) -> tuple[int, int, int]:
-    """Return a worker's limit of messages in flight, the bytes of a gradient, and the weights sent with it."""
-    if not run.update_rule.served:
-        return 0, 0, 0
-    made = make_compressor(run, 0, 0, size)
-    capacity = 4 * size if made is None else made.capacity
-    options = run.rule_options
-    return options.under_way(run.worker_count), capacity, size if options.delay_compensation != "none" else 0
-
-
-def _plan_ring(run: Run, env: Environment, policy: AnyNetwork) -> tuple[int, int]:
-    """Return the number of slots in an actor's ring, and the bytes of one."""
-    if not run.processes.has_learner or run.has_replay:
-        return 0, 0
-    shapes, _ = get_ring_shapes(run, env, policy)
-    return run.slots_per_actor, count_slot_bytes(shapes, sum(get_moment_sizes(run, env)))

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
+from typing import cast
 
 import numpy as np
 import torch
@@ -13,36 +15,42 @@ from slipstream.assembly.architecture import (
     make_relative_goals,
     resolve_architecture,
 )
+from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.compute_path import get_kernels
 from slipstream.assembly.environment import Described, describe_critics
 from slipstream.assembly.tables import locate_network_tables
+from slipstream.config.options import Net
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description, describe
 from slipstream.nets import compiled_lstm
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.cores import LSTM, Accelerator
+from slipstream.nets.distributions import Head
 from slipstream.nets.kernels.definitions import find_edited_file
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.policy import Policy, initialize
-from slipstream.nets.small.module import SmallPolicy
+from slipstream.nets.tables import Tables
 from slipstream.nets.torsos.joined import remember_background
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.nets.torsos.module import TorsoModule
 from slipstream.rollout import Array
 
 GENERATOR = threading.RLock()  # torch has one for all threads
+Subclass = Callable[[tuple[int, ...], Head, Net, object, Tables | None], Policy]
 
 
-def make_network(run: Run, objects: UserObjects, source: Described, only_base: bool = False) -> Network:
-    """The run's network, with the weights every run of this seed begins with; or the networks of its agents.
+def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
+    """The run's network, with the weights every run of this seed begins with; or the networks of its agents."""
+    return cast(Network, make_policy_kind(run).make_module(objects, describe(source)))
 
-    `only_base`: without the small policy of a search.
-    """
+
+def build_module(run: Run, objects: UserObjects, env: Description, subclass: Subclass | None = None) -> Network:
+    """Build the network that `net` describes, or a subclass that extends it."""
     with GENERATOR, torch.random.fork_rng(devices=[]):  # a torso of the user's draws from it
-        return _build_seeded_network(run, objects, describe(source), run.is_search and not only_base)
+        return _build_seeded_network(run, objects, env, subclass)
 
 
-def _build_seeded_network(run: Run, objects: UserObjects, env: Description, is_small: bool) -> Network:
+def _build_seeded_network(run: Run, objects: UserObjects, env: Description, subclass: Subclass | None) -> Network:
     seed, net = derive_weights_seed(run), resolve_architecture(run, env)
     torch.default_generator.manual_seed(seed)  # `torch.manual_seed` would seed the devices too
     parts = env.groups
@@ -51,8 +59,8 @@ def _build_seeded_network(run: Run, objects: UserObjects, env: Description, is_s
     kinds = env.encoder.parts if env.team is None else None
     each: dict[str, Policy] = {}
     for part in parts:
-        if is_small:
-            each[part.name] = SmallPolicy(part.shape, part.head, net, objects.torso, locate_network_tables(run, env))
+        if subclass is not None:
+            each[part.name] = subclass(part.shape, part.head, net, objects.torso, locate_network_tables(run, env))
         elif critics is None:
             each[part.name] = Policy(
                 part.shape,

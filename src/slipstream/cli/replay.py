@@ -63,8 +63,7 @@ def replay_command(arguments: list[str]) -> int:
     taken = f", {r.rollouts:,} rollouts of actors" if r.rollouts else ""
     marks = f" and {r.checkpoints} checkpoint{'s' * (r.checkpoints > 1)}" if r.checkpoints else ""
     compared = f"contributions of {r.workers} workers made {r.updates:,} updates; each loss and gradient norm{taken}"
-    if r.is_search:
-        compared = "batches of episodes; each return"
+    compared = r.compared or compared
     print(
         f"identical: {r.contributions:,} {compared}, {r.checksums:,} checksums of the weights{marks} were the same, "
         "bit for bit"

@@ -6,12 +6,16 @@ once, and reports what is missing.
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable
 from dataclasses import MISSING, dataclass, field, fields, is_dataclass
-from typing import Any, ClassVar, Self
+from functools import cached_property
+from typing import Any, ClassVar, Protocol, Self
 
+from slipstream import plugins
 from slipstream.config.declarations import check_declared_ranges
-from slipstream.errors import ConfigError
+from slipstream.config.process_layout import ProcessLayout
+from slipstream.errors import ConfigError, unknown
 from slipstream.schedule import learning_rate
 
 
@@ -71,7 +75,16 @@ class Critics:
 
 
 def _lack_loss(*arguments: object) -> None:
-    raise TypeError("an algorithm with a `Search` or `design_feedback` has no loss")
+    raise TypeError("this algorithm has no loss")
+
+
+class Learning(Protocol):
+    """The part of `planning.learner_kind.LearnerKind` that the declarations need."""
+
+    hyperparameters: tuple[str, ...]
+
+    def lay_out_processes(self, run: Any) -> ProcessLayout:  # `Run` imports this module
+        """See `LearnerKind.lay_out_processes`."""
 
 
 @dataclass(frozen=True)
@@ -81,17 +94,6 @@ class Algorithm(Contract):
     FORMS: ClassVar[dict[str, str]] = {
         "Hyperparameters": "a frozen dataclass `Hyperparameters`",
     }
-    REQUIRED: ClassVar[tuple[str, ...]] = (
-        "rollout_steps",
-        "gamma",
-        "optimizer",
-        "epsilon",
-        "rmsprop_decay",
-        "max_gradient_norm",
-    )
-    """Hyperparameters that every algorithm with a loss needs."""
-    REQUIRED_BY_SEARCH: ClassVar[tuple[str, ...]] = ("population", "step_size", "max_episodes", "episode_steps")
-    REQUIRED_BY_DESIGN: ClassVar[tuple[str, ...]] = ("gamma", "noise", "rivals", "episode_steps")
 
     Hyperparameters: type
     """A frozen dataclass; every field has a default. A method `check()` may raise ConfigError."""
@@ -123,6 +125,8 @@ class Algorithm(Contract):
     """`Search(hyper, mean, step_size)`, in the place of `loss`: a search without gradients for a small policy."""
     design_feedback: Callable[..., Any] | None = field(default=None, kw_only=True)
     """`design_feedback(hyper, dynamics, cost, actions)`, in the place of `loss`: the gain for an identified plant."""
+    LEARNER: str | Callable[[Algorithm], Learning] = field(default="", kw_only=True)
+    """The kind of its learner, if the other names do not tell: a subclass of `LearnerKind`, or a built-in folder."""
     SPLIT: bool = False
     """Workers are actors, and a separate learner computes the gradients."""
     REPLAY: bool = False
@@ -136,7 +140,7 @@ class Algorithm(Contract):
     FRUGAL: bool = field(default=False, kw_only=True)
     """It suits a small budget of expensive steps, and then gets a derived exploration bonus though it is off-policy."""
     derive_defaults: Callable[..., tuple[dict[str, Any], list[str]]] | None = field(default=None, kw_only=True)
-    """`derive_defaults(facts, asked) -> (options, lines)`: for an environment without a preset; see derivation.py."""
+    """`derive_defaults(facts, asked) -> (options, lines)`: for an environment without a preset."""
     DEFAULTS_OF: str = field(default="", kw_only=True)
     """The built-in algorithm whose presets and derived configuration it gets, if it has its hyperparameters."""
     SEARCH: dict[str, Any] = field(default_factory=dict)
@@ -147,9 +151,31 @@ class Algorithm(Contract):
     @classmethod
     def list_missing_alternatives(cls, provided: set[str]) -> list[str]:
         """See `Contract.list_missing_alternatives`."""
-        if provided & {"loss", "Search", "design_feedback"}:
+        if provided & {"loss", "Search", "design_feedback", "LEARNER"}:
             return []
         return ["`loss(hyper, policy, rollout, steps, horizon)`"]
+
+    @cached_property
+    def learner(self) -> Learning:
+        """The kind of its learner."""
+        if not isinstance(self.LEARNER, str):
+            return self.LEARNER(self)
+        kind: Learning = plugins.load_module("learners", self.LEARNER or self._infer_learner(), "kind").Kind(self)
+        return kind
+
+    def _infer_learner(self) -> str:
+        if self.is_search:
+            return "search"
+        return "replay_buffer" if self.REPLAY else "on_policy"
+
+    def _verify_learner(self, where: str) -> None:
+        kind = self.LEARNER
+        if isinstance(kind, str):
+            folders = sorted(file.parent.name for file in plugins.locate_folder("learners").glob("*/kind.py"))
+            if kind and kind not in folders:
+                raise unknown(f"{where}: LEARNER", kind, folders)
+        elif not (isinstance(kind, type) and hasattr(kind, "lay_out_processes")) or inspect.isabstract(kind):
+            raise ConfigError(f"{where}: `LEARNER` is not a subclass of `LearnerKind` with a method `make_builder`")
 
     @property
     def is_search(self) -> bool:
@@ -159,19 +185,17 @@ class Algorithm(Contract):
     @property
     def has_loss(self) -> bool:
         """Whether it learns by gradients."""
-        return not self.is_search
+        return self.loss is not _lack_loss
 
     def verify(self, where: str) -> None:
         """Raise ConfigError where the parts do not fit each other."""
-        if self.loss is not _lack_loss and self.is_search:
+        if self.has_loss and self.is_search:
             raise ConfigError(f"{where} has both `loss` and `Search`; an algorithm has one of them")
         if not is_dataclass(self.Hyperparameters):
             raise ConfigError(f"{where}: `Hyperparameters` is not a dataclass")
         there = {f.name: f for f in fields(self.Hyperparameters)}
-        required = self.REQUIRED if self.Search is None else self.REQUIRED_BY_SEARCH
-        if self.design_feedback is not None:
-            required = self.REQUIRED_BY_DESIGN
-        lacking = [n for n in required if n not in there]
+        self._verify_learner(where)
+        lacking = [n for n in self.learner.hyperparameters if n not in there]
         if lacking:
             raise ConfigError(f"{where}: `Hyperparameters` lacks {', '.join(lacking)}, which Slipstream reads")
         open_ = [n for n, f in there.items() if f.default is MISSING and f.default_factory is MISSING]

@@ -30,7 +30,11 @@ SUITS_TABLES = (
     excludes("run.explore", "is incompatible with explore: ucb", among=("ucb",)),
     excludes("run.observation_offset", "is incompatible with observation_offset, which would shift the padding"),
 )
-IS_SEARCH = requires("run.is_search", "is for the small policy of cmaes or lqr, not for {run.algorithm!r}", hides=True)
+HAS_SMALL_POLICY = requires(
+    "run.traits.learner.has_small_policy",
+    "is for the small policy of cmaes or lqr, not for {run.algorithm!r}",
+    hides=True,
+)
 FLAT_AGENTS = "is incompatible with hierarchy.every, whose levels have a network each"
 IS_SERVED = requires("run.named_rule.served", "is an option of update: server, not of {run.update!r}", hides=True)
 IS_GOSSIP = requires("run.update_rule.replicated", "is an option of update: gossip, not of {run.update!r}", hides=True)
@@ -146,21 +150,21 @@ class Net:
         ),
     )
     """Initial log standard deviation of continuous actions, in units of half the action range."""
-    units: int = option(8, Range(0, 64, "is not between 0 and 64"), needs=(IS_SEARCH,), kw_only=True)
+    units: int = option(8, Range(0, 64, "is not between 0 and 64"), needs=(HAS_SMALL_POLICY,), kw_only=True)
     """The most tanh units of the small policy of cmaes, which begins as a linear one; 0: it stays linear."""
-    ordered: bool = option(False, needs=(IS_SEARCH,), kw_only=True)
+    ordered: bool = option(False, needs=(HAS_SMALL_POLICY,), kw_only=True)
     """The small policy takes each discrete action for a quantity, and has one output for it instead of its logits."""
     averages: tuple[float, ...] = option(
         (),
         FRACTION_BELOW_ONE,
-        needs=(IS_SEARCH, requires("run.net.core", "is incompatible with net.core", among=("none",))),
+        needs=(HAS_SMALL_POLICY, requires("run.net.core", "is incompatible with net.core", among=("none",))),
         kw_only=True,
     )
     """The decay of each moving average of the observations that the small policy has as its memory."""
-    lags: int = option(0, Range(0, 256, "is not between 0 and 256"), needs=(IS_SEARCH,), kw_only=True)
+    lags: int = option(0, Range(0, 256, "is not between 0 and 256"), needs=(HAS_SMALL_POLICY,), kw_only=True)
     """The most steps of observations and actions that the feedback of lqr reads; it must exceed the plant's dead time.
     Default: up to 64."""
-    base: bool = option(False, needs=(IS_SEARCH,), documented=False, kw_only=True)
+    base: bool = option(False, needs=(HAS_SMALL_POLICY,), documented=False, kw_only=True)
     """The small policy corrects a frozen network of the other options, which `init` fills."""
 
     @property

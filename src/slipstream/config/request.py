@@ -46,6 +46,11 @@ class Request:
         return self.file | self.arguments
 
     @property
+    def fixed(self) -> Json:
+        """The options that nothing derived may change."""
+        return self.inherited | self.stated
+
+    @property
     def exclusive(self) -> bool:
         """Whether the options say that the environment can be open only once."""
         return is_exclusive((vars(self.base) if self.base else {}) | self.stated)

@@ -25,7 +25,7 @@ from slipstream.config.options import Residual as Residual
 from slipstream.config.options import Rule as Rule
 from slipstream.config.options import Split as Split
 from slipstream.config.options import Watch as Watch
-from slipstream.config.process_layout import ProcessLayout, Topology
+from slipstream.config.process_layout import ProcessLayout
 from slipstream.config.ranges import AT_LEAST_ONE, BELOW_ONE, FINITE, NOT_NEGATIVE, POSITIVE, Range, at_least
 from slipstream.config.registry import find_algorithm, find_rule, get_hyperparameter_class
 from slipstream.config.user_objects import LocalValue as LocalValue
@@ -445,18 +445,7 @@ class Run(Compatibility):
     @property
     def processes(self) -> ProcessLayout:
         """The layout of the run's processes. No other code infers it from the options."""
-        algorithm = find_algorithm(self.algorithm)
-        if algorithm.is_search:
-            return ProcessLayout(Topology.SEARCH, ("learner",))
-        if algorithm.SPLIT or self.split.schedule is not None:
-            schedules = {None: Topology.QUEUE, "rounds": Topology.ROUNDS, "independent": Topology.INDEPENDENT}
-            kinds = ("learner",) * max(1, self.replay.learners) + ("inference",) * (self.split.inference == "server")
-            return ProcessLayout(Topology.REPLAY if algorithm.REPLAY else schedules[self.split.schedule], kinds)
-        rule, several = self.update_rule, bool(self.whole_batch) and self.workers != 1
-        if not rule.served:
-            return ProcessLayout(Topology.WORKERS, joint_batch=several and rule.meets)
-        waits_for_all = self.server_waits or (self.rule.quorum == self.workers and self.rule.max_staleness == 0)
-        return ProcessLayout(Topology.SERVER, ("server",), several and (rule.meets or waits_for_all))
+        return self.traits.learner.lay_out_processes(self)
 
     # Released names of what `processes` holds.
     has_learner = property(lambda self: self.processes.has_learner)
@@ -484,7 +473,7 @@ class Run(Compatibility):
         """The reason why `normalize_horizon` has no effect; empty if it has one."""
         if not (self.unit_invariant and (self.normalize_observations or self.normalize_rewards)):
             return "it needs unit_invariant, and normalize_observations or normalize_rewards"
-        if self.has_replay or self.traits.by_value or self.is_search:
+        if self.has_replay or self.traits.by_value or not self.traits.has_loss:
             return f"{self.algorithm} is no policy gradient"
         if self.explore != "none" or any(vars(self.algo).get(name) for name in ("hindsight", "magnet")):
             return "an exploration bonus, HER or a magnet keeps the units of earlier statistics"

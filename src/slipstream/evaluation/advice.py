@@ -11,6 +11,7 @@ from slipstream.errors import quote_shell_word
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.protocol.claims import TOLERATED_FAILURES
 from slipstream.evaluation.verdict import Verdict
+from slipstream.planning.learner_kind import find_learner
 from slipstream.policies.policy import exists_once
 from slipstream.watch.digits import format_figure
 
@@ -60,10 +61,10 @@ def _warn(finished: FinishedRun, verdict: Verdict) -> str:
         return "Do not use this policy yet. --base (base=) keeps your controller unless a correction beats it."
     if verdict.delivers_clone:
         return f"RL has not improved on the clone. {_suggest_budget(finished)}."
-    if finished.run.traits.design_feedback and _has_model_failed(finished, verdict):
-        cause = "the plant may be far from linear, or its cost from quadratic"
-        return f"LQR has failed here: {cause}. {_suggest_budget(finished)}."
-    if verdict.is_unchanged and finished.run.is_search and "race_seconds" not in finished.summary:
+    learner = find_learner(finished.run.algorithm)
+    if learner.failure and _has_model_failed(finished, verdict):
+        return f"{learner.failure}. {_suggest_budget(finished)}."
+    if verdict.is_unchanged and learner.keeps_best_policy and "race_seconds" not in finished.summary:
         return f"No candidate has won its test against the initial policy. {_suggest_steps(finished)}."
     if any(other.outcome == "worse" for other in verdict.comparisons):
         return f"Do not use this policy yet. {_suggest_improvement(finished, verdict)}."

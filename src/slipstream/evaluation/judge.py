@@ -34,6 +34,7 @@ from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.repeats import count_distinct
 from slipstream.evaluation.verdict import Verdict
 from slipstream.evaluation.verdict_file import write_verdict
+from slipstream.planning.learner_kind import find_learner
 from slipstream.store.checkpoint import Loaded, SavedPolicy, read_verdict
 from slipstream.watch.wrong_behaviour import is_far_below
 
@@ -266,7 +267,7 @@ def _find_distant_training_mean(
         if finished.base_returns and (base := estimates.get(finished.base_name)) is not None:
             base_loss = np.mean(finished.base_returns) - base.interval.mean
             is_distant &= bool(base_loss < HARDER_DATA * (np.mean(last) - own.interval.mean))
-    elif sampled is None or run.is_search:  # a search perturbs the weights, and samples no action
+    elif sampled is None or not find_learner(run.algorithm).samples_actions:
         return None
     else:
         is_distant = is_far_below(last, sampled.returns) or is_far_below(sampled.returns, last)

@@ -22,6 +22,7 @@ from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.scheduler import Quota, Scheduler
 from slipstream.evaluation.verdict_file import write_verdict
+from slipstream.planning.learner_kind import find_learner
 
 CHOICE_FRACTION = 0.25  # of the episodes, which decide among a run's own players
 MIN_CHOICE_EPISODES = 5
@@ -95,8 +96,8 @@ class Validation:
     def play_policy(self, finished: FinishedRun, known: list[PlayedEpisode] | None = None) -> list[PlayedEpisode]:
         """Play the policy that a verdict would deliver, and note that choice in the run; raises as `play`."""
         players = list_own_players(finished)
-        # A search has no noise, and a single episode would not show that noise helps.
-        if finished.run.is_search or self.episodes.episodes < MIN_CHOICE_EPISODES:
+        # A single episode would not show that noise helps.
+        if not find_learner(finished.run.algorithm).samples_actions or self.episodes.episodes < MIN_CHOICE_EPISODES:
             players.pop(SAMPLED, None)
         played = {DETERMINISTIC: self.play(players[DETERMINISTIC], known)}
         if not played[DETERMINISTIC]:

@@ -34,7 +34,7 @@ from slipstream.examination.precision import decide_precision
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.seeding import Seeding, check_seeding
 from slipstream.planning.completion import complete_run
-from slipstream.planning.defaults import needs_global_seeds
+from slipstream.planning.decisions.steps import needs_global_seeds
 from slipstream.planning.env_limits import MemoryShortage
 from slipstream.planning.plan import OptionSource
 from slipstream.policies.policy import announce_steps
@@ -81,7 +81,7 @@ class EnvCheck:
         measured: figures of random play.
         reasons: how `train` would choose its configuration, in words.
         config: that configuration; empty where the environment cannot be trained.
-        sources: the `source` and the `reason` of each option's value, by its dotted name.
+        sources: the `source`, the `reason` and the name of the `decision` of each option's value, by its dotted name.
     """
 
     env: str
@@ -117,9 +117,10 @@ class EnvCheck:
         values, groups = flatten_options(self.config), dict[str, list[str]]()
         for name, origin in self.sources.items():
             if origin["source"] not in (OptionSource.DEFAULT, OptionSource.CONFIGURATION):
-                groups.setdefault("{source}: {reason}".format(**origin), []).append(
-                    f"  {name} {abbreviate_value(values[name])}"
-                )
+                heading = "{source}: {reason}".format(**origin)
+                if origin.get("decision"):
+                    heading += f" [{origin['decision']}]"
+                groups.setdefault(heading, []).append(f"  {name} {abbreviate_value(values[name])}")
         return [line for heading, options in sorted(groups.items()) for line in (heading, *options)]
 
 
@@ -169,7 +170,10 @@ def check_env(
         outcome.reasons = [*plan.describe(), f"processes: {run.processes.topology}"]
         if not outcome.measured:
             outcome.reasons.append("the checks by random play were left out, as residual.limit or noise is given")
-        outcome.sources = {name: {"source": o.source.value, "reason": o.reason} for name, o in plan.origins.items()}
+        outcome.sources = {
+            name: {"source": o.source.value, "reason": o.reason, "decision": o.decision}
+            for name, o in plan.origins.items()
+        }
     outcome.problems.sort(key=lambda problem: problem.severity != "error")
     return outcome
 

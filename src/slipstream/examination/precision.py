@@ -15,7 +15,8 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.examination import probe
 from slipstream.planning.completion import LARGE_TORSO, gains_by_bfloat16
-from slipstream.planning.plan import OptionSource, Origin, Plan
+from slipstream.planning.decisions import procedures
+from slipstream.planning.plan import Plan
 from slipstream.processes.launcher import Launcher
 from slipstream.store.checkpoint import write_file
 
@@ -53,7 +54,7 @@ def decide_precision(plan: Plan, objects: UserObjects, launcher: Launcher | None
     return replace(
         plan,
         run=replace(run, precision=precision),
-        origins=plan.origins | {"precision": Origin(OptionSource.DERIVED, why)},
+        origins=plan.origins | {"precision": procedures.MACHINE.explain(why)},
         notes=(*plan.notes, *([f"precision {precision}: {why}"] if torso == LARGE_TORSO else [])),
     )
 

@@ -45,7 +45,7 @@ from slipstream.examination.reuse import add_reuse
 from slipstream.examination.shared_state import SeededCopy
 from slipstream.examination.step_cost import MIN_TIMED_STEPS
 from slipstream.examination.tables.evidence import AMPLE_STEPS, find_tables, needs_evidence
-from slipstream.planning.defaults import rank_algorithms
+from slipstream.planning.decisions.algorithms import rank_algorithms
 from slipstream.planning.throughput import MIN_CORES
 from slipstream.planning.time_limits import get_time_limit
 from slipstream.processes.jobs import get_loading_seconds
@@ -423,7 +423,7 @@ class Examination:
         facts = replace(facts, uses_global_generators=can_be_wrapped and get_global_generators() != generators)
         self.note(facts)
         asked = {"algorithm": self.algorithm, "total_steps": run.total_steps}
-        if facts.waits and not has_kernels(find_algorithm(rank_algorithms(facts, asked)[0][0])):
+        if facts.waits and not has_kernels(find_algorithm(rank_algorithms(facts, asked)[0].name)):
             announce_torch()  # the CPU is idle while the copies are compared
         if count_usable_cores() >= MIN_CORES and played.steps and not played.failures:
             facts = replace(facts, batched_step_seconds=time_batched_step(run, self.objects, self.env, facts))

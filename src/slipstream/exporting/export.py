@@ -172,7 +172,6 @@ def _write_verified_files(
 ) -> Export:
     """Write each network's file to a temporary name, verify all, and only then rename them."""
     from slipstream.exporting import formats, verify
-    from slipstream.exporting.deployment import explain_deployment
     from slipstream.policies.standalone import Standalone
     from slipstream.policies.subjects import list_subjects
 
@@ -228,14 +227,13 @@ def _write_verified_files(
         tolerance=tolerance,
         bytes=first.stat().st_size,
         files={str(own): agents for own, (*_, agents) in made.items() if agents},
-        deployment=explain_deployment(policy),
+        deployment=policy.kind.explain_deployment(policy.description),
         is_sampled=verify.uses_stand_in(policy),
     )
 
 
 def describe(policy: Policy, standalone: Standalone) -> Json:
     """The metadata stored with the file."""
-    from slipstream.exporting.deployment import explain_deployment
 
     statistics = {"mean": standalone.mean.tolist(), "scale": standalone.scale.tolist()}
     drawn = {"categorical": "logits", "multi": "logits of each choice", "gaussian": "means, log standard deviations"}
@@ -250,7 +248,7 @@ def describe(policy: Policy, standalone: Standalone) -> Json:
         "inputs": [asdict(i) for i in standalone.inputs],
         "outputs": standalone.outputs,
         "has_value": standalone.has_value,
-        **({"deployment": text} if (text := explain_deployment(policy)) else {}),
+        **({"deployment": text} if (text := policy.kind.explain_deployment(policy.description)) else {}),
         "observation_space": str(standalone.space),
         "action_space": str(standalone.action_space),
         "parameters": "values of actions" if standalone.by_value else drawn[standalone.head.kind],

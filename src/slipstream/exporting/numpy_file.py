@@ -5,25 +5,20 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import numpy as np
 from gymnasium import spaces
-from torch import nn
 
 from slipstream.config.values import Json
 from slipstream.envs.core.spaces import is_integer_box, list_leaf_paths
 from slipstream.experience.normalizer import CLIP
 from slipstream.exporting.translation import join_affines, translate_policy
 from slipstream.nets.activations import IN_NUMPY
-from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import MASKED
-from slipstream.nets.small.module import SmallPolicy
-from slipstream.nets.torsos.mlp.module import MLP
-from slipstream.policies.standalone import Standalone, fold_dueling_layer, get_action_affine
+from slipstream.policies.standalone import Standalone, get_action_affine
 from slipstream.rollout import Array
 
-LINEAR_SCALE = 2.0**-24
 OPERATIONS: dict[str, Any] = {  # the others are NumPy's functions of their names
     "take": lambda x, indices: x.reshape(len(x), -1)[:, indices[0]],
     "join": lambda *parts: np.concatenate(parts, -1),
@@ -40,22 +35,16 @@ def write(standalone: Standalone, path: Path, about: Json) -> None:
     Raises:
         ConfigError: as `translate_policy`.
     """
-    arrays = _list_layers(standalone) if _is_plain(standalone) else _list_program(standalone)
+    layers = None
+    if isinstance(standalone.space, spaces.Box):
+        layers = standalone.kind.list_layers(standalone.network, standalone.has_value)
+    arrays = _list_program(standalone) if layers is None else _list_normalization(standalone) | layers
     arrays |= {"kind": standalone.head.kind, "sizes": np.array(standalone.head.sizes)}
     arrays |= get_action_affine(standalone.action_space)
     if is_integer_box(standalone.action_space):
         arrays["integers"] = True
     with path.open("wb") as file:
         np.savez(file, metadata=json.dumps(about), **arrays)
-
-
-def _is_plain(standalone: Standalone) -> bool:
-    network = standalone.network
-    net = network.net
-    is_dense = all(type(torso) is MLP for torso in (network.torso, network.value_torso or network.torso))
-    has_two_torsos = net.base or (standalone.dueling and network.value_torso is not None)
-    is_one_box = isinstance(standalone.space, spaces.Box)
-    return is_dense and is_one_box and not (net.has_tables or net.has_state or has_two_torsos)
 
 
 def _list_program(standalone: Standalone) -> Json:
@@ -72,68 +61,20 @@ def _list_program(standalone: Standalone) -> Json:
     return {"program": json.dumps(listing, default=str)} | inputs | program.constants
 
 
-def _list_layers(standalone: Standalone) -> Json:
-    """List `policy.N.weight [in, out]`, `policy.N.bias`, the `value` layers, and the mapping of observations.
-
-    Observations become clip((x - mean) * scale), and `activation` follows each layer but the last. Q-networks are
-    `critics.N.weight [critics, in, out]` and `critics.N.bias`, in the place of `value`.
-    """
-    net = standalone.network
-    torso = cast(MLP, net.torso)
+def _list_normalization(standalone: Standalone) -> Json:
+    """The first layer gets clip((x - mean) * scale)."""
     width = int(np.prod(standalone.shape))
     has_bytes = standalone.inputs[0].dtype == "uint8"
     made: Json = {
         "mean": standalone.mean.numpy().ravel(),
         "scale": np.full(width, 1 / 255, np.float32) if has_bytes else standalone.scale.numpy().ravel(),
         "clip": np.float32(CLIP if standalone.normalized else np.inf),
-        "activation": torso.activation_name,
     }
     if standalone.encoder.offset:  # a float64 mean says that observations are to stay float64 until it is subtracted
         factor = np.array(standalone.encoder.scale or 1.0)
         made["mean"] = standalone.encoder.offset + made["mean"] / factor
         made["scale"] = made["scale"] * factor
-    if isinstance(net, SmallPolicy):
-        made |= _build_small_layers(net)
-    else:
-        last = fold_dueling_layer(net) if standalone.dueling else net.pi
-        made |= _build_layers("policy", [*torso.layers, last])
-    if isinstance(net, ActorCritic):
-        made["layer_norm"] = net.critics.layer_norm
-        for i, (weight, bias) in enumerate(net.get_critic_layers()):
-            made[f"critics.{i}.weight"] = weight.numpy()
-            made[f"critics.{i}.bias"] = bias.numpy()
-        if net.categorical is not None:
-            made["atoms"] = net.categorical.atoms.numpy()
-    elif not standalone.by_value and standalone.has_value:
-        made |= _build_layers("value", [*cast(MLP, net.value_torso or net.torso).layers, net.v])
-    if net.deviations is not None:
-        made["log_std"] = net.deviations.numpy()
     return made
-
-
-def _build_layers(name: str, layers: Sequence[nn.Module]) -> dict[str, Array]:
-    made: dict[str, Array] = {}
-    for i, layer in enumerate(cast(Sequence[nn.Linear], layers)):
-        made[f"{name}.{i}.weight"], made[f"{name}.{i}.bias"] = layer.weight.numpy().T, layer.bias.numpy()
-    return made
-
-
-def _build_small_layers(net: SmallPolicy) -> Json:
-    """Write a small policy as one tanh layer. Its linear part passes as u = tanh(e u) / e, for a tiny e."""
-    (layer,) = net.small
-    scale = np.where(np.arange(layer.first.out_features) < layer.outputs, LINEAR_SCALE, 1.0)
-    outer = np.hstack([np.eye(layer.outputs) / LINEAR_SCALE, layer.second.numpy()]).T
-    offsets = np.zeros(layer.outputs)
-    if net.blocks.expansion is not None:
-        outer = outer @ net.expansion.numpy()
-        offsets = net.offsets.numpy()
-    arrays = {
-        "policy.0.weight": layer.first.weight.numpy().T * scale,
-        "policy.0.bias": layer.first.bias.numpy() * scale,
-        "policy.1.weight": outer,
-        "policy.1.bias": offsets,
-    }
-    return {"activation": "tanh"} | {name: array.astype(np.float32) for name, array in arrays.items()}
 
 
 def read(path: Path, standalone: Standalone) -> Callable[[Sequence[Array]], Sequence[Array]]:

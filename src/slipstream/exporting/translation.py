@@ -13,13 +13,12 @@ from slipstream.envs.core.spaces import is_image, list_leaves
 from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import CLIP
 from slipstream.experience.table_normalizer import NORMALIZED_PADDING
-from slipstream.exporting.program import Program, Value
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import MASKED
+from slipstream.nets.policy import Policy
+from slipstream.nets.program import Program, Value
 from slipstream.nets.relative_goals import GAIN
-from slipstream.nets.small.blocks import LOG_STD
-from slipstream.nets.small.module import BlockModule, FeedbackModule, SmallPolicy
 from slipstream.nets.tables import Table, Tables
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.nets.torsos.table.module import LOWEST, RowHead, RowLayer, TableTorso
@@ -38,13 +37,7 @@ def translate_policy(policy: Standalone, format: str) -> Program:
     Raises:
         ConfigError: the network has convolutions or modules of the user's.
     """
-    for torso in (policy.network.torso, policy.network.value_torso or policy.network.torso):
-        if type(torso) not in (MLP, TableTorso):
-            raise ConfigError(
-                f"format: {format} takes fully connected networks only, not {type(torso).__name__}; the formats onnx "
-                "and torch.export do"
-            )
-    return Translation(policy).translate()
+    return Translation(policy, format).translate()
 
 
 def join_affines(policy: Standalone) -> tuple[Array, Array]:
@@ -60,9 +53,10 @@ def join_affines(policy: Standalone) -> tuple[Array, Array]:
 
 
 class Translation:
-    """Each method follows the `forward` of one module."""
+    """Each method follows the `forward` of one module. See `Translator` for the public ones."""
 
-    def __init__(self, policy: Standalone) -> None:
+    def __init__(self, policy: Standalone, format: str) -> None:
+        self.format = format
         self.policy = policy
         self.network = policy.network
         self.program = Program()
@@ -71,23 +65,12 @@ class Translation:
     def translate(self) -> Program:
         """Build the whole program."""
         program = self.program
-        network = self.network
+        if isinstance(self.network, Policy):
+            self._check_torsos()
         x = self._normalize(self._encode())
         program.outputs = {"value": program.add_constant(0.0), "state_after": self.state}
-        if not isinstance(network, SmallPolicy):
-            parameters = self._run_network(x)
-        elif network.feedback is not None:
-            parameters = self._run_with_feedback(network.feedback, x)
-        elif network.net.base:
-            correction = program.join(self._run_small_policy(x), self._fill_deviations(0.0))
-            parameters = program.apply("add", self._run_network(x), correction)
-        else:
-            parameters = program.join(self._run_small_policy(x), self._fill_deviations(LOG_STD))
-        program.outputs["parameters"] = parameters
+        program.outputs["parameters"] = self.policy.kind.translate(self, x)
         return program
-
-    def _fill_deviations(self, value: float) -> Value:
-        return self.program.add_constant(np.full(self.policy.head.deviations, value))
 
     # -- observations
 
@@ -121,32 +104,32 @@ class Translation:
         if policy.padding is None:
             return x
         tables = policy.padding.tables
-        present = [program.transpose(self._find_present_rows(raw, table, tables)) for table in tables.each]
+        present = [program.transpose(self.find_present_rows(raw, table, tables)) for table in tables.each]
         is_kept = program.take(program.join(program.add_constant(1.0), *present), policy.padding.owners.numpy())
         return program.apply("where", is_kept, x, NORMALIZED_PADDING)
 
-    def _find_present_rows(self, x: Value, table: Table, tables: Tables) -> Value:
+    def find_present_rows(self, x: Value, table: Table, tables: Tables) -> Value:
         program = self.program
         if math.isnan(tables.padding):
             return program.add_constant(np.ones((table.rows, 1)))
         is_padding = program.apply("equal", program.take(x, table.cells[:, : table.tested]), tables.padding)
         return program.reduce_columns("max", program.apply("subtract", 1.0, is_padding))
 
-    def _count_rows(self, present: Value) -> tuple[Value, Value]:
+    def count_rows(self, present: Value) -> tuple[Value, Value]:
         """Return n and log(1 + n). The latter is looked up, as C would need a library for it."""
         program = self.program
         count = program.reduce_rows("sum", present)
         counts = np.arange(present.rows + 1)
         return count, program.apply_linear(program.apply("equal", count, counts), np.log1p(counts)[:, None])
 
-    def _average_rows(self, rows: Value, present: Value, count: Value) -> Value:
+    def average_rows(self, rows: Value, present: Value, count: Value) -> Value:
         program = self.program
         total = program.reduce_rows("sum", program.apply("where", present, rows, 0.0))
         return program.apply("divide", total, program.apply("maximum", count, 1.0))
 
     # -- layers
 
-    def _run_linear(self, layer: Any, x: Value) -> Value:
+    def run_linear(self, layer: Any, x: Value) -> Value:
         bias = 0.0 if layer.bias is None else layer.bias.numpy()
         return self.program.apply_linear(x, layer.weight.numpy().T, bias)
 
@@ -194,18 +177,18 @@ class Translation:
     def _run_mlp(self, torso: MLP, x: Value) -> Value:
         x = self._replace_goal(torso, x)
         for layer in torso.layers:
-            x = self._activate(self._run_linear(layer, x), torso.activation_name)
+            x = self._activate(self.run_linear(layer, x), torso.activation_name)
         return x
 
     def _run_row_layer(self, layer: RowLayer | nn.Module, rows: Value, context: Value) -> Value:
-        sums = self.program.apply("add", self._run_linear(layer.own, rows), self._run_linear(layer.context, context))
+        sums = self.program.apply("add", self.run_linear(layer.own, rows), self.run_linear(layer.context, context))
         return self._activate(sums, self.network.net.activation)
 
     def _run_table_torso(self, torso: TableTorso, x: Value) -> tuple[Value, Rows]:
         program = self.program
         tables = torso.widths.tables
-        presences = [self._find_present_rows(x, table, tables) for table in tables.each]
-        counts, logarithms = zip(*map(self._count_rows, presences), strict=True)
+        presences = [self.find_present_rows(x, table, tables) for table in tables.each]
+        counts, logarithms = zip(*map(self.count_rows, presences), strict=True)
         context = program.join(program.take(x, tables.locate_plain_features()), *logarithms)
 
         pools = [context]
@@ -215,7 +198,7 @@ class Translation:
             for layer in layers:
                 rows = self._run_row_layer(layer, rows, context)
             highest = program.reduce_rows("max", program.apply("where", present, rows, LOWEST))
-            pools += [self._average_rows(rows, present, count), program.apply("where", count, highest, 0.0)]
+            pools += [self.average_rows(rows, present, count), program.apply("where", count, highest, 0.0)]
             if table.width:
                 with_actions.append((rows, present))
         pooled = self._run_mlp(torso.pooled, program.join(*pools))
@@ -224,14 +207,14 @@ class Translation:
 
     def _run_row_head(self, head: RowHead, pooled: Value, tables: Rows) -> Value:
         program = self.program
-        of_pool = self._run_linear(head.pooled, pooled)
+        of_pool = self.run_linear(head.pooled, pooled)
         first = head.others
         outputs = [program.take_columns(of_pool, 0, first)]
         for layer, (rows, present) in zip(head.rows, tables, strict=True):
             of_padding = program.take_columns(of_pool, first, layer.out_features)
             first += layer.out_features
             outputs.append(
-                program.reshape(program.apply("where", present, self._run_linear(layer, rows), of_padding), 1)
+                program.reshape(program.apply("where", present, self.run_linear(layer, rows), of_padding), 1)
             )
         return program.take(program.join(*outputs), head.order.numpy())
 
@@ -260,7 +243,7 @@ class Translation:
         line = program.join(program.take_columns(self.state, own.columns, (window - 1) * size), hidden)
         normalized = self._normalize_layer(program.reshape(line, window))
         normalized = program.apply("multiply", normalized, core.norm.weight.numpy())
-        projected = self._run_linear(core.qkv, program.apply("add", normalized, core.norm.bias.numpy()))
+        projected = self.run_linear(core.qkv, program.apply("add", normalized, core.norm.bias.numpy()))
         query = program.take(projected, (window - 1) * 3 * size + np.arange(size))
         keys = program.take_columns(projected, size, size)
         values = program.take_columns(projected, 2 * size, size)
@@ -272,13 +255,21 @@ class Translation:
         is_visible = program.apply("equal", program.apply("minimum", distances, held), distances)
         weights = self._compute_softmax(program.apply("where", is_visible, scores, MASKED))
         weighted = program.apply("multiply", program.apply_linear(program.transpose(weights), heads.T), values)
-        output = program.apply("add", hidden, self._run_linear(core.out, program.reduce_rows("sum", weighted)))
+        output = program.apply("add", hidden, self.run_linear(core.out, program.reduce_rows("sum", weighted)))
         held = program.apply("minimum", program.apply("add", held, 1.0), window - 1)
         return output, program.join(own, program.take_columns(line, size, (window - 1) * size), held)
 
     # -- policies
 
-    def _run_network(self, x: Value) -> Value:
+    def _check_torsos(self) -> None:
+        for torso in (self.network.torso, self.network.value_torso or self.network.torso):
+            if type(torso) not in (MLP, TableTorso):
+                raise ConfigError(
+                    f"format: {self.format} takes fully connected networks only, not {type(torso).__name__}; the "
+                    "formats onnx and torch.export do"
+                )
+
+    def run_network(self, x: Value) -> Value:
         """Return the distribution parameters or the Q-values, and set the other outputs."""
         program = self.program
         network = self.network
@@ -290,14 +281,14 @@ class Translation:
         if isinstance(network.pi, RowHead):
             outputs = self._run_row_head(network.pi, features, rows)
         else:
-            outputs = self._run_linear(network.pi, features)
+            outputs = self.run_linear(network.pi, features)
 
         if isinstance(network, ActorCritic):
             program.outputs["value"] = self._run_critics(network, x, outputs)
         elif self.policy.has_value:
             if network.value_torso is not None:
                 features, _ = self._run_torso(network.value_torso, x)
-            program.outputs["value"] = self._run_linear(network.v, features)
+            program.outputs["value"] = self.run_linear(network.v, features)
         if self.policy.dueling:
             advantages = program.apply("subtract", outputs, self._average_columns(outputs))
             return program.apply("add", program.outputs["value"], advantages)
@@ -328,86 +319,3 @@ class Translation:
         for value in values[1:]:
             least = program.apply("minimum", least, value)
         return least
-
-    def _run_small_policy(self, x: Value) -> Value:
-        program = self.program
-        network = self.network
-        blocks = network.blocks
-        plain = program.take(x, blocks.plain)
-        parts = [plain]
-        if blocks.state_size:
-            parts.append(self._update_averages(plain, blocks.decays))
-        with_actions = []
-        for table in blocks.tables.each:
-            present = self._find_present_rows(x, table, blocks.tables)
-            cells = program.apply("multiply", program.take(x, table.cells), present)
-            count, logarithm = self._count_rows(present)
-            parts += [self._average_rows(cells, present, count), logarithm]
-            if table.width:
-                with_actions.append(program.join(cells, present))
-        context = program.join(*parts)
-
-        outputs = []
-        if len(blocks.others):
-            y = self._run_block(network.small[0], context)
-            if blocks.expansion is not None:
-                y = program.apply_linear(y, blocks.expansion, blocks.offsets)
-            outputs.append(y)
-        for block, rows in zip(list(network.small)[len(outputs) :], with_actions, strict=True):
-            shared = program.take(context, np.tile(np.arange(context.columns), (rows.rows, 1)))
-            outputs.append(program.reshape(self._run_block(block, program.join(rows, shared)), 1))
-        return program.take(program.join(*outputs), network.order.numpy())
-
-    def _run_with_feedback(self, feedback: FeedbackModule, x: Value) -> Value:
-        """Only the part of the window that has gains is spelled out, and a block without weights is left out."""
-        program = self.program
-        network = self.network
-        sizes = feedback.sizes
-        state = program.take_columns(self.state, network.inner_state_size, sizes.state_size)
-        self.state = program.outputs["state_after"] = program.take_columns(self.state, 0, network.inner_state_size)
-        outputs = program.apply_linear(x, feedback.projection.numpy().T, feedback.offset.numpy())
-        window = program.join(outputs, program.take_columns(state, 0, sizes.state_size - 1))
-        age = program.take_columns(state, sizes.state_size - 1, 1)
-        order = 1 + int(np.flatnonzero(feedback.gains.numpy().any((0, 1))).max(initial=0)) // sizes.row
-        gains = feedback.gains.numpy()[: order + 1, :, : order * sizes.row].reshape(-1, order * sizes.row)
-        used = program.take_columns(window, 0, order * sizes.row)
-        by_age = program.apply_linear(used, gains.T, feedback.constants.numpy()[: order + 1].ravel())
-        is_chosen = program.apply("equal", program.apply("minimum", age, order), np.arange(order + 1)[:, None])
-        total = program.reduce_rows("sum", program.apply("where", is_chosen, program.reshape(by_age, order + 1), 0.0))
-        if any(parameter.any() for parameter in network.small.parameters()):
-            total = program.apply("add", total, self._run_small_policy(x))
-        parameters = program.join(total, self._fill_deviations(0.0 if network.net.base else LOG_STD))
-        base = program.add_constant(np.zeros(sizes.actions))
-        if network.net.base:
-            of_base = self._run_network(x)
-            base = program.take_columns(of_base, 0, sizes.actions)
-            parameters = program.apply("add", of_base, parameters)
-        bound = 1 + feedback.slack.numpy()
-        action = program.take_columns(parameters, 0, sizes.actions)
-        executed = program.apply(
-            "subtract", program.apply("minimum", program.apply("maximum", action, -bound), bound), base
-        )
-        kept = program.take_columns(window, 0, sizes.window - sizes.row)
-        next_age = program.apply("minimum", program.apply("add", age, 1.0), sizes.lags)
-        program.outputs["state_after"] = program.join(program.outputs["state_after"], executed, kept, next_age)
-        return parameters
-
-    def _update_averages(self, plain: Value, decays: Array) -> Value:
-        """Return m - x for each moving average m."""
-        program = self.program
-        count = self.state.columns - 1
-        kept = program.apply("multiply", program.take_columns(self.state, count, 1), decays[:, None])
-        before = program.reshape(program.take_columns(self.state, 0, count), len(decays))
-        added = program.apply("multiply", program.apply("subtract", 1.0, kept), plain)
-        averages = program.apply("add", program.apply("multiply", kept, before), added)
-        program.outputs["state_after"] = program.join(program.reshape(averages, 1), program.add_constant(1.0))
-        return program.reshape(program.apply("subtract", averages, plain), 1)
-
-    def _run_block(self, block: BlockModule, z: Value) -> Value:
-        program = self.program
-        sums = self._run_linear(block.first, z)
-        linear = program.take_columns(sums, 0, block.outputs)
-        if sums.columns == block.outputs:
-            return linear
-        units = program.apply("tanh", program.take_columns(sums, block.outputs, sums.columns - block.outputs))
-        return program.apply("add", linear, program.apply_linear(units, block.second.numpy().T))

@@ -13,8 +13,8 @@ from slipstream.config.registry import find_algorithm, find_rule, get_defaults_n
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 from slipstream.planning.completion import complete_run
-from slipstream.planning.derivation import REFERENCE_WORKERS
-from slipstream.planning.search_defaults import lay_out_search
+from slipstream.planning.decisions.conditions import REFERENCE_WORKERS
+from slipstream.planning.learner_kind import MIN_SIMULATORS, find_learner
 from slipstream.planning.throughput import (
     MAX_SHARDS,
     MIN_CORES,
@@ -24,7 +24,6 @@ from slipstream.planning.throughput import (
     count_batch_samples,
 )
 
-MIN_SIMULATORS = 8  # the fewest environments that are opened if they wait off the CPU
 LIGHT_COPIES, LIGHT_STEPS = 8, 60  # a small network acts fastest on this many environments; the shortest rollouts then
 ROUNDS_QUEUE = 2  # with less, an actor often waits while a core is idle
 DEVICE_BATCH_TOLERANCE = 0.02  # by which a GPU's batch may differ in size, so that every other core has an actor
@@ -72,8 +71,9 @@ class BatchPlan:
     def for_cores(self, cores: int) -> Sized:
         """Adapt the run to a machine, with the user's number of workers or else the most that help."""
         run = self.run
-        if run.is_search:
-            return lay_out_search(run, self.given, cores)
+        learner = find_learner(run.algorithm)
+        if not learner.has_rollouts:
+            return learner.lay_out_workers(run, self.given, cores)
         asked = run.workers if "workers" in self.given else 0
         if asked == "auto" or run.exclusive or asked < 0 or run.copies < 1 or run.algo.rollout_steps < 1:
             return raise_limits_for_workers(
@@ -132,7 +132,7 @@ class BatchPlan:
 
     def for_workers(self, workers: int) -> Run:
         """Divide the run's batch among this many workers."""
-        if self.run.is_search:
+        if not find_learner(self.run.algorithm).has_rollouts:
             return replace(self.run, workers=workers)
         run = self._choose_schedule(replace(self.run, workers=workers))
         if self.sized or run.has_replay:
@@ -309,17 +309,7 @@ class BatchPlan:
 
 def raise_limits_for_workers(run: Run, given: frozenset[str], agents: int = 1) -> Run:
     """Raise the limits that the user has not `given` as far as the run's workers need."""
-    workers = run.workers if isinstance(run.workers, int) else 1
-    if run.has_replay and "replay.capacity" not in given:
-        least = run.least_rows * workers * run.copies * agents
-        return replace(run, replay=replace(run.replay, capacity=max(run.replay.capacity, least)))
-    if run.processes.has_learner and not (
-        run.is_search or run.has_replay or run.split.schedule or "split.max_lag" in given
-    ):
-        # room for every actor's rollout and the one in its queue
-        lag = 2 * run.updates_per_batch * -(-workers * run.halves // max(1, run.split.batch))
-        return replace(run, split=replace(run.split, max_lag=max(run.split.max_lag, lag)))
-    return run
+    return find_learner(run.algorithm).raise_limits(run, given, agents)
 
 
 def _has_minibatches(run: Run) -> bool:

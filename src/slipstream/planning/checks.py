@@ -9,10 +9,10 @@ from re import fullmatch
 
 from slipstream.config.declarations import Condition, Declaration, Setting, list_settings, read_declarations
 from slipstream.config.env_indices import count_open_envs
-from slipstream.config.registry import find_algorithm, find_rule, find_sampler, list_built_in_names, parse_compression
+from slipstream.config.registry import find_algorithm, find_rule, list_built_in_names, parse_compression
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError, unknown
-from slipstream.planning.search_defaults import check_search
+from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.time_limits import parse_duration
 
 TRAIT = "run.traits."  # the message of a condition on a trait may name the algorithms that have it, as {able}
@@ -44,12 +44,8 @@ def check_run(run: Run) -> None:
             f"max_envs: {run.max_envs} is fewer than the {count_open_envs(run)} environments that this run opens, "
             f"{run.worker_count} x {run.copies} in its workers; give fewer workers or copies, or exclusive for one"
         )
-    if run.is_search:
-        check_search(run, {each.name: each.value for each in settings if each.value != each.default})
-    elif run.has_replay:
-        _check_replay_buffer(run)
-    elif run.processes.has_learner:
-        _check_rollout_queue(run)
+    changed = {each.name: each.value for each in settings if each.value != each.default}
+    find_learner(run.algorithm).check_options(run, changed)
 
 
 def list_run_settings(run: Run) -> Iterator[Setting]:
@@ -125,52 +121,6 @@ def _check_update(run: Run) -> None:
             f"update: {run.algorithm!r} has one learner, so there are no concurrent updates; {run.update!r} is for "
             "workers that act and learn (a3c, ppo): use update: lock"
         )
-
-
-def _check_rollout_queue(run: Run) -> None:
-    """Check that the actors can have a whole batch in flight, within the largest policy lag."""
-    split = run.split
-    if split.double_buffer and run.copies % 2:
-        raise ConfigError(f"split.double_buffer: needs an even number of copies, not {run.copies}")
-    if run.slots_per_actor < run.halves:
-        least = -(-run.updates_per_batch * run.worker_count * run.halves // split.batch)
-        raise ConfigError(
-            f"split.max_lag: {split.max_lag} is less than the {least} updates made of the rollouts that "
-            f"{run.worker_count} actors collect at the same time; raise it or split.batch"
-        )
-    in_flight = run.slots_per_actor * run.worker_count
-    if split.batch > in_flight:
-        raise ConfigError(
-            f"split.batch: {split.batch} rollouts are more than the {in_flight} that {run.worker_count} "
-            "actors can have in flight; raise split.queue"
-        )
-
-
-def _check_replay_buffer(run: Run) -> None:
-    replay = run.replay
-    find_sampler(replay.kind)
-    if replay.start > replay.capacity:
-        raise ConfigError(
-            f"replay.start: {replay.start} is more than replay.capacity {replay.capacity}: it would never be reached"
-        )
-    if run.chain is not None:
-        _check_sequences(run)
-    if run.replay_rows < run.least_rows:
-        raise ConfigError(
-            f"replay.capacity: {replay.capacity} is too small for {run.worker_count} actors with {run.copies} copies "
-            f"each: the minimum is {run.least_rows * run.worker_count * run.copies}"
-        )
-
-
-def _check_sequences(run: Run) -> None:
-    replay = run.replay
-    if replay.sequence < run.algo.rollout_steps:
-        raise ConfigError(
-            f"replay.sequence: {replay.sequence} is less than algo.rollout_steps {run.algo.rollout_steps}, at which "
-            "sequences begin: some steps would never be learned from"
-        )
-    if replay.batch % replay.sequence:
-        raise ConfigError(f"replay.batch: {replay.batch} transitions are not whole sequences of {replay.sequence}")
 
 
 def check_resumed(old: Run, new: Run) -> None:

@@ -10,8 +10,8 @@ from slipstream.config.run import Run
 from slipstream.planning.checks import check_run
 from slipstream.planning.devices import find_gpu
 from slipstream.planning.features import list_features
+from slipstream.planning.learner_kind import find_learner
 
-USUAL_LAGS = 8
 LARGE_TORSO = "nature"
 MIN_BFLOAT16_ROWS = 2_048  # of a gradient of any other network
 
@@ -31,13 +31,12 @@ def complete_run(run: Run) -> Run:
         replay=replace(run.replay, kind=make_name_absolute(run.replay.kind)),
         workers=run.workers or count_usable_cores(),
     )
-    if run.device == "auto" and run.is_search:
+    if run.device == "auto" and not run.traits.has_loss:
         run = replace(run, device="cpu")
     if run.device == "auto":  # a plan or a stored run, which know the network's size, has decided it before
         run = replace(run, device=find_gpu())
     run = _decide_precision(run)
-    if run.traits.design_feedback is not None and not run.net.lags:  # no examination has derived it
-        run = replace(run, net=replace(run.net, lags=USUAL_LAGS))
+    run = find_learner(run.algorithm).complete_options(run)
     if run.split.schedule and vars(run.algo).get("decoupled", False) is None:
         run = replace(run, algo=replace(run.algo, decoupled=False))
     if run.population > 1 or run.device != "cpu":
@@ -60,11 +59,6 @@ def _decide_precision(run: Run) -> Run:
 
 def gains_by_bfloat16(run: Run, torso: str) -> bool:
     """Tell whether torch learns faster in bfloat16 on a CPU that has it. In small products the casts cost more."""
-    if run.is_search:
-        return False
-    if run.has_replay:
-        rows = run.replay.batch
-    else:
-        workers = run.worker_count if run.processes.has_learner else 1
-        rows = workers * run.copies * run.algo.rollout_steps // max(1, vars(run.algo).get("minibatches", 1))
-    return torso == LARGE_TORSO or bool(rows >= MIN_BFLOAT16_ROWS)
+    if torso == LARGE_TORSO:
+        return run.traits.has_loss
+    return find_learner(run.algorithm).count_gradient_samples(run) >= MIN_BFLOAT16_ROWS

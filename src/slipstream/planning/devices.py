@@ -108,7 +108,7 @@ def choose_device(run: Run, features: int, images: bool, compiled: bool = True) 
         compiled: the kernels would compute the run on the CPU.
     """
     algorithm = find_algorithm(run.algorithm)
-    if algorithm.is_search:
+    if not algorithm.has_loss:
         return "cpu", f"{algorithm.name} has no gradients"
     if algorithm.critics is not None and not algorithm.takes_tensors:
         return "cpu", "its loss takes NumPy arrays"

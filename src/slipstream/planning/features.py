@@ -9,12 +9,13 @@ from slipstream import plugins
 from slipstream.config.facts import Facts
 from slipstream.config.run import Run
 from slipstream.config.values import Json
+from slipstream.planning.decisions.procedures import Procedure
 
 
 class PlanHooks(Protocol):
     """The hooks that planning calls; `assembly/features.py` has all hooks, and explains them."""
 
-    REASON: str
+    PROCEDURE: Procedure | None
     SECTION: str
 
     def check_options(self) -> None:

@@ -30,10 +30,11 @@ GIVEN = (OptionSource.CONFIGURATION, OptionSource.FILE, OptionSource.ARGUMENT)  
 
 @dataclass(frozen=True)
 class Origin:
-    """The source of a value, and why it was chosen."""
+    """The source of a value, why it was chosen, and the name of the automatic decision that has chosen it."""
 
     source: OptionSource
     reason: str = ""
+    decision: str = ""
 
 
 @dataclass(frozen=True)

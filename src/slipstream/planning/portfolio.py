@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 
 from slipstream.config.files import run_from_dict
-from slipstream.config.options import Net
 from slipstream.config.request import find_foreign_options, list_algorithms_with
 from slipstream.config.run import Run
 from slipstream.config.values import Json, nest_options
@@ -15,59 +13,12 @@ from slipstream.config.yaml_files import read_yaml
 from slipstream.errors import ConfigError, format_one_line
 from slipstream.planning.completion import complete_run
 from slipstream.planning.features import list_features
+from slipstream.planning.learner_kind import find_learner, require_seeded_episodes
 from slipstream.planning.plan import Plan
 from slipstream.planning.resolver import resolve_again
-from slipstream.planning.search_defaults import MAX_ACTIONS, MAX_FEATURES
 
 SECTIONS = {"categorical": "discrete", "multi": "discrete", "mixed": "any"}  # by the kind of the policy's head
 MAX_WIDTH = 512
-
-
-@dataclass(frozen=True)
-class LearnerKind:
-    """A kind of learner.
-
-    Attributes:
-        step_seconds: about what it adds to a step, beyond a policy gradient with a small MLP.
-        least_steps: fewer teach it too little for a place in a race.
-    """
-
-    name: str
-    step_seconds: float
-    least_steps: int
-
-
-POLICY_GRADIENT = LearnerKind("policy gradient", 0.0, 0)
-SEARCH = LearnerKind("search", 0.0, 150_000)
-MODEL_BASED = LearnerKind("model-based", 0.0, 0)
-OFF_POLICY = LearnerKind("off-policy", 3e-4, 20_000)
-RECURRENT = LearnerKind("recurrent", 1e-4, 50_000)
-TABLES = LearnerKind("tables", 1.5e-4, 50_000)
-
-
-def classify_learner(run: Run) -> LearnerKind:
-    """Return the kind of a run's learner."""
-    if run.is_search:
-        return MODEL_BASED if run.traits.design_feedback else SEARCH
-    if run.has_replay:
-        return OFF_POLICY
-    if run.net.core != "none":
-        return RECURRENT
-    return TABLES if run.net.has_tables else POLICY_GRADIENT
-
-
-def list_burdens(run: Run, default: Run) -> list[str]:
-    """List what makes a run's policy harder to deploy than a plain one of the default's size."""
-    net = run.net
-    has_network = net.base or not run.is_search
-    burdens = {
-        "state": net.has_state,
-        "size": has_network and sum(net.hidden) > max(sum(default.net.hidden), sum(Net.hidden)),
-        "correction": net.base,
-        "shifted observations": bool(run.base) and run.residual.form == "input",
-        "rows": has_network and net.has_tables and not default.net.has_tables,
-    }
-    return [name for name, applies in burdens.items() if applies]
 
 
 def load_portfolio(has_dear_steps: bool = False) -> Json:
@@ -125,7 +76,7 @@ def translate_intent(intent: Json, plan: Plan) -> Json:
     for option, value in intent.items():  # a misspelt option must not pass for another algorithm's
         owners = list_algorithms_with(option) if option.startswith("algo.") else [intent.get("algorithm", "ppo")]
         run_from_dict({"algorithm": next(iter(owners), "ppo")} | nest_options({option: value}))
-    left_out = {*find_foreign_options(algorithm, intent), *_get_fixed_options(plan)}
+    left_out = {*find_foreign_options(algorithm, intent), *plan.request.fixed}
     return {option: value for option, value in intent.items() if option not in left_out}
 
 
@@ -133,13 +84,10 @@ def widen_network(plan: Plan, run: Run) -> Json:
     """Return the option that doubles the width of a run's MLP; it is empty where that cannot be done."""
     hidden = [2 * width for width in run.net.hidden]
     has_images = plan.facts is None or plan.facts.images
-    if run.is_search or has_images or plan.access.own_torso or "net.hidden" in _get_fixed_options(plan):
+    has_mlp = find_learner(run.algorithm).trains_network and not (has_images or plan.access.own_torso)
+    if not has_mlp or "net.hidden" in plan.request.fixed:
         return {}
     return {"net.hidden": hidden} if 0 < max(hidden, default=0) <= MAX_WIDTH else {}
-
-
-def _get_fixed_options(plan: Plan) -> Json:
-    return plan.request.inherited | plan.request.stated
 
 
 def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
@@ -148,7 +96,7 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
         return
     defining = next(iter(intent))
     facts = plan.facts
-    if defining in _get_fixed_options(plan):
+    if defining in plan.request.fixed:
         raise ConfigError(f"{defining} is fixed")
     if "residual.form" in intent and (bounds := {"residual.limit", "residual.noise"} & plan.request.stated.keys()):
         raise ConfigError(f"it could not keep to {min(bounds)}")
@@ -156,26 +104,13 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
         raise ConfigError(f"{plan.run.algorithm} has no {defining}")
     if intent.get("residual.form") == "input" and facts and facts.base and not any(facts.base.observation_units):
         raise ConfigError("the controller observes no real number that varies")
-    if intent.get("algorithm", plan.run.algorithm) != plan.run.algorithm and "algorithm" in _get_fixed_options(plan):
+    if intent.get("algorithm", plan.run.algorithm) != plan.run.algorithm and "algorithm" in plan.request.fixed:
         raise ConfigError("algorithm is fixed")
-    if intent.get("algorithm") == "dqn" and actions != "categorical":
-        raise ConfigError("dqn needs a single discrete action")
-    if intent.get("algorithm") == "lqr" and _get_fixed_options(plan).get("net.core") == "none":
-        raise ConfigError("its window is a memory, which net.core rules out")
-    is_corrected = bool(plan.run.base) and intent.get("residual.form", plan.run.residual.form) != "none"
-    if intent.get("algorithm") == "sac" and facts and not (facts.bounded or is_corrected):
-        raise ConfigError("sac needs actions with finite bounds")
-    of_network = [name for name in ("net.hidden", "net.activation") if name in _get_fixed_options(plan)]
-    is_search = intent.get("algorithm") in ("cmaes", "lqr")
-    if intent.get("algorithm") == "lqr" and facts and (facts.features > MAX_FEATURES or facts.dimensions > MAX_ACTIONS):
-        raise ConfigError("the spaces are too large for its model")
-    if is_search and (of_network or plan.access.own_torso):
-        raise ConfigError(f"its small policy would ignore {next(iter(of_network), 'your torso')}")
-    if defining == "algo.group_size" or is_search:
-        if facts is None:
-            raise ConfigError("it is for environments without a preset")
-        if facts.agents > 1 or facts.vector_size or facts.images:
-            raise ConfigError("it needs one agent without images, in environments that are reset one by one")
+    if "algorithm" in intent:
+        is_corrected = bool(plan.run.base) and intent.get("residual.form", plan.run.residual.form) != "none"
+        find_learner(intent["algorithm"]).check_candidate(plan, actions, is_corrected)
+    if defining == "algo.group_size":
+        require_seeded_episodes(facts)
 
 
 def _add_other_network(portfolio: Json, plan: Plan) -> Json:

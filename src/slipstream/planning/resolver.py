@@ -29,9 +29,12 @@ from slipstream.errors import ConfigError
 from slipstream.planning import defaults
 from slipstream.planning.batch import BatchPlan
 from slipstream.planning.completion import complete_run
-from slipstream.planning.derivation import REFERENCE_WORKERS, count_reference_workers
+from slipstream.planning.decisions import procedures
+from slipstream.planning.decisions.algorithms import rank_algorithms
+from slipstream.planning.decisions.conditions import REFERENCE_WORKERS, count_reference_workers
 from slipstream.planning.env_limits import fit_environments
 from slipstream.planning.features import list_features
+from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.plan import OptionSource, Origin, Plan, list_values
 from slipstream.planning.throughput import Costs
 from slipstream.planning.time_limits import estimate_speed, get_time_limit, shorten_rollouts
@@ -64,11 +67,8 @@ def resolve(request: Request, access: Access, facts: Facts | None, machine: Mach
     plan = _build_plan(blank, stated)
     if request.base is None:
         plan = _ignore_redundant_options(blank, stated, plan)
-    if access.own_torso and plan.run.is_search and not plan.run.net.base:
-        raise ConfigError(
-            f"torso: {plan.run.algorithm!r} searches for a small policy, which has no feature extractor; train the "
-            "network with ppo, and give that run as init"
-        )
+    if access.own_torso:
+        find_learner(plan.run.algorithm).check_own_torso(plan.run)
     return _record_stated_origins(plan)
 
 
@@ -80,7 +80,7 @@ def resolve_again(plan: Plan, arguments: Mapping[str, object] | None = None, cor
 
 def is_derived(request: Request, access: Access) -> bool:
     """Tell whether the configuration is derived from the environment, for lack of a preset or a whole one."""
-    algorithm = (request.inherited | request.stated).get("algorithm")
+    algorithm = request.fixed.get("algorithm")
     may_have_preset = request.preset and access.by_id and not request.stated.get("base")
     return request.base is None and not (may_have_preset and has_preset(request.env, algorithm))
 
@@ -93,7 +93,7 @@ def draft_run(request: Request, access: Access, unparsed: Iterable[str] = ()) ->
     Raises:
         ConfigError: as `resolve`.
     """
-    options = request.inherited | request.stated
+    options = request.fixed
     if request.base is not None:
         base = replace(request.base, env=request.env)
     elif is_derived(request, access):
@@ -119,9 +119,7 @@ def _expand_shorthands(request: Request) -> Json:
     if request.base is None and stated.get("update") == "lock" and "algorithm" in stated:
         stated.setdefault("split.schedule", None)
     algorithm = (request.inherited | stated).get("algorithm")
-    if stated.get("net.core") == "none" and algorithm and find_algorithm(algorithm).is_search:
-        stated.setdefault("net.averages", ())  # its kind of memory
-    return stated
+    return find_learner(algorithm).expand_shorthands(stated) if algorithm else stated
 
 
 def _ignore_redundant_options(blank: Plan, stated: Json, full: Plan) -> Plan:
@@ -153,16 +151,16 @@ def _ignore_redundant_options(blank: Plan, stated: Json, full: Plan) -> Plan:
         smaller, lacking = try_options(kept - {name})
         if not lacking:
             plan, kept = smaller, kept - {name}
-    return full if _find_objection(plan) else plan
+    return plan if _find_objection(plan) is None else full
 
 
-def _find_objection(plan: Plan) -> str:
-    """Return why the plan's options are invalid, or an empty text."""
+def _find_objection(plan: Plan) -> str | None:
+    """Return why the plan's options are invalid, if they are."""
     try:
         complete_run(plan.run)
     except ConfigError as error:
         return str(error)
-    return ""
+    return None
 
 
 def _record_stated_origins(plan: Plan) -> Plan:
@@ -193,11 +191,11 @@ def _build_plan(blank: Plan, stated: Json) -> Plan:
         settled = [type(feature) for feature in list_features(request.base)]
     for feature in list_features(plan.run):
         is_changed = any(name.partition(".")[0] == feature.SECTION for name in stated)
-        if type(feature) in settled and not is_changed:
+        if feature.PROCEDURE is None or (type(feature) in settled and not is_changed):
             continue
         chosen = feature.choose_options(plan.facts, plan.access.own_torso)
         chosen = {name: value for name, value in chosen.items() if name not in request.inherited | stated}
-        origins = dict.fromkeys(chosen, Origin(OptionSource.DERIVED, feature.REASON))
+        origins = dict.fromkeys(chosen, feature.PROCEDURE.explain())
         plan = replace(plan, run=run_from_dict(nest_options(chosen), plan.run), origins=plan.origins | origins)
     return plan
 
@@ -208,7 +206,7 @@ def _layer_options(blank: Plan, stated: Json) -> Plan:
     forced, why = _find_forced_options(request, blank.access, stated)
     origins = dict.fromkeys(request.inherited, Origin(OptionSource.INIT, "follows from what init names"))
     origins |= dict.fromkeys(stated, Origin(OptionSource.ARGUMENT, "as given"))
-    origins |= dict.fromkeys(forced, Origin(OptionSource.DERIVED, why or "the environment exists once"))
+    origins |= dict.fromkeys(forced, procedures.ACCESS.explain(why))
     options = request.inherited | stated | forced
     plan = replace(blank, origins=origins, notes=(why,) if why else ())
     if request.base is not None:
@@ -219,7 +217,7 @@ def _layer_options(blank: Plan, stated: Json) -> Plan:
     if plan.facts is None:
         return _apply_preset(plan, options)
     derived = _derive_plan(plan, plan.facts, options)
-    if derived.run.is_search:  # it has no schedule and no rollouts to fit
+    if not find_learner(derived.run.algorithm).has_rollouts:
         return derived
     if derived.run.has_slow_steps and plan.facts.step_seconds and math.isfinite(get_time_limit(derived.run)):
         return _fit_into_time(plan, derived, plan.facts, options)
@@ -236,10 +234,8 @@ def _fit_into_time(blank: Plan, plan: Plan, facts: Facts, options: Json) -> Plan
     fitted = shorten_rollouts(plan.run, facts.step_seconds, cores, frozenset(options))
     if not run.time_budget or "total_steps" in options:  # `resume` continues a run that a limit has stopped
         fitted = replace(fitted, total_steps=run.total_steps)
-    before, origin = (
-        list_values(replace(plan.run, total_steps=run.total_steps)),
-        Origin(OptionSource.DERIVED, "to fit the time"),
-    )
+    before = list_values(replace(plan.run, total_steps=run.total_steps))
+    origin = procedures.TIME_LIMIT.explain()
     changed = {
         name: origin for name, value in list_values(fitted).items() if name not in KWARGS and value != before[name]
     }
@@ -311,7 +307,7 @@ def _get_preset_choices(request: Request, access: Access) -> Json:
 def _derive_plan(plan: Plan, facts: Facts, options: Json) -> Plan:
     """Lay the options over the derived configuration of the best algorithm that accepts them."""
     chosen = _get_preset_choices(plan.request, plan.access)
-    if options.get("algorithm") and find_algorithm(options["algorithm"]).is_search:
+    if options.get("algorithm") and not find_algorithm(options["algorithm"]).has_loss:
         has_target = plan.request.preset and plan.access.by_id
         chosen = find_preset_target(plan.request.env) if has_target else {}  # a budget for gradients is far too small
     origins = dict.fromkeys(chosen, Origin(OptionSource.PRESET, f"from the preset of {plan.request.env}"))
@@ -320,7 +316,7 @@ def _derive_plan(plan: Plan, facts: Facts, options: Json) -> Plan:
     for feature in list_features(draft):
         facts = feature.adapt_facts(facts)
     limited, why, warnings = _limit_copies(facts, options)
-    origins |= plan.origins | dict.fromkeys(limited, Origin(OptionSource.DERIVED, why))
+    origins |= plan.origins | dict.fromkeys(limited, procedures.CONFLICT.explain(why))
     plan = replace(plan, origins=origins, warnings=tuple(f"{text}; see `slipstream check`" for text in warnings))
     options |= limited
     facts = replace(facts, most_copies=plan.access.most_copies, waits=False if facts.vector_size else facts.waits)
@@ -329,15 +325,17 @@ def _derive_plan(plan: Plan, facts: Facts, options: Json) -> Plan:
 
     refused: list[Plan] = []
     ruled_out = ""
-    for algorithm, reason, objection in defaults.rank_algorithms(facts, options):
-        if not objection:
-            candidate = _derive_for_algorithm(plan, facts, options, algorithm, reason + ruled_out)
-            if not (objection := _find_objection(candidate)):
+    for algorithm, origin, objection in rank_algorithms(facts, options):
+        if objection is None:
+            origin = replace(origin, reason=origin.reason + ruled_out)
+            candidate = _derive_for_algorithm(plan, facts, options, algorithm, origin)
+            objection = _find_objection(candidate)
+            if objection is None:
                 return candidate
             refused.append(candidate)
         ruled_out = ruled_out or f"; {algorithm} is ruled out ({objection})"
     # Either `complete_run` or the unknown hyperparameter tells the user what is wrong.
-    return refused[0] if refused else _derive_for_algorithm(plan, facts, options, "ppo", "the default")
+    return refused[0] if refused else _derive_for_algorithm(plan, facts, options, "ppo", Origin(OptionSource.DEFAULT))
 
 
 def _limit_copies(facts: Facts, options: Json) -> tuple[Json, str, list[str]]:
@@ -362,21 +360,21 @@ def _limit_copies(facts: Facts, options: Json) -> tuple[Json, str, list[str]]:
     return {"copies": 1}, facts.conflict, [*warnings, f"{facts.conflict}. Each worker has one environment"]
 
 
-def _derive_for_algorithm(plan: Plan, facts: Facts, options: Json, algorithm: str, reason: str) -> Plan:
+def _derive_for_algorithm(plan: Plan, facts: Facts, options: Json, algorithm: str, origin: Origin) -> Plan:
     """Lay the options over the derived configuration of one algorithm."""
     derived = defaults.derive(algorithm, facts, options, plan.access.own_torso)
     own = flatten_options(find_preset("", algorithm))  # what the algorithm says of any environment
     below = own
     below_origins = dict.fromkeys(own, Origin(OptionSource.PRESET, "from the algorithm's file"))
     above = derived.options
-    above_origins = {name: Origin(OptionSource.DERIVED, why) for name, why in derived.reasons.items()}
-    if defaults.find_defaults_rule(algorithm) is None:  # the general rules know less than the algorithm's own preset
+    above_origins = derived.origins
+    if not defaults.is_tuned(algorithm):  # the general rules know less than the algorithm's own preset
         below, above = above, below
         below_origins, above_origins = above_origins, below_origins
     unset = {name for name in ("waits", "step_cost", "keep_open") if options.get(name) is None}
     values = below | above | {name: value for name, value in options.items() if name not in unset}
     run = run_from_dict(nest_options(values | {"env": plan.request.env, "algorithm": algorithm}))
-    plan = _set_run(plan, run, below_origins | above_origins | {"algorithm": Origin(OptionSource.DERIVED, reason)})
+    plan = _set_run(plan, run, below_origins | above_origins | {"algorithm": origin})
     tuned_workers, workers = (below | above).get("workers"), count_reference_workers(options)
     division = BatchPlan(
         plan.run,
@@ -425,8 +423,6 @@ def _divide_batch(plan: Plan, division: BatchPlan) -> Plan:
         run, notes, warnings = fit_environments(division, cores, plan.facts, free_mib)
     plan = replace(plan, warnings=(*plan.warnings, *warnings))
     before = list_values(plan.run)
-    origin = Origin(
-        OptionSource.DERIVED, "a process for each simulator" if run.waits else f"the layout on {cores} cores"
-    )
+    origin = procedures.LAYOUT.explain("a process for each simulator" if run.waits else f"the layout on {cores} cores")
     changed = {name: origin for name, value in list_values(run).items() if name not in KWARGS and value != before[name]}
     return replace(plan, run=run, origins=plan.origins | changed, layout_notes=tuple(notes))

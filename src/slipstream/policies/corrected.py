@@ -55,7 +55,7 @@ def check_same_base(run: Run, objects: UserObjects, plant: Description) -> None:
         warnings.warn(
             f"base: the code or the settings of {name} have changed since training, and {evidence}; the verdict is of "
             "the earlier controller",
-            stacklevel=3,
+            stacklevel=4,
         )
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import numpy as np
 
-from slipstream.assembly.fine_tuning import source
+from slipstream.assembly.builder import make_builder
 from slipstream.envs.controllers import name_controller
 from slipstream.envs.residual.forms import make_form
 from slipstream.errors import ConfigError
@@ -104,12 +104,12 @@ def read_linear_model(run: str | os.PathLike[str]) -> LinearModel:
     options = policy.run
     if policy.file is not None:
         raise ConfigError(f"{Path(run)}: a policy file has no linear model; give the run's directory")
-    if not (options.is_search and options.net.lags):
+    if not policy.kind.traits.has_linear_model:
         raise ConfigError(f"{Path(run)}: only a run of lqr has a linear model, and this is {options.algorithm}")
-    design = source.find_design(policy.checkpoint, policy.weights)
+    design = make_builder(options).read_design(policy.checkpoint, policy.weights)
     if design:
         return _convert_units(policy, design)
-    if options.traits.design_feedback is None:
+    if policy.kind.traits.has_linear_weights:  # a search has fine-tuned it
         raise ConfigError(f"{Path(run)}: has not kept the model of its regulator; the run of {options.init} has it")
     if checkpoint.is_policy(policy.checkpoint):
         newest = checkpoint.load_newest(checkpoint.find_run_directory(policy.checkpoint)).path
@@ -126,7 +126,7 @@ def _describe_model(policy: Policy) -> str:
         text = f"A and B are of the closed loop with {controller}, not of the plant, and u is {change}"
     elif run.net.base:
         text = "A and B are of the closed loop with the network of init, not of the plant, and u is a correction"
-    if run.traits.design_feedback is None:
+    if policy.kind.traits.has_linear_weights:
         text += "; K is the regulator before it was fine-tuned, so the policy's actions differ from it"
     if policy.usage.follows_base:
         text += f"; K has not beaten {controller}, which is the run's policy"

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.assembly.search import lay_out_blocks
 from slipstream.envs.core.spaces import (
     Space,
     count_features,
@@ -16,8 +15,8 @@ from slipstream.envs.core.spaces import (
     get_action_range,
     list_leaf_paths,
 )
-from slipstream.evolution.space import count_used_units
-from slipstream.nets.small.blocks import Block, Blocks
+from slipstream.nets.small.blocks import Block, Blocks, count_used_units
+from slipstream.policies.kinds.small import SmallKind
 from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
 
@@ -47,7 +46,7 @@ class Quantity:
 
 def list_linear_weights(policy: Policy) -> list[LinearWeights]:
     """List the linear weights of each block of a policy that a search has found."""
-    blocks = lay_out_blocks(policy.run, policy.description)
+    blocks = SmallKind(policy.run).lay_out_blocks(policy.description)
     own = policy.weights[-blocks.size :]
     features = list_feature_quantities(policy)
     actions = list_action_quantities(policy.description.action_space, policy.run.net.base)

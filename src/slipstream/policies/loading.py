@@ -27,7 +27,6 @@ from slipstream.envs.controllers import bind_controller, import_controller, is_c
 from slipstream.errors import ArgumentError, ConfigError, abbreviate_value, explain_read_errors, unknown
 from slipstream.nets import policy_file
 from slipstream.nets.pieces import lay_out_parameters
-from slipstream.policies.corrected import check_same_base
 from slipstream.policies.policy import Policy
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import find_trainer
@@ -69,8 +68,8 @@ def load(
         if not is_controller(base):
             raise ConfigError(f"base: {abbreviate_value(base)} is not a controller")
         policy.objects.base = bind_controller(import_controller(base), policy.objects.env)
-    if check_base and policy.needs_base:
-        check_same_base(policy.run, policy.objects, policy.description.outer)
+    if check_base:
+        policy.kind.check_controller(policy.objects, policy.description, policy.usage)
     return policy
 
 

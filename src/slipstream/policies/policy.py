@@ -12,13 +12,14 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 
 from slipstream.assembly.architecture import is_value_based
+from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.environment import get_description, make_environment, make_stand_in
-from slipstream.assembly.network import TorchFree, make_flat_network
+from slipstream.assembly.flat_network import TorchFree
 from slipstream.assembly.normalization import make_normalizer
 from slipstream.assembly.policy_contents import collect_policy_contents
 from slipstream.config.options import Net
@@ -63,7 +64,8 @@ class Policy:
         # a run of an older format has not stored it
         self.description = description.read_description(loaded.state.get("parts", {})) or get_description(run, objects)
         self.env: Any = make_stand_in(run, self.description)
-        self._flat = flat = make_flat_network(run, objects, self.description)
+        self.kind = make_policy_kind(run)
+        self._flat = flat = self.kind.build(objects, self.description, on_device=False)
         if loaded.arrays["weights"].shape != flat.weights.shape:
             raise ConfigError(f"{loaded.path}: its weights do not fit a network of {len(flat.weights):,} parameters")
         flat.weights[:] = loaded.arrays["weights"]
@@ -94,11 +96,11 @@ class Policy:
     @property
     def needs_base(self) -> bool:
         """Whether the controller of `base` takes part in its actions."""
-        return bool(self.run.base) and (self.usage.follows_base or self.run.residual.form != "none")
+        return self.kind.needs_controller(self.usage)
 
     def begin_corrected_episode(self) -> CorrectedEpisode:
         """Make the controller's part of a new episode; raises ConfigError if there is no controller."""
-        return CorrectedEpisode(self.run, self.objects, self.description.outer, self.usage.follows_base)
+        return cast(CorrectedEpisode, self.kind.begin_episode(self.objects, self.description, self.usage))
 
     def __deepcopy__(self, memo: dict[int, object]) -> Policy:
         """Build the network again, as compiled kernels hold the addresses of its arrays."""
@@ -181,10 +183,9 @@ class Policy:
         """
         if not self.compiled:
             return self._flat.network
-        from slipstream.assembly.torch_network import make_network
         from slipstream.nets.policy import adopt
 
-        module = make_network(self.run, self.objects, self.description).eval()
+        module = self.kind.make_module(self.objects, self.description).eval()
         adopt(module, self._flat.weights)
         return module
 
@@ -234,7 +235,7 @@ class Policy:
         state, starts = self._get_state(len(rows))
         seen = sized._normalize_observations(rows)
         parameters = np.array(sized.forward(seen, state.copy(), starts)[0])
-        value = None if self.run.is_search else np.array(sized.value(seen, state.copy(), starts)[0])
+        value = np.array(sized.value(seen, state.copy(), starts)[0]) if self.kind.traits.has_value else None
         if value is not None and is_value_based(self.run):
             made = describe_q_values(
                 distributions.q_values(parameters, value, self.run.dueling) * self.value_unit, mask

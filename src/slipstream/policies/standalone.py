@@ -159,6 +159,7 @@ class Standalone(nn.Module):
         subject = subject or list_subjects(policy)[0]
         self.encoder, self.shape, self.head = subject.encoder, subject.encoder.shape, subject.head
         self.space = subject.encoder.space
+        self.kind = policy.kind
         self.has_value = subject.has_value
         self.network = subject.network.requires_grad_(False)
         self.network.spread = None  # for learning only
@@ -253,14 +254,6 @@ class Standalone(nn.Module):
         else:
             return params.argmax(-1) + self.start
         return chosen.to(kind).reshape(-1, *self.action_space.shape)
-
-
-def fold_dueling_layer(net: Any) -> nn.Linear:
-    """Fold the dueling head V + A - mean A into one linear layer."""
-    layer = nn.Linear(net.pi.in_features, net.pi.out_features).requires_grad_(False)
-    for out, a, v in ((layer.weight, net.pi.weight, net.v.weight), (layer.bias, net.pi.bias, net.v.bias)):
-        out.copy_(v + a - a.mean(0, keepdim=True))
-    return layer
 
 
 def get_action_affine(space: Space) -> dict[str, Array]:

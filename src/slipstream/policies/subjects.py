@@ -58,7 +58,7 @@ def list_subjects(policy: Policy) -> list[Subject]:
                 env.decoder,
                 env.head,
                 statistics,
-                not policy.run.is_search,
+                policy.kind.traits.has_value,
                 tables=tables,
             )
         ]

@@ -215,6 +215,10 @@ def main() -> None:
         import slipstream.algos.compiled.td3
         import slipstream.algos.compiled.tqc
         import slipstream.assembly.store_contents
+        import slipstream.learners.gradients.builder
+        import slipstream.learners.on_policy.kind
+        import slipstream.learners.replay_buffer.kind
+        import slipstream.learners.search.builder
         import slipstream.workers.entry_points
         import slipstream.workers.learner_loop
         import slipstream.workers.worker  # noqa: F401

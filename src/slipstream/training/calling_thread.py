@@ -9,6 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
+from slipstream.assembly.life import Life
 from slipstream.config.machine import use_one_thread
 from slipstream.rollout import Environment
 from slipstream.store.counters import Counter, Phase
@@ -18,7 +19,7 @@ from slipstream.training.opening import Pending
 from slipstream.training.session.result import Result
 from slipstream.workers.actor import Actor, act
 from slipstream.workers.job import Job
-from slipstream.workers.lifecycle import Life, run_lifecycle
+from slipstream.workers.lifecycle import run_lifecycle
 from slipstream.workers.worker import Worker, run_under_rule
 
 

@@ -41,7 +41,8 @@ from slipstream.examination.planning import (
 from slipstream.examination.precision import decide_precision
 from slipstream.planning.checks import check_resumed
 from slipstream.planning.completion import complete_run
-from slipstream.planning.plan import OptionSource, Origin, Plan, list_values
+from slipstream.planning.decisions import procedures
+from slipstream.planning.plan import Plan, list_values
 from slipstream.planning.resolver import resolve, resolve_again
 from slipstream.planning.time_limits import parse_duration
 from slipstream.policies.corrected import check_same_base
@@ -148,7 +149,7 @@ def finalize_plan(plan: Plan, objects: UserObjects, launcher: Launcher | None) -
     origins = dict(plan.origins)
     for name, value in list_values(run).items():
         if name not in KWARGS and value != before[name]:
-            origins[name] = Origin(OptionSource.DERIVED, "for this machine")
+            origins[name] = procedures.MACHINE.explain()
     return replace(plan, run=run, origins=origins)
 
 

@@ -11,10 +11,12 @@ from pathlib import Path
 
 import numpy as np
 
+from slipstream.assembly.builder import make_builder
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.core.failures import HEARTBEAT, Stopped
 from slipstream.store import checkpoint
 from slipstream.workers.job import Job
+from slipstream.workers.lifecycle import run_lifecycle
 
 BEAT = "heartbeat"
 
@@ -60,49 +62,14 @@ def describe(run: Run, objects: UserObjects, file: Path) -> None:
     checkpoint.write_part(file, {"layout": dataclasses.asdict(layout), "parts": parts.to_dict()}, first)
 
 
-def run_worker(job: Job) -> None:
-    """Run a worker, which acts and learns."""
-    from slipstream.workers.lifecycle import Life, run_lifecycle
-    from slipstream.workers.worker import Worker, run_under_rule
-
-    run_lifecycle(Life(lambda context, store: Worker(context), run_under_rule), job)
-
-
 def run_actor(job: Job) -> None:
-    """Run an actor."""
-    if job.run.is_search:
-        _run_search_worker(job)
-        return
-    from slipstream.workers.actor import act, make_actor
-    from slipstream.workers.lifecycle import Life, run_lifecycle
-
-    run_lifecycle(Life(make_actor, act), job)
+    """Run an actor, or a worker that acts and learns."""
+    run_lifecycle(make_builder(job.run).make_actor(), job)
 
 
 def run_learner(job: Job) -> None:
     """Run a learner."""
-    if job.run.is_search:
-        _run_search_learner(job)
-        return
-    from slipstream.workers.learner import Learner
-    from slipstream.workers.learner_loop import learn
-    from slipstream.workers.lifecycle import Life, run_lifecycle
-
-    run_lifecycle(Life(Learner, learn), job)
-
-
-def _run_search_worker(job: Job) -> None:
-    from slipstream.workers.evolution.worker import SearchWorker, play_jobs
-    from slipstream.workers.lifecycle import Life, run_lifecycle
-
-    run_lifecycle(Life(SearchWorker, play_jobs), job)
-
-
-def _run_search_learner(job: Job) -> None:
-    from slipstream.workers.evolution.learner import SearchLearner, direct_search
-    from slipstream.workers.lifecycle import Life, run_lifecycle
-
-    run_lifecycle(Life(SearchLearner, direct_search), job)
+    run_lifecycle(make_builder(job.run).make_learner(), job)
 
 
 def infer(job: Job) -> None:
@@ -119,4 +86,4 @@ def serve(job: Job) -> None:
     serve(job)
 
 
-KINDS = {"worker": run_worker, "actor": run_actor, "learner": run_learner, "inference": infer, "server": serve}
+HUBS = {"learner": run_learner, "inference": infer, "server": serve}

@@ -10,7 +10,8 @@ from collections.abc import Callable
 from time import perf_counter
 
 from slipstream.assembly.environment import get_description
-from slipstream.assembly.network import FlatNetwork, TorchFree, make_flat_network
+from slipstream.assembly.flat_network import FlatNetwork, TorchFree
+from slipstream.assembly.network import make_flat_network
 from slipstream.assembly.pipeline import get_inference_shapes
 from slipstream.config.machine import set_torch_threads
 from slipstream.config.run import Run, UserObjects

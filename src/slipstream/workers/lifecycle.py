@@ -5,11 +5,10 @@ from __future__ import annotations
 import signal
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 from time import perf_counter, sleep
-from typing import Generic, Protocol, TypeVar
 
+from slipstream.assembly.life import AnyMember, Life, Member
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.values import Json
 from slipstream.envs.core.failures import HEARTBEAT, Stopped
@@ -25,32 +24,6 @@ from slipstream.store.timing import get_trace_path
 from slipstream.system import signals
 from slipstream.watch.log import Log
 from slipstream.workers.job import Job
-
-
-class Member(Protocol):
-    """The interface that workers, actors and learners share."""
-
-    context: WorkerContext
-
-    def save(self) -> Saved:
-        """Return the state that `restore` takes, as (JSON values, arrays)."""
-
-    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Restore the state that `save` returned; raise ValueError if that is impossible."""
-
-    def close(self) -> None:
-        """Close the environments."""
-
-
-AnyMember = TypeVar("AnyMember", bound=Member)
-
-
-@dataclass(frozen=True)
-class Life(Generic[AnyMember]):
-    """The constructor and the main loop of one kind of process."""
-
-    make: Callable[[WorkerContext, Store], AnyMember]
-    loop: Callable[[AnyMember, Store, Path], None]
 
 
 def run_lifecycle(life: Life[AnyMember], job: Job) -> None:

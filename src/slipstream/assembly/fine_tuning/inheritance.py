@@ -9,7 +9,8 @@ from slipstream.config.request import find_foreign_options
 from slipstream.config.values import Json, flatten_options
 from slipstream.errors import ConfigError
 from slipstream.nets.policy_file import PolicyFile
-from slipstream.planning.search_defaults import list_gradient_options
+from slipstream.planning.gradient_options import list_gradient_options
+from slipstream.planning.learner_kind import find_learner
 
 NOT_INHERITED = (
     "seed",
@@ -37,7 +38,6 @@ OF_ALGORITHM = (
     "atoms",
     "support",
 )
-OF_SMALL_POLICY = ("net.base", "net.units", "net.ordered", "net.averages", "net.lags")
 PREFERRED_ALGORITHMS = ("ppo", "a3c", "dqn", "sac")
 
 
@@ -83,7 +83,7 @@ def _suits_actions(algorithm: Algorithm, actions: str) -> bool:
 
 def _has_options(name: str, asked: Json) -> bool:
     algorithm = find_algorithm(name)
-    if algorithm.is_search and list_gradient_options(asked):
+    if not algorithm.has_loss and list_gradient_options(asked):
         return False
     if not algorithm.REPLAY and list_gradient_options(asked, ("replay.",)):
         return False
@@ -101,11 +101,7 @@ def _can_take_weights(source: PolicyFile, name: str, asked: Json) -> bool:
     new = find_algorithm(name)
     if asked.get("net.core") == "none" and _has_state(theirs):
         return False
-    if old.is_search and new.has_loss and not theirs.get("net.base"):
-        return False
-    if old.Search is not None and new.design_feedback is not None:  # its correction is no part of a linear model
-        return False
-    if theirs.get("net.lags") and new.has_loss:  # a network that it has corrected would lose too much
+    if not find_learner(name).can_take_weights(find_learner(theirs["algorithm"]), theirs):
         return False
     return _name_distribution(old) == _name_distribution(new)
 
@@ -131,7 +127,6 @@ def _list_cloning_options(theirs: Json, algorithm: Algorithm, asked: Json) -> Js
 
 def _list_weight_options(theirs: Json, name: str, asked: Json) -> Json:
     """List the options that keep the meaning of the source's weights."""
-    is_search = find_algorithm(name).is_search
     kept = {key: value for key, value in theirs.items() if not key.startswith("algo.") and key not in NOT_INHERITED}
     if not theirs.get("base"):
         kept = {key: value for key, value in kept.items() if key != "base" and not key.startswith("residual.")}
@@ -142,12 +137,7 @@ def _list_weight_options(theirs: Json, name: str, asked: Json) -> Json:
     else:
         for key in ("normalize_rewards", "reward_scale", "net.critic"):
             kept.pop(key, None)
-    if not is_search:  # it takes the network that a small policy has corrected
-        kept = {key: value for key, value in kept.items() if key not in OF_SMALL_POLICY}
-    elif find_algorithm(theirs["algorithm"]).has_loss:
-        kept["net.base"] = True
-        if theirs.get("net.critic", "auto") != "auto":
-            kept["net.critic"] = theirs["net.critic"]
+    kept = find_learner(name).inherit_network(kept, find_learner(theirs["algorithm"]), theirs)
     if not theirs.get("net.lags"):  # lqr derives its own
         kept.pop("net.lags", None)
     hyper = vars(find_algorithm(name).Hyperparameters())

@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from pathlib import Path
 
-import numpy as np
-
+from slipstream.assembly.builder import make_builder
 from slipstream.assembly.fine_tuning import sb3_zip
 from slipstream.assembly.policy_contents import collect_policy_contents
 from slipstream.config.files import run_from_dict
 from slipstream.config.request import START_FILE
 from slipstream.config.run import UserObjects
 from slipstream.errors import ConfigError
-from slipstream.evolution import state
 from slipstream.nets import policy_file
 from slipstream.nets.pieces import Piece
 from slipstream.nets.policy_file import PolicyFile
-from slipstream.rollout import Array
 from slipstream.store import checkpoint
 
 FILE = START_FILE
@@ -55,28 +51,5 @@ def _read_run_policy(path: Path) -> PolicyFile:
     run = run_from_dict(loaded.state["config"])
     stored = collect_policy_contents(run, UserObjects(), pieces, loaded.arrays["weights"], loaded.arrays["moments"])
     stored.steps, stored.description = int(loaded.state["steps"]), parts.get("environment")
-    if run.is_search and run.net.lags:
-        stored.design = find_design(loaded.path, loaded.arrays["weights"])
+    stored.design = make_builder(run).read_design(loaded.path, loaded.arrays["weights"])
     return stored
-
-
-def find_design(path: Path, weights: Array) -> checkpoint.Arrays:
-    """Return the linear model on which the regulator of a checkpoint or of a kept policy rests; nothing if unknown.
-
-    A checkpoint of `lqr` has its own. A run that has fine-tuned a regulator has it in the copy of its start.
-    """
-    directory = checkpoint.find_run_directory(path)
-    candidates = [path]
-    if checkpoint.is_policy(path):  # it has only the weights
-        candidates = [
-            each for run in (directory, *directory.glob("attempts/*/")) for each in checkpoint.list_checkpoints(run)
-        ]
-    for candidate in candidates:
-        with suppress(ConfigError):  # a damaged one
-            loaded = checkpoint.Loaded(candidate)
-            if not np.array_equal(loaded.arrays["weights"], weights):
-                continue
-            if design := state.read_parts(loaded.arrays[f"optimizer.{state.NAME}"]).get("designed"):
-                gamma = loaded.state["config"]["algo"]["gamma"]
-                return {name: np.asarray(value) for name, value in (design | {"gamma": gamma}).items()}
-    return policy_file.read(directory / FILE).design if (directory / FILE).exists() else {}

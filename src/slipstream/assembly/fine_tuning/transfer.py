@@ -9,8 +9,7 @@ import numpy as np
 
 from slipstream.assembly.environment import describe_critics
 from slipstream.assembly.fine_tuning import sb3_zip
-from slipstream.assembly.fine_tuning.inheritance import OF_SMALL_POLICY
-from slipstream.assembly.network import FlatNetwork
+from slipstream.assembly.flat_network import FlatNetwork
 from slipstream.config.files import run_to_dict
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
@@ -18,6 +17,7 @@ from slipstream.config.values import flatten_options
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
 from slipstream.nets.policy_file import PolicyFile
+from slipstream.planning.learner_kind import OF_SMALL_POLICY
 from slipstream.rollout import Array
 
 POLICY = "the policy"
@@ -80,7 +80,7 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
         weights = sb3_zip.fit(weights, env, extractor)
     here = _group_parameters({piece.name: piece.shape for piece in network.pieces})
     there = _group_parameters({name: array.shape for name, array in weights.items()})
-    is_corrected = SMALL in there and not run.is_search
+    is_corrected = SMALL in there and SMALL not in here
     if is_corrected:
         source = _drop_correction(source)
         there = {group: shapes for group, shapes in there.items() if any(weights[name].any() for name in shapes)}
@@ -96,7 +96,7 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
             piece.view_in(network.weights)[...] = weights[piece.name]
     statistics = zip(("observation statistics", "reward statistics"), _choose_statistics(source, run), strict=True)
     taken = fitting + [f"the {name}" for name, applies in statistics if applies]
-    if run.is_search:
+    if SMALL in here:
         return f"starts from {run.init} (step {source.steps:,}), and searches around it"
     fresh = (
         [group for group in here if group not in fitting] + ["the optimizer"] + ["the replay buffer"] * run.has_replay

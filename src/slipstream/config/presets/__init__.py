@@ -38,7 +38,7 @@ def find_preset(env: str, algorithm: str | None = None, explore: str | None = No
 
 def has_preset(env: str, algorithm: str | None = None) -> bool:
     """Whether a preset says how to train an environment. With `derived: true` only for the algorithms it names."""
-    if algorithm and find_algorithm(algorithm).is_search:  # the presets are for gradients
+    if algorithm and not find_algorithm(algorithm).has_loss:  # the presets are for gradients
         return False
     options = _match_env_id(_load_presets(), env)
     return options is not None and (
@@ -85,7 +85,7 @@ def _build_preset(env: str, algorithm: str | None) -> Json:
             "algorithm": algorithm,
         }
     options = _match_env_id(_load_presets(), env)
-    if algorithm and find_algorithm(algorithm).is_search:
+    if algorithm and not find_algorithm(algorithm).has_loss:
         options = None
     if options is None or (options.pop("derived", False) and algorithm not in options):
         return {} if algorithm is None else {**_find_algorithm_preset(algorithm, env), "algorithm": algorithm}

@@ -19,9 +19,8 @@ MARK = re.compile(r'^ *@compiled_twin\("([^":]+)', re.M)
 IMPORT = re.compile(r"^from slipstream\.([\w.]+) import (\([^)]*\)|.*)", re.M)
 NETWORK = "network"
 UPDATE = "update"
-# Docstrings, comments, hyperparameters and their derived defaults. The text counts, as a syntax tree differs between
-# versions of Python.
-INERT = re.compile(r'^(?:class Hyperparameters\b|def _?derive_).*?(?=^[^\s)])|^ *""".*?"""|(?:^| )#[^\n]*', re.M | re.S)
+# Docstrings, comments and hyperparameters. The text counts, as a syntax tree differs between versions of Python.
+INERT = re.compile(r'^class Hyperparameters\b.*?(?=^[^\s)])|^ *""".*?"""|(?:^| )#[^\n]*', re.M | re.S)
 
 
 class Definitions(TypedDict):

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
+from slipstream.nets.numpy_network import NumpyNetwork
 from slipstream.nets.pieces import Piece, lay_out_parameters
 from slipstream.nets.small.blocks import LOG_STD, Blocks
 from slipstream.nets.small.feedback import Feedback, FeedbackViews, clip_actions
@@ -26,14 +27,11 @@ class Base:
     act: Callable[[Array, Array, Array], tuple[Array, Array]]
 
 
-class SmallNetwork:
+class SmallNetwork(NumpyNetwork):
     """`weights` are those of the base and of the feedback, if there are any, and then the blocks' `own`.
 
     A row's result depends on no other row. The hidden state is the base's or the averages, and then the feedback's.
     """
-
-    resting: tuple[tuple[int, int], ...] = ()
-    beginnings = (0,)
 
     def __init__(self, blocks: Blocks, base: Base | None, feedback: Feedback | None = None) -> None:
         self.blocks = blocks
@@ -162,7 +160,3 @@ class SmallNetwork:
         total = params[:, : self.head.outputs]
         executed = clip_actions(total, views.slack) - (0 if self.base is None else total - own)
         return params, np.concatenate([inner, self.feedback.advance(window, state, executed)], 1)
-
-    def value(self, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
-        """Return zeros, as a search learns no value function."""
-        return np.zeros(len(obs), np.float32), state

@@ -13,6 +13,7 @@ from slipstream.nets.pieces import Piece, lay_out_parameters
 from slipstream.nets.tables import Table, Tables
 from slipstream.rollout import Array
 
+AVERAGES = (0.5, 0.85, 0.97)  # about 2, 7 and 30 steps
 LOG_STD = -4.0  # of continuous actions without a base; the search optimizes the deterministic policy
 
 
@@ -110,3 +111,9 @@ def _order_choices(head: Head, others: Array, is_correction: bool) -> tuple[Arra
             row[places] = (count - 1) ** 2 * levels
             offsets[places] = -((count - 1) ** 2) * levels**2 / 2
     return expansion, offsets
+
+
+def count_used_units(blocks: Blocks, weights: Array) -> int:
+    """Count the tanh units up to the last that has an effect."""
+    used = [np.flatnonzero(block.view_weights(weights)[2].any(0)) for block in blocks.each]
+    return 1 + int(np.concatenate(used).max(initial=-1))

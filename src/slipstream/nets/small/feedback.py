@@ -16,6 +16,7 @@ from slipstream.nets.kernels.parameters import Shapes
 from slipstream.nets.pieces import lay_out_parameters
 from slipstream.rollout import Array
 
+MAX_FEATURES, MAX_ACTIONS = 128, 8  # of lqr, whose cost has a term for each pair
 MAX_OUTPUTS = 20  # a larger observation is reduced to so many principal components
 MAX_WINDOW = 1_024
 UNBOUNDED = 1e30  # the slack of an action without bounds

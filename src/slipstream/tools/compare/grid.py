@@ -124,7 +124,7 @@ def get_fixed_rule(algo: str) -> str:
     if algo in SYNCHRONOUS:
         return "sync"
     algorithm = find_algorithm(algo)
-    return "lock" if algorithm.SPLIT or algorithm.is_search else ""
+    return "lock" if algorithm.SPLIT or not algorithm.has_loss else ""
 
 
 def split_entries(option: str, text: str) -> list[str]:

@@ -10,9 +10,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from slipstream.assembly.builder import make_policy_kind
+from slipstream.assembly.policy_kind import PolicyTraits
 from slipstream.config import registry
 from slipstream.config.files import read_config, run_from_dict, run_to_dict
 from slipstream.config.presets import find_preset, find_preset_for_options, has_preset
+from slipstream.config.registry import list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.source_files import hide_folder
 from slipstream.config.values import KWARGS, Json, flatten_options, nest_options
@@ -61,10 +64,18 @@ class RunFiles:
         """The directory's own name."""
         return self.directory.name or self.directory.resolve().name
 
+    def _read_policy_traits(self) -> PolicyTraits:
+        """Loading a custom algorithm or torso would run its code, so such a policy shows nothing."""
+        algorithm = self.options.get("algorithm")
+        if algorithm in list_built_in_names("algorithm") and str(self.options.get("net.torso", "auto")).isalnum():
+            net = {name: value for name, value in self.options.items() if name.startswith("net.")}
+            with suppress(ConfigError):  # an edited file
+                return make_policy_kind(run_from_dict({"algorithm": algorithm} | nest_options(net))).traits
+        return PolicyTraits()
+
     def read_linear_weights(self) -> list[LinearWeights]:
-        """Read those of a small policy. Loading a custom algorithm or torso would run its code, so it has none."""
-        torso = str(self.options.get("net.torso", "auto"))
-        if self.options.get("algorithm") != "cmaes" or not torso.isalnum():
+        """Read those of a small policy."""
+        if not self._read_policy_traits().has_linear_weights:
             return []
         from slipstream.policies import linear_weights, loading
 
@@ -74,9 +85,8 @@ class RunFiles:
             return []
 
     def read_linear_model(self) -> LinearModel | None:
-        """Read the model of a regulator, unless loading it would run a custom torso."""
-        is_regulator = self.options.get("algorithm") in ("lqr", "cmaes") and self.options.get("net.lags")
-        if not is_regulator or not str(self.options.get("net.torso", "auto")).isalnum():
+        """Read the model of a regulator."""
+        if not self._read_policy_traits().has_linear_model:
             return None
         from slipstream.policies.linear_model import read_linear_model
 

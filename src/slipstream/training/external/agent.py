@@ -19,6 +19,7 @@ import gymnasium as gym
 
 from slipstream.assembly.architecture import resolve_architecture
 from slipstream.assembly.fine_tuning import source
+from slipstream.assembly.life import Life
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.files import load_config
 from slipstream.config.run import EXTERNAL, Run, UserObjects
@@ -44,7 +45,7 @@ from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import make_directory
 from slipstream.workers.job import Job
-from slipstream.workers.lifecycle import Life, run_lifecycle
+from slipstream.workers.lifecycle import run_lifecycle
 
 if TYPE_CHECKING:
     from slipstream.training.features.cloning.external_episodes import CloningEpisodes

@@ -21,7 +21,7 @@ from slipstream.examination import probe, random_play
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.experience.streams import Report
-from slipstream.planning.batch import MIN_SIMULATORS
+from slipstream.planning.learner_kind import MIN_SIMULATORS
 from slipstream.rollout import Array
 
 MAX_BYTES = 2**26  # of the observations that are kept

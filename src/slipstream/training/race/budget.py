@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.features import list_features
 from slipstream.config.files import load_config
 from slipstream.config.run import UserObjects
@@ -15,9 +16,9 @@ from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import VerdictLimits
+from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.plan import Plan
-from slipstream.planning.portfolio import classify_learner, list_candidates
-from slipstream.policies.kind import describe_policy
+from slipstream.planning.portfolio import list_candidates
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
@@ -190,7 +191,7 @@ class TimeBudget:
     def _get_first_trial(self, name: str = "default", options: Json | None = None) -> TrialRecord:
         ledger = self.ledger
         if not ledger.trials:
-            learner = classify_learner(self.plan.run).name
+            learner = get_race_profile(self.plan.run).name
             cores = ledger.speed_cores or self.plan.machine.cores
             ledger.trials.append(TrialRecord(1, name, dict(options or {}), cores, learner=learner, speed=ledger.speed))
         return ledger.trials[0]
@@ -297,7 +298,8 @@ class TimeBudget:
         place = self.state.locate(trial.number)
         env = read_description(checkpoint.load_newest(place).state["parts"])
         start = load_config(self.state.locate(parent.number) / "config.yaml") if parent else None
-        return describe_policy(load_config(place / "config.yaml"), env, self.objects.torso is not None, start)
+        kind = make_policy_kind(load_config(place / "config.yaml"))
+        return kind.describe(env, self.objects.torso is not None, make_policy_kind(start) if start else None)
 
     def _format_command(self, trial: TrialRecord, place: Path, steps: int) -> str:
         plan, options = self.plan, trial.options

@@ -17,6 +17,7 @@ from slipstream.config.values import Json, nest_options
 from slipstream.envs.controllers import name_controller
 from slipstream.errors import ConfigError
 from slipstream.planning.completion import complete_run
+from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.plan import Plan
 from slipstream.planning.resolver import resolve_again
 from slipstream.system.desktop import join_command
@@ -89,7 +90,7 @@ def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects,
     options.pop("time_budget", None)
     options.pop("against", None)
     options = options if plain else {"config": str(trial / "config.yaml")}
-    if trained.is_search:  # its deadline has ended it
+    if not get_race_profile(trained).has_schedules:  # its deadline has ended it
         options["total_steps"] = min(steps, trained.total_steps)
     if objects.env is not None or objects.torso is not None or objects.controller or (objects.base and trained.base):
         options.pop("base", None)

@@ -9,7 +9,8 @@ from itertools import combinations, islice
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
-from slipstream.planning.portfolio import OFF_POLICY, classify_learner, widen_network
+from slipstream.planning.learner_kind import get_race_profile
+from slipstream.planning.portfolio import widen_network
 from slipstream.planning.resolver import resolve_again
 from slipstream.training.race.ledger import TrialRecord
 from slipstream.training.race.standings import rank_trials
@@ -103,21 +104,21 @@ class Proposer:
     def _make_trial(self, name: str, options: Json) -> TrialRecord:
         ledger = self.ledger
         plan = self.state.plan
-        learner = classify_learner(self._resolve(options))
-        added_seconds = max(0.0, learner.step_seconds - classify_learner(plan.run).step_seconds) / ledger.speed_cores
+        learner = get_race_profile(self._resolve(options))
+        added_seconds = max(0.0, learner.step_seconds - get_race_profile(plan.run).step_seconds) / ledger.speed_cores
         speed = 1 / (1 / ledger.speed + added_seconds)
         number = len(ledger.trials) + 1
         return TrialRecord(number, name, dict(options), ledger.speed_cores, learner=learner.name, speed=speed)
 
     def _gets_enough_steps(self, trial: TrialRecord, estimate_steps: Callable[[TrialRecord], int]) -> bool:
         plan = self.state.plan
-        learner = classify_learner(self._resolve(trial.options))
-        if learner == classify_learner(plan.run):
+        learner = get_race_profile(self._resolve(trial.options))
+        if learner == get_race_profile(plan.run):
             return True
         steps = plan.run.total_steps if self.state.has_fixed_steps else estimate_steps(trial)
         if self.state.has_fixed_steps and learner.step_seconds:  # it is short of time, not of steps
             return True
-        if self.state.has_dear_steps and learner == OFF_POLICY:  # no other kind needs fewer
+        if self.state.has_dear_steps and learner.is_frugal:
             return True
         if steps < learner.least_steps and trial.name not in self.skipped:
             self.skipped.add(trial.name)

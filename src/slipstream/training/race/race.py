@@ -7,7 +7,7 @@ from functools import partial
 
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError, TooManyCopies
-from slipstream.planning.portfolio import OFF_POLICY
+from slipstream.planning.learner_kind import FRUGAL_STEP_SECONDS
 from slipstream.training.callbacks import ChangeRefused
 from slipstream.training.race import refinement, schedule, standings
 from slipstream.training.race.ledger import Bracket, TrialRecord
@@ -44,7 +44,7 @@ def estimate_slice_seconds(state: BudgetState) -> float:
     first_round = schedule.ROUND_FRACTIONS[0] * left
     if state.has_dear_steps:
         steps = max(schedule.MIN_FRUGAL_STEPS, schedule.MIN_FRUGAL_EPISODES * ledger.episode_steps)
-        frugal = (steps + ledger.episode_steps) / speed + steps * OFF_POLICY.step_seconds + ledger.overhead
+        frugal = (steps + ledger.episode_steps) / speed + steps * FRUGAL_STEP_SECONDS + ledger.overhead
         waves = math.ceil(schedule.DEAR_TRIALS / ledger.slots) + ROUNDING_ROOM
         usual = max(frugal, min(usual, first_round / waves))
     elif 2 * least <= first_round < 2 * usual:
@@ -164,7 +164,7 @@ class Race:
         places = bracket.sizes[bracket.round]
         chosen = standings.choose_survivors(trials, places, is_early=bracket.round == 1)
         if bracket.round == schedule.FINAL_ROUND and chosen:
-            if chosen[0].learner == OFF_POLICY.name:  # it cannot take further cores
+            if not self.state.find_profile(chosen[0]).takes_further_cores:
                 places = min(len(bracket.survivors), self.ledger.slots)
             chosen = standings.choose_last_survivors(self.ledger.get_trials(bracket.survivors), places) or chosen
             for trial in trials:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from statistics import fmean
 
+from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.environment import find_spare_index
 from slipstream.config.files import load_config
 from slipstream.config.values import Json
@@ -19,7 +20,6 @@ from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.repeats import is_one_episode
 from slipstream.evaluation.validation import Validation, ValidationSet
-from slipstream.planning.portfolio import list_burdens
 from slipstream.training.race import standings
 from slipstream.training.race.delivery import deliver
 from slipstream.training.race.ledger import BestCheckpoint, Returns, TrialRecord
@@ -129,7 +129,8 @@ class Referee:
             self.ledger.best_checkpoint.returns = max(returns, self.ledger.best_checkpoint.returns, key=len)
 
     def _list_burdens(self, number: int) -> list[str]:
-        return list_burdens(load_config(self.state.locate(number) / "config.yaml"), self.state.plan.run)
+        kind = make_policy_kind(load_config(self.state.locate(number) / "config.yaml"))
+        return kind.list_burdens(self.state.plan.run.net)
 
     def _get_episodes(self) -> ValidationSet:
         assert self.ledger.validation is not None

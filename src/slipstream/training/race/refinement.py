@@ -13,14 +13,13 @@ from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.planning.learner_kind import find_learner, get_race_profile
 from slipstream.planning.plan import Plan
-from slipstream.planning.portfolio import MODEL_BASED, POLICY_GRADIENT, SEARCH, TABLES, classify_learner
 from slipstream.training.race import schedule, standings
 from slipstream.training.race.ledger import Bracket, TrialRecord
 from slipstream.training.race.state import BudgetState
 
 ALGORITHM = "cmaes"
-REFINED_LEARNERS = (POLICY_GRADIENT.name, TABLES.name, MODEL_BASED.name)
 MIN_EPISODES = 500  # of one refinement, which are about 20 generations with their tests
 
 
@@ -39,7 +38,7 @@ def is_worth_a_round(state: BudgetState, candidates: dict[str, Json], bracket_se
     ):
         return False
     steps = schedule.FRACTIONS_WITH_REFINEMENT[-1] * bracket_seconds / ledger.step_seconds
-    return classify_learner(plan.run).name in REFINED_LEARNERS and steps >= MIN_EPISODES * ledger.episode_steps
+    return get_race_profile(plan.run).can_be_refined and steps >= MIN_EPISODES * ledger.episode_steps
 
 
 def choose_survivors(state: BudgetState, bracket: Bracket) -> list[TrialRecord]:
@@ -49,7 +48,7 @@ def choose_survivors(state: BudgetState, bracket: Bracket) -> list[TrialRecord]:
     last_survivors = standings.choose_last_survivors(ledger.get_trials(bracket.survivors), bracket.sizes[-2])[:places]
     chosen = [_add_refinement(state, bracket, each) or each for each in last_survivors]
     ranked = standings.rank_trials(ledger.get_trials(bracket.numbers))
-    best = next((each for each in ranked if _can_be_refined(each)), None)
+    best = next((each for each in ranked if _can_be_refined(state, each)), None)
     while best and len(chosen) < places and (further := _add_refinement(state, bracket, best)):
         chosen.append(further)
     return chosen
@@ -69,13 +68,13 @@ def add_start(state: BudgetState, trial: TrialRecord) -> tuple[Plan, Json]:
     return replace(plan, request=replace(plan.request, inherited=inherited)), options
 
 
-def _can_be_refined(trial: TrialRecord) -> bool:
-    return trial.learner in REFINED_LEARNERS and trial.score is not None
+def _can_be_refined(state: BudgetState, trial: TrialRecord) -> bool:
+    return state.find_profile(trial).can_be_refined and trial.score is not None
 
 
 def _add_refinement(state: BudgetState, bracket: Bracket, parent: TrialRecord) -> TrialRecord | None:
     """Store the parent's best policy, as the parent may go on in a later bracket, and add a trial that starts there."""
-    if not _can_be_refined(parent):
+    if not _can_be_refined(state, parent):
         return None
     ledger = state.ledger
     number = len(ledger.trials) + 1
@@ -89,7 +88,7 @@ def _add_refinement(state: BudgetState, bracket: Bracket, parent: TrialRecord) -
             f"{parent.name}, refinement {count}",
             {"algorithm": ALGORITHM, "seed": state.derive_seed(number)},
             cores=1,
-            learner=SEARCH.name,
+            learner=find_learner(ALGORITHM).race_profiles[0].name,
             speed=1 / ledger.step_seconds,
             core_seconds=parent.core_seconds,
             parent=parent.number,

@@ -17,11 +17,12 @@ from slipstream.evaluation.protocol.control import Control
 from slipstream.examination.precision import decide_precision
 from slipstream.planning.completion import complete_run
 from slipstream.planning.env_limits import USABLE_FRACTION, estimate_mib
+from slipstream.planning.learner_kind import RaceProfile, find_race_profile
 from slipstream.planning.plan import OptionSource, Origin, Plan, list_values
 from slipstream.planning.resolver import LAYOUT_OPTIONS, resolve_again
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
-from slipstream.training.race.ledger import Ledger
+from slipstream.training.race.ledger import Ledger, TrialRecord
 from slipstream.training.race.live_table import format_live_table
 from slipstream.training.trials import on_cluster
 from slipstream.training.trials.runner import TrialRunner
@@ -76,6 +77,10 @@ class BudgetState:
     def has_fixed_steps(self) -> bool:
         """Whether the user has given the steps of each trial."""
         return "total_steps" in self.plan.request.stated
+
+    def find_profile(self, trial: TrialRecord) -> RaceProfile:
+        """Find the profile of a trial's learner."""
+        return find_race_profile(trial.learner, self.plan.run.algorithm)
 
     @property
     def has_dear_steps(self) -> bool:

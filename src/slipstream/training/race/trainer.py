@@ -8,8 +8,8 @@ from dataclasses import replace
 
 from slipstream.config.files import load_config
 from slipstream.config.run import Run
-from slipstream.planning import long_runs
-from slipstream.planning.portfolio import MODEL_BASED, POLICY_GRADIENT, SEARCH
+from slipstream.planning.decisions import long_runs
+from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.time_limits import estimate_speed
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
@@ -25,8 +25,7 @@ from slipstream.training.trials.trial import Trial
 
 LONG_RUN_SPEED_UP = 2  # of the options of a long run, which has fewer epochs
 LONG_RUN_PREFERENCE = 2  # of a variant, beside a default that has a shorter run's options; and again with groups
-SEARCH_ALLOWANCE = 3  # times the estimated steps; a search has no schedule, so the deadline may end it
-SEARCHES = (SEARCH.name, MODEL_BASED.name)
+STEP_ALLOWANCE = 3  # times the estimated steps, for a learner without schedules, which the deadline may end
 SAFETY = 0.97  # of the steps that the time allows, so that a schedule ends before the deadline
 MIN_MEASURED_SECONDS, MEASURED_FRACTION = 2.0, 0.1  # of a time slice, before its speed corrects its schedules
 MAX_MISS = 0.15  # of its steps, by which a schedule may miss the deadline
@@ -134,7 +133,8 @@ class Trainer:
         """A restart must not lose a replay buffer of images, or interrupt the episode of a real machine."""
         facts = self.state.plan.facts
         keeps_buffer = not run.has_replay or (facts is not None and not facts.images)
-        return keeps_buffer and not (self.state.has_fixed_steps or run.is_search or run.exclusive or run.cluster)
+        has_schedules = get_race_profile(run).has_schedules
+        return keeps_buffer and has_schedules and not (self.state.has_fixed_steps or run.exclusive or run.cluster)
 
     def _can_restart_episodes(self, run: Run, steps: int) -> bool:
         """Dear steps are not repeated, if the time slice is long enough for new episodes to end."""
@@ -184,7 +184,7 @@ class Trainer:
         place = state.locate(trial.number)
         stored = checkpoint.list_checkpoints(place)
         steps = self._find_first_step(trial)
-        allowance = SEARCH_ALLOWANCE if state.ledger.is_race and trial.learner in SEARCHES else 1
+        allowance = STEP_ALLOWANCE if state.ledger.is_race and not state.find_profile(trial).has_schedules else 1
         total = steps + allowance * self.estimate_steps(trial, slices)
         if state.has_fixed_steps:  # one step more, if it was killed before its validation
             total = max(state.plan.run.total_steps, steps + bool(stored))
@@ -194,7 +194,7 @@ class Trainer:
         plan = None
         changes = {}
         # A replay buffer would be lost with its number of environments.
-        if run is None or (cores != trial.cores and not run.has_replay):
+        if run is None or (cores != trial.cores and get_race_profile(run).takes_further_cores):
             common, options = refinement.add_start(state, trial)
             plan = resolve_trial(state, options, cores, common)
             if run is not None and list_layout(run) != list_layout(plan.run):
@@ -224,7 +224,7 @@ class Trainer:
 
     def _choose_derived_steps(self, trial: TrialRecord, total: int) -> int:
         """Choose the steps for which the options are derived. Those of a long run may make the run a long one."""
-        if self.state.has_fixed_steps or trial.learner != POLICY_GRADIENT.name:
+        if self.state.has_fixed_steps or not self.state.find_profile(trial).has_faster_long_runs:
             return total
         factor = LONG_RUN_SPEED_UP
         if trial.options:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from slipstream.config.files import run_to_dict
 from slipstream.config.process_layout import Topology
+from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.time_limits import TIME_TOLERANCE
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
@@ -129,7 +130,8 @@ class Checkpointing:
         before = context.loaded.state["incarnations"] if context.loaded is not None else {}
         episodes = context.meter.episodes
         recent = list(episodes.recent)
-        if context.run.is_search:  # the episodes of a far worse incumbent would pass for catastrophes of this one
+        if find_learner(context.run.algorithm).keeps_best_policy:
+            # The episodes of a far worse incumbent would pass for catastrophes of this one.
             recent = recent[-max(1, episodes.count // 4) :]
         state = {
             "config": run_to_dict(context.run),

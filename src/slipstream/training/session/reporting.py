@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import time
 
-from slipstream.assembly.updates import get_rate_factor
-from slipstream.config.registry import find_algorithm
+from slipstream.assembly.builder import make_builder
 from slipstream.config.values import Json
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
@@ -47,9 +46,7 @@ class Reporting:
     def measure(self) -> Json:
         """The metrics of the time since the last line of metrics.jsonl."""
         m, run, supervisor = self.context.meter.poll(), self.context.run, self.context.supervisor
-        if not run.is_search:
-            m["learning_rate"] = find_algorithm(run.algorithm).learning_rate(run.algo, m["steps"], run.total_steps)
-            m["learning_rate"] *= get_rate_factor(run, self.context.store)
+        m |= make_builder(run).measure(self.context.store, m["steps"])
         m |= self.usage.poll(supervisor.pool.list_pids())
         m["restarts"] = sum(seat.restarts for seat in supervisor.seats)
         return m

@@ -9,11 +9,11 @@ import statistics
 from contextlib import suppress
 from pathlib import Path
 
+from slipstream.assembly.builder import make_builder, make_policy_kind
 from slipstream.config.files import write_file
 from slipstream.config.run import UserObjects
 from slipstream.config.values import Json
 from slipstream.evaluation.verdict import Verdict
-from slipstream.policies.kind import describe_policy
 from slipstream.store.counters import Counter
 from slipstream.training.session.context import Context
 
@@ -79,7 +79,7 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
         "run": str(context.directory),
         "env": run.env,
         "algorithm": run.algorithm,
-        "policy": describe_policy(run, context.parts.description, context.objects.torso is not None),
+        "policy": make_policy_kind(run).describe(context.parts.description, context.objects.torso is not None),
         "update": run.update,
         "workers": run.workers,
         "seed": run.seed,
@@ -104,8 +104,7 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
     summary["step_seconds"] = context.step_seconds
     summary["mean_length"] = statistics.fmean(episodes.lengths or [0])
     summary["work_seconds"] = _sum_work_seconds(context)
-    if run.is_search:
-        summary["search"] = True
+    summary |= make_builder(run).summarize()
     for service in context.services:
         summary |= service.summary()
     with suppress(OSError):
@@ -114,9 +113,11 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
 
 
 def _sum_work_seconds(context: Context) -> dict[str, float]:
-    """Sum the times of all processes in this segment. A search does not time its environments apart."""
+    """Sum the times of all processes in this segment."""
     rows = context.store.rows
     collecting = float(rows[: context.run.worker_count, Counter.T_COLLECT].sum())
-    stepping = collecting if context.run.is_search else float(rows[:, Counter.T_ENVIRONMENT].sum())
+    stepping = collecting
+    if make_builder(context.run).times_environments:
+        stepping = float(rows[:, Counter.T_ENVIRONMENT].sum())
     updating = float(rows[:, [Counter.T_GRADIENT, Counter.T_APPLY]].sum())
     return {"steps": stepping, "acting": max(0.0, collecting - stepping), "updates": updating}

@@ -32,7 +32,7 @@ from slipstream.watch.log import Log
 from slipstream.watch.metrics import Meter
 from slipstream.watch.trackers import Outcome
 from slipstream.watch.warnings import Warnings
-from slipstream.workers.entry_points import KINDS
+from slipstream.workers.entry_points import HUBS, run_actor
 from slipstream.workers.job import Job
 
 POLL_SECONDS = 0.02  # seconds between polls
@@ -139,8 +139,8 @@ class Session:
                 state=state and state.absolute(),
                 moment_sizes=context.parts.moment_sizes,
             )
-            acting = context.local_actor or KINDS["actor" if run.processes.has_learner else "worker"]
-            self.pool.start(index, KINDS[kind] if kind else acting, job)
+            acting = context.local_actor or run_actor
+            self.pool.start(index, HUBS[kind] if kind else acting, job)
 
         for stale in (f for kind in ("*.state", "*.spans") for f in (directory / "workers").glob(kind)):
             stale.unlink()

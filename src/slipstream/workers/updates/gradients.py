@@ -11,7 +11,8 @@ import numpy as np
 
 from slipstream.assembly.environment import Described
 from slipstream.assembly.features import GradientHook, list_features
-from slipstream.assembly.network import Compiled, TorchFree, can_shard
+from slipstream.assembly.flat_network import Compiled, TorchFree
+from slipstream.assembly.network import can_shard
 from slipstream.assembly.pipeline import make_rollout_transforms
 from slipstream.assembly.policy_copy import PolicyCopy
 from slipstream.assembly.updates import make_compressor

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from slipstream.assembly.network import AnyNetwork
+from slipstream.assembly.flat_network import AnyNetwork
 from slipstream.assembly.updates import make_kl_control
 from slipstream.config.contracts import Algorithm
 from slipstream.config.run import Run

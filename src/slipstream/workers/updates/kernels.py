@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 
 from slipstream.algos.compiled import get_compiled_algorithm
-from slipstream.assembly.network import Compiled
+from slipstream.assembly.flat_network import Compiled
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.rollout import Array

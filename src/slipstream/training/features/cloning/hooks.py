@@ -9,6 +9,7 @@ from weakref import WeakKeyDictionary
 
 import numpy as np
 
+from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.features import Feature, GradientHook, LearningPolicy, Setup
 from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.worker_context import WorkerContext
@@ -23,6 +24,8 @@ from slipstream.evaluation.controlled_play import ask_controller, sample_control
 from slipstream.evaluation.players import ConstantPlayer, ControllerPlayer
 from slipstream.experience.logs.observation_check import check_observations
 from slipstream.exploration.action_noise import ActionNoise, EpsilonGreedy
+from slipstream.planning.decisions.procedures import Procedure
+from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.plan import Plan
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
@@ -41,7 +44,16 @@ _first_actions = WeakKeyDictionary[Environment, Array]()  # so that a long log i
 class Hooks(Feature):
     """Makes the clone before training, and keeps the policy near it at first. See `Feature` for each hook."""
 
-    REASON = "to start from a clone"
+    PROCEDURE = Procedure(
+        "cloning",
+        when="`init` is cloned",
+        sets=(
+            "cloning_steps correlated_noise net.log_std net.base net.activation algo.random_steps "
+            "algo.random_share algo.explore_start algo.explore_end algo.dueling"
+        ),
+        reason="to start from a clone",
+        benchmark="learning.controllers",
+    )
 
     def check_options(self) -> None:
         if self.run.cluster and not self.run.processes.has_learner:
@@ -65,7 +77,7 @@ class Hooks(Feature):
         shared_clone.provide_clone(self.run, objects, directory, should_stop)
 
     def list_services(self) -> Sequence[type]:
-        if self.run.is_search:  # it keeps its own best policy
+        if find_learner(self.run.algorithm).keeps_best_policy:
             return []
         return [PeakPolicy]
 
@@ -105,7 +117,7 @@ class Hooks(Feature):
         setup.start = f"starts from a clone of {name}, by {labels}"
         if self.run.clones_policy:
             setup.start += ", as its weights do not fit this run's network"
-        if not self.run.is_search:
+        if make_policy_kind(self.run).traits.has_value:
             setup.start += "; the critic is fitted first"
         if setup.directory and (file := setup.directory / "checkpoints" / checkpoint.CLONE).exists():
             missed = checkpoint.read_part(file)[0].get("missed")

@@ -6,6 +6,7 @@ from slipstream.config.facts import Facts
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.values import Json
+from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.time_limits import get_time_limit
 
 USUAL_FRACTION, MAX_FRACTION = 0.1, 0.6  # of the steps, for cloning
@@ -24,9 +25,7 @@ def choose_cloning_options(run: Run, facts: Facts | None, own_torso: bool) -> Js
     options: Json = {f"algo.{name}": value for name, value in hyper.items() if name in vars(run.algo)}
     if not (algorithm.by_value or algorithm.critics) and (facts is None or facts.dimensions):
         options["net.log_std"] = LOG_STD
-    if run.is_search:
-        options["net.base"] = True
-        options["net.activation"] = "relu"
+    options |= find_learner(run.algorithm).list_clone_options()
     if run.correlated_noise:  # a clone needs no wide exploration, and with little noise its bias grows
         options["correlated_noise"] = 0.0
         if facts and not (facts.images or own_torso) and run.net.torso in ("auto", "mlp"):

@@ -11,6 +11,7 @@ import numpy as np
 
 from slipstream.assembly.features import Feature, Setup
 from slipstream.assembly.fine_tuning import source
+from slipstream.assembly.policy_kind import PolicyKind
 from slipstream.config.facts import Facts
 from slipstream.config.run import UserObjects
 from slipstream.config.values import Json
@@ -23,7 +24,9 @@ from slipstream.envs.sampled_steps import Samples
 from slipstream.errors import ConfigError
 from slipstream.evaluation.controlled_play import ask_controller, sample_controlled_steps
 from slipstream.evaluation.players import ControllerPlayer
+from slipstream.planning.decisions.procedures import Procedure
 from slipstream.policies.corrected import find_base
+from slipstream.policies.kinds.corrected import CorrectedKind
 from slipstream.rollout import Environment
 from slipstream.training.features.residual import options
 from slipstream.training.features.residual.calibration import calibrate
@@ -39,7 +42,17 @@ SAFETY_NOTE = (
 class Hooks(Feature):
     """Trains in an environment that contains the controller. See `Feature` for each hook."""
 
-    REASON = "to explore around the controller"
+    PROCEDURE = Procedure(
+        "correction",
+        when="`base`",
+        sets=(
+            "residual.noise residual.units residual.table residual.span replay.hindsight correlated_noise "
+            "net.log_std algo.noise algo.entropy algo.random_steps algo.random_share algo.explore_start "
+            "algo.explore_end"
+        ),
+        reason="to explore around the controller",
+        benchmark="learning.published.scores",
+    )
     SECTION = "residual"
 
     def check_options(self) -> None:
@@ -81,6 +94,9 @@ class Hooks(Feature):
         if not self.changes_spaces():
             return {}
         return {"base": partial(Corrected, controller=find_base(self.run, objects), options=self.run.residual)}
+
+    def wrap_policy(self, kind: PolicyKind) -> PolicyKind:
+        return CorrectedKind(kind)
 
     def changes_spaces(self) -> bool:
         return self.run.residual.form != "none"

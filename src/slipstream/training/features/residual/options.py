@@ -12,6 +12,7 @@ from slipstream.config.values import Json
 from slipstream.envs.residual.noise import NOISES_IN_SPAN
 from slipstream.envs.tables.layout import MAX_FURTHER_ACTIONS
 from slipstream.errors import ConfigError
+from slipstream.planning.learner_kind import ExplorationNoise, find_learner
 
 NOISES_IN_SQUASHED_SPAN = 2  # the first actions of SAC and its relatives fill their whole range
 MAX_SPAN = 2.0  # half ranges, which reach every action from every other
@@ -100,10 +101,11 @@ def _choose_exploration(run: Run, noise: float, is_discrete: bool, limit_to_unit
         hyper |= {"explore_start": noise, "explore_end": FINAL_EPSILON_FRACTION * noise, "entropy": 0.01}
     else:
         span = chosen["residual.span"] = _choose_span(run, noise, limit_to_units)
-        if run.traits.design_feedback:
+        learner = find_learner(run.algorithm)
+        if learner.noise is ExplorationNoise.ACTIONS:
             factor = 1 if run.residual.noise else EXCITATION_TO_NOISE
             hyper["noise"] = round(min(MAX_RAW_NOISE, factor * noise / span), 6)
-        elif not (run.traits.critics or run.is_search):
+        elif learner.samples_actions and not run.traits.critics:
             chosen["net.log_std"] = round(math.log(min(MAX_RAW_NOISE, noise / span)), 2)
     return chosen | {f"algo.{name}": value for name, value in hyper.items() if name in vars(run.algo)}
 
@@ -111,10 +113,10 @@ def _choose_exploration(run: Run, noise: float, is_discrete: bool, limit_to_unit
 def _choose_span(run: Run, noise: float, limit_to_units: float) -> float:
     """The weights of `init` keep their span, unless the limit is smaller; the correction then shrinks as a whole."""
     options = run.residual
-    is_search = run.is_search and not run.traits.design_feedback
-    fills_span = bool(run.traits.critics) or (is_search and bool(options.noise))
+    learner = find_learner(run.algorithm)
+    fills_span = bool(run.traits.critics) or (learner.noise is ExplorationNoise.WEIGHTS and bool(options.noise))
     span = noise * (NOISES_IN_SQUASHED_SPAN if fills_span else NOISES_IN_SPAN)
-    if run.is_search and not options.noise:
+    if not (learner.samples_actions or options.noise):
         span = INPUT_SPAN if options.form == "input" else max(span, MIN_SEARCH_SPAN)
     if run.init and options.units:
         span = options.span
@@ -123,7 +125,7 @@ def _choose_span(run: Run, noise: float, limit_to_units: float) -> float:
 
 def check_inherited_noise(run: Run, source_noise: float) -> None:
     """Raise ConfigError for less noise than that of the source of `init`, if the learner has no option for it."""
-    has_own_noise = run.traits.critics or (run.is_search and not run.traits.design_feedback)
+    has_own_noise = run.traits.critics or find_learner(run.algorithm).noise is ExplorationNoise.WEIGHTS
     if has_own_noise and run.residual.noise < source_noise:
         raise ConfigError(
             f"residual.noise: {run.residual.noise:g} is below the {source_noise:g} of init, whose noise "

@@ -10,6 +10,7 @@ from slipstream.assembly.features import Setup
 from slipstream.assembly.tables import locate_network_tables
 from slipstream.config.run import Run
 from slipstream.envs.description import describe
+from slipstream.planning.learner_kind import find_learner
 from slipstream.rollout import Array
 
 SEARCH_LEAD = 0.5  # of following over the other choices, for weights of about 0.2
@@ -38,7 +39,7 @@ def start_at_base(run: Run, setup: Setup) -> None:
 
 def lower_inherited_noise(run: Run, setup: Setup) -> None:
     """Keep the standard deviations that came with the weights of `init` within `residual.noise`."""
-    if run.residual.noise and not (run.traits.critics or run.is_search):
+    if run.residual.noise and find_learner(run.algorithm).samples_actions and not run.traits.critics:
         for piece in setup.pieces:
             if piece.name == "log_std":
                 view = piece.view_in(setup.weights)
@@ -47,7 +48,7 @@ def lower_inherited_noise(run: Run, setup: Setup) -> None:
 
 def _choose_lead(run: Run, choices: Array) -> Array | float:
     """A stochastic policy follows with the probability 1 - noise."""
-    if run.is_search:
+    if not find_learner(run.algorithm).samples_actions:
         return SEARCH_LEAD
     if run.traits.by_value:
         return VALUE_LEAD

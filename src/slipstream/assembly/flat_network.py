@@ -1,0 +1,56 @@
+"""A network over flat vectors of weights and gradients: compiled, in NumPy, or a torch module."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, TypeAlias
+
+from slipstream.assembly import compute_path
+from slipstream.config.run import Run
+from slipstream.nets.kernels.actor_critic import CompiledActorCritic
+from slipstream.nets.kernels.policy import CompiledPolicy
+from slipstream.nets.numpy_network import NumpyNetwork
+from slipstream.nets.pieces import Piece
+from slipstream.rollout import Array, Forward
+
+if TYPE_CHECKING:
+    from slipstream.nets.multi_policy import Network
+
+Compiled = CompiledPolicy | CompiledActorCritic
+TorchFree = Compiled | NumpyNetwork
+AnyNetwork: TypeAlias = "Network | TorchFree"
+
+
+@dataclass(frozen=True)
+class FlatNetwork:
+    """A network whose parameters and gradients are views of `weights` and `gradient`."""
+
+    network: AnyNetwork
+    weights: Array
+    gradient: Array
+    pieces: list[Piece]
+    run: Run
+
+    def make_acting_functions(self) -> tuple[Forward, Forward]:
+        """The functions for the distribution parameters and for the values of one step."""
+        if isinstance(self.network, TorchFree):
+            return self.network.act, self.network.value
+        from slipstream.nets.acting import choose_forward, make_compiled_forward
+
+        if not self.run.autograd:
+            from slipstream.compat.numpy_acting import make_numpy_forward
+
+            return choose_forward(self.network, make_numpy_forward)
+        if kernels := compute_path.get_kernels(self.run):
+            return choose_forward(self.network, partial(make_compiled_forward, kernels, self.weights))
+        return choose_forward(self.network)
+
+
+@dataclass(frozen=True)
+class Traits:
+    """Whether a network has an MLP torso and convolutions, and the spans of its weights that decay."""
+
+    mlp: bool
+    images: bool
+    decaying: tuple[tuple[int, int], ...]

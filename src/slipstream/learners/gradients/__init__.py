@@ -1,0 +1,1 @@
+"""What the two kinds of learner with a loss have in common."""

@@ -1,0 +1,234 @@
+"""The course of a search: stages with more and more tanh units, their generations, and the tests of their means."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+
+from slipstream.config.run import Run
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.learners.search.batches import EpisodeBatch, News, Purpose, Results
+from slipstream.learners.search.evolution import calibration
+from slipstream.learners.search.evolution.failures import MAX_KEPT, Failures
+from slipstream.learners.search.evolution.incumbent import MAX_SEEDS, Incumbent
+from slipstream.learners.search.evolution.noise import Effort
+from slipstream.learners.search.evolution.space import Space
+from slipstream.nets.small.blocks import Blocks, count_used_units
+from slipstream.rollout import Array
+
+FIRST_UNITS = 4  # after the linear stage
+STAGES_PER_DOUBLING = 5  # of the units, up to `net.units`; a stage without a new incumbent doubles them at once
+UNIT_EPISODES = 16  # from which a stage takes the units of its inputs
+# Each stage measures its inputs again. While the policy improves, that helps more than the covariance that is lost.
+FIRST_GENERATIONS, STAGE_GROWTH = 25, 1.5
+SMALL_POLICY_WEIGHTS = 60  # a stage of a larger policy is longer in proportion
+GROWTH_STEP_FRACTION = 0.25  # of `algo.step_size`, for a stage that starts at the incumbent
+AVERAGED_FRACTION = 0.15  # of a stage's generations, over which the challenger averages out the noise of the mean
+
+
+@dataclass
+class SearchProgress:
+    """The position of the search.
+
+    Attributes:
+        generations: of this stage.
+        first_incumbent: `Incumbent.number` when it began.
+        is_restart: it begins at 0, and not at the incumbent.
+        candidates: the points of the last generation or calibration.
+        average: the moving average of the search's mean.
+    """
+
+    steps: int = 0
+    batches: int = 0
+    stage: int = 0
+    generations: int = 0
+    first_incumbent: int = 0
+    is_restart: bool = False
+    episode_steps: float = 1.0
+    candidates: Array = field(default_factory=lambda: np.zeros((0, 0)))
+    average: Array = field(default_factory=lambda: np.zeros(0))
+
+
+class Director:
+    """`main` is the batch that the search waits for, and `test` one that is played beside it."""
+
+    PARTS = ("progress", "incumbent", "failures", "effort", "space", "search", "main", "test")  # of its state
+
+    def __init__(self, run: Run, blocks: Blocks, weights: Array) -> None:
+        """`weights` are the first ones of the small policy."""
+        self.run = run
+        self.blocks = blocks
+        self.progress = SearchProgress()
+        self.incumbent = Incumbent(weights.copy())
+        self.failures = Failures()
+        self.effort = Effort()
+        self.space = Space(count_used_units(blocks, weights), np.zeros(blocks.inputs), np.zeros(blocks.inputs))
+        self.search: Any = None
+        self.test: EpisodeBatch | None = None
+        purpose = Purpose.UNITS if run.starts_near_policy else Purpose.RANDOM_UNITS
+        self.main = self._make_batch(purpose, weights[None].copy(), UNIT_EPISODES)
+
+    def list_batches(self) -> list[EpisodeBatch]:
+        """List the open batches, the most urgent first."""
+        if self.test is None:
+            return [self.main]
+        return [self.main, self.test]
+
+    def make_audit(self, number: int, episodes: int) -> EpisodeBatch:
+        """Make a batch of the incumbent on new seeds. It may be completed as long as that stays the incumbent."""
+        audit = EpisodeBatch(Purpose.AUDIT, number, self.incumbent.weights[None], np.zeros(0))
+        audit.seeds = self._make_rng(0, audit.identity).integers(2**31, size=episodes)
+        return audit
+
+    def complete(self, results: Results) -> News:
+        """Take the results of an open batch or of an audit, and open what follows from them."""
+        purpose = results.batch.purpose
+        self.progress.steps += int(results.get_lengths().sum())
+        if purpose == Purpose.GENERATION:
+            return self._complete_generation(results)
+        if purpose == Purpose.TEST:
+            return self._complete_test(results)
+        if purpose == Purpose.AUDIT:
+            self.failures.examine(results.batch.seeds, results.get_returns())
+            return News(returns=results.get_raw_returns()[0], lengths=results.get_lengths()[0])
+        if purpose == Purpose.CALIBRATION:
+            step_size = calibration.choose_step_size(results.get_returns().mean(1), self.run.algo.step_size)
+            return self._begin_search(self.progress.candidates[0], step_size)
+        return self._complete_units(results)
+
+    def _make_rng(self, *key: int) -> np.random.Generator:
+        return np.random.default_rng(derive_seeds(self.run, Role.SEARCH, *key))
+
+    def _make_batch(self, purpose: Purpose, weights: Array, episodes: int, failures: int = 0) -> EpisodeBatch:
+        self.progress.batches += 1
+        rng = self._make_rng(1, self.progress.batches)
+        kept = self.failures.choose(failures, rng)
+        seeds = np.concatenate([rng.integers(2**31, size=episodes), kept])
+        return EpisodeBatch(purpose, self.progress.batches, weights, seeds, len(kept))
+
+    # -- a stage
+
+    def _complete_units(self, results: Results) -> News:
+        progress = self.progress
+        self.space.measure(self.blocks, np.array([episode.moments for episode in results.list_episodes()]))
+        rng = self._make_rng(2, progress.batches)
+        step_size = self.run.algo.step_size
+        if progress.is_restart:
+            return self._begin_search(self.space.encode(self.blocks, 0 * self.incumbent.weights, rng), step_size)
+        start = self.space.encode(self.blocks, self.incumbent.weights, rng)
+        if self.run.starts_near_policy:
+            progress.candidates = calibration.sample_points(start, step_size, rng)
+            weights = self.space.decode(self.blocks, progress.candidates)
+            self.main = self._make_batch(Purpose.CALIBRATION, weights, calibration.SEEDS)
+            return News()
+        if progress.stage:
+            step_size *= GROWTH_STEP_FRACTION
+        return self._begin_search(start, step_size)
+
+    def _begin_search(self, start: Array, step_size: float) -> News:
+        assert self.run.traits.Search is not None
+        self.search = self.run.traits.Search(self.run.algo, start, step_size)
+        self.progress.generations = 0
+        self.progress.first_incumbent = self.incumbent.number
+        self.progress.average = start
+        self._open_generation()
+        size = f"{self.space.units} tanh units, {len(start):,} weights"
+        return News(line=f"stage {self.progress.stage + 1} of the search: {size}, step size {step_size:.2g}")
+
+    def _is_stage_over(self) -> bool:
+        length = FIRST_GENERATIONS * STAGE_GROWTH ** min(max(self.progress.stage - 1, 0), 50)
+        length *= max(1.0, len(self.search.mean) / SMALL_POLICY_WEIGHTS)
+        return self.progress.generations >= length or bool(self.search.has_converged())
+
+    def _begin_next_stage(self) -> None:
+        """Measure the inputs under the last candidates: the incumbent alone may hold an input still that matters."""
+        progress = self.progress
+        weights = self.space.decode(self.blocks, progress.candidates[: UNIT_EPISODES // 2])
+        self.main = self._make_batch(Purpose.UNITS, weights, 2)
+        self.search = None
+        has_stalled = self.incumbent.number == progress.first_incumbent
+        can_grow = self.space.units < self.blocks.units
+        # The incumbent may be in a poor local optimum. The user's start is not given up.
+        progress.is_restart = has_stalled and not (can_grow or progress.is_restart or self.run.starts_near_policy)
+        if has_stalled or progress.stage % STAGES_PER_DOUBLING == 0:
+            self.space.units = min(self.blocks.units, max(FIRST_UNITS, 2 * self.space.units))
+        progress.stage += 1
+
+    # -- a generation
+
+    def _open_generation(self) -> None:
+        self.progress.candidates = self.search.ask(self._make_rng(3, self.progress.batches))
+        weights = self.space.decode(self.blocks, self.progress.candidates)
+        episodes = round(self.effort.episodes)
+        self.main = self._make_batch(Purpose.GENERATION, weights, episodes, failures=episodes // 3)
+
+    def _complete_generation(self, results: Results) -> News:
+        batch = results.batch
+        progress = self.progress
+        returns = results.get_returns()
+        estimates = returns @ self.failures.weigh_seeds(len(batch.seeds), batch.kept)
+        self.search.tell(progress.candidates, estimates)
+        progress.generations += 1
+        averaged = max(1.0, AVERAGED_FRACTION * progress.generations)
+        progress.average = progress.average + (self.search.mean - progress.average) / averaged
+        progress.episode_steps = float(results.get_lengths().mean())
+        self.incumbent.generations += 1
+        on_new_seeds = returns[:, : len(batch.seeds) - batch.kept]
+        steps_per_seed = progress.episode_steps * len(returns)
+        reliability = self.effort.adapt(on_new_seeds, steps_per_seed, progress.steps, self.run.algo.max_episodes)
+        metrics = {
+            "candidate_return": float(np.median(estimates)),
+            "step_size": self.search.step_size,
+            "episodes_per_candidate": len(batch.seeds),
+            "tanh_units": self.space.units,
+            "failure_rate": self.failures.weight,
+        }
+        if math.isfinite(reliability):
+            metrics["rank_reliability"] = reliability
+
+        is_over = self._is_stage_over()
+        if self.test is None and (is_over or self.incumbent.is_test_due(progress.steps)):
+            self._open_test()
+        if is_over:
+            assert self.test is not None
+            self.main = self.test  # the next stage begins with the winner
+            self.test = None
+        else:
+            self._open_generation()
+        return News(metrics)
+
+    # -- a test
+
+    def _open_test(self) -> None:
+        challenger = self.space.decode(self.blocks, self.progress.average[None])[0]
+        episodes = self.incumbent.begin_test(self.progress.steps, self.progress.episode_steps)
+        self.test = self._make_batch(Purpose.TEST, np.stack([self.incumbent.weights, challenger]), episodes, MAX_KEPT)
+
+    def _complete_test(self, results: Results) -> News:
+        batch = results.batch
+        returns = results.get_returns()
+        new = len(batch.seeds) - batch.kept
+        winner = 0
+        metrics = {}
+        if len(returns) > 1:
+            weights = self.failures.weigh_seeds(len(batch.seeds), batch.kept)
+            winner = int(self.incumbent.judge(batch.weights[1], returns[1] - returns[0], weights, batch.kept))
+            metrics["challenger_wins"] = float(winner)
+        self.failures.set_threshold(returns[winner, :new])
+        self.failures.examine(batch.seeds[:new], returns[:, :new])
+        if self.test is None:
+            self._begin_next_stage()
+        self.test = None
+        self._confirm_target(returns[winner, :new])
+        return News(metrics, "", results.get_raw_returns()[winner, :new], results.get_lengths()[winner, :new])
+
+    def _confirm_target(self, returns: Array) -> None:
+        """Let an incumbent that has met the target on a few episodes play as many as stop the run."""
+        run = self.run
+        episodes = min(run.target_window, MAX_SEEDS)
+        has_met_target = run.target_return is not None and returns.mean() >= run.target_return
+        if run.revised_search and has_met_target and len(returns) < episodes:
+            self.test = self._make_batch(Purpose.TEST, self.incumbent.weights[None].copy(), episodes)

@@ -1,0 +1,200 @@
+"""The learner of a search. Each completed batch is one version, which holds the incumbent and the search's state."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+from time import perf_counter
+from zlib import crc32
+
+import numpy as np
+
+from slipstream.assembly.environment import get_description
+from slipstream.assembly.worker_context import WorkerContext
+from slipstream.config.values import Json
+from slipstream.learners.search import state
+from slipstream.learners.search.batches import News, Purpose, Results
+from slipstream.learners.search.parts import BoardShape, make_director
+from slipstream.learners.search.workers.dispatcher import Dispatcher
+from slipstream.learners.search.workers.exchange import JobBoard, ResultRing
+from slipstream.rollout import Array, Saved
+from slipstream.store import episode_ring
+from slipstream.store.contribution import Contribution
+from slipstream.store.counters import Counter, Phase
+from slipstream.store.layout import Header, Slot, Word
+from slipstream.store.parameters import Store
+from slipstream.workers.lifecycle import pause
+
+BESIDE = (Purpose.TEST, Purpose.EXCITATION_AHEAD)  # the main batch
+IDLE_SECONDS = 0.01  # after which a worker gets an audit; the gap between two generations is usually shorter
+
+
+def fingerprint_results(results: Results) -> tuple[float, int]:
+    """Return what the recording keeps of a batch: its mean return, and a checksum of all returns and lengths."""
+    checksum = crc32(results.get_lengths().astype(np.int64).tobytes(), crc32(results.get_returns().tobytes()))
+    return float(results.get_returns().mean()), checksum
+
+
+class SearchLearner:
+    """See `lifecycle.Member`. All its state is in the store, so a restart costs only the episodes of open batches."""
+
+    def __init__(self, context: WorkerContext, store: Store) -> None:
+        run = context.run
+        self.context = context
+        self.store = store
+        env = get_description(run, context.objects)
+        self.director = make_director(run, env, store.current.weights)
+        state.restore_state(self.director, store.current.optimizer[state.NAME])
+        self.shape = BoardShape.from_run(run, env)
+        self.dispatcher = Dispatcher(self.shape, store.tick)
+        self.rings = [ResultRing(store, self.shape, worker) for worker in range(run.worker_count)]
+        self.busy_at = np.full(run.worker_count, perf_counter())
+        self.has_warned_of_cuts = False
+        self._open_batches()
+
+    def save(self) -> Saved:
+        """Return nothing, as the checkpoint has the store."""
+        return {}, {}
+
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
+        """Restore nothing."""
+
+    def close(self) -> None:
+        """Close nothing."""
+
+    def take_results(self) -> bool:
+        """Take the results that have arrived, and publish a version for each complete batch. Tell whether any has."""
+        has_arrived = False
+        for worker, ring in enumerate(self.rings):
+            for episode in ring.receive():
+                has_arrived = True
+                if episode.is_cut and episode.length >= self.context.run.algo.episode_steps:
+                    self._warn_of_cuts()
+                results = self.dispatcher.accept(episode, worker)
+                if results is not None and self.store.current.steps < self.context.run.total_steps:
+                    self._complete(results)
+        return has_arrived
+
+    def hand_out_jobs(self) -> None:
+        """Publish new jobs, if there are any."""
+        if self._assign_jobs():
+            with self.store.update() as slot:
+                self.dispatcher.write(JobBoard(slot, self.shape))
+            self._wake_workers()
+
+    def _open_batches(self) -> None:
+        for batch in self.director.list_batches():
+            self.dispatcher.open_batch(batch, self.shape.main_policies * (batch.purpose in BESIDE))
+
+    def _measure_speeds(self) -> Array:
+        """Return each worker's steps per second: 0 if it is absent, and the highest of any if it has made none."""
+        rows = self.store.rows[: self.shape.workers]
+        speeds = rows[:, Counter.STEPS] / np.maximum(rows[:, Counter.T_COLLECT], 1e-9)
+        speeds[speeds == 0] = max(1.0, speeds.max())
+        return np.asarray(speeds * rows[:, Counter.ACTIVE])
+
+    def _assign_jobs(self) -> bool:
+        dispatcher = self.dispatcher
+        speeds = self._measure_speeds()
+        has_changed = False
+        for worker in np.flatnonzero(speeds == 0).tolist():
+            has_changed |= bool(dispatcher.given[worker])
+            dispatcher.recall(worker)
+        has_changed |= dispatcher.assign(speeds)
+        now = perf_counter()
+        for worker, jobs in enumerate(dispatcher.given):
+            if jobs or not speeds[worker]:
+                self.busy_at[worker] = now
+            elif now > self.busy_at[worker] + IDLE_SECONDS:
+                number = (self.store.tick + 1) * self.shape.workers + worker
+                if audit := self.director.make_audit(number, max(1, self.context.run.copies // 8)):
+                    dispatcher.give_audit(audit, worker)
+                    has_changed = True
+        return has_changed
+
+    def _wake_workers(self) -> None:
+        for worker, jobs in enumerate(self.dispatcher.given):
+            if jobs:
+                self.store.bell.ring(worker)
+
+    def _complete(self, results: Results) -> None:
+        begun = perf_counter()
+        director = self.director
+        incumbent = director.incumbent.number
+        news = director.complete(results)
+        if director.incumbent.number != incumbent:
+            self.dispatcher.close_audits()
+        self._open_batches()
+        self._assign_jobs()
+        self.store.spans.add(Counter.T_GRADIENT, begun)
+        with self.store.update() as slot:
+            slot.weights[-self.shape.weights :] = director.incumbent.weights
+            state.save_state(director, slot.optimizer[state.NAME])
+            self.dispatcher.write(JobBoard(slot, self.shape))
+            self._record(slot, results)
+        self._wake_workers()
+        self._report(news)
+
+    def _record(self, slot: Slot, results: Results) -> None:
+        """Record a batch by its identity; the field for a gradient's norm has the number of its episodes."""
+        context = self.context
+        steps = int(results.get_lengths().sum())
+        mean, checksum = fingerprint_results(results)
+        nothing = np.zeros(0)
+        entry = Contribution(
+            gradient=nothing.astype(np.float32),
+            finite=True,
+            samples=steps,
+            tick=self.store.tick,
+            version=slot.version,
+            worker=context.index,
+            incarnation=context.incarnation,
+            rollout=results.batch.identity,
+            moments=nothing,
+            loss=mean,
+            norm=results.batch.episodes,
+            fingerprint=checksum,
+        )
+        slot.numbers[Header.VERSION] += 1
+        slot.numbers[Header.STEPS] += steps
+        self.store.record_update(slot, [entry])
+        context.row[Counter.UPDATES] += 1
+
+    def _report(self, news: News) -> None:
+        context = self.context
+        for name, value in news.metrics.items():
+            context.numbers.add(name, value)
+        if news.line:
+            context.log("info", news.line)
+        steps = self.store.current.steps
+        for total, length in zip(news.returns.tolist(), news.lengths.tolist(), strict=True):
+            if math.isfinite(total):
+                head = int(context.row[Counter.EPISODE_HEAD])
+                numbers = total, length, steps, perf_counter(), 0, math.nan
+                episode_ring.write(self.store, context.index, head, numbers, b"")
+                context.row[Counter.EPISODE_HEAD] = head + 1
+                context.row[Counter.EPISODES] += 1
+
+    def _warn_of_cuts(self) -> None:
+        if not self.has_warned_of_cuts:
+            self.has_warned_of_cuts = True
+            steps = self.context.run.algo.episode_steps
+            text = f"episodes are cut after {steps:,} steps (algo.episode_steps); later rewards do not count"
+            self.context.log("warning", text)
+
+
+def direct_search(learner: SearchLearner, store: Store, directory: Path) -> None:
+    """Direct the search until the run's steps are used up or the parent says stop."""
+    row = store.row
+    while not store.is_stopped() and store.current.steps < learner.context.run.total_steps:
+        row[Counter.BEAT] += 1
+        row[Counter.PHASE] = Phase.GRADIENT
+        if store.control[Word.PAUSE] > row[Counter.PAUSED]:
+            pause(learner, store, directory)
+        has_arrived = learner.take_results()
+        learner.hand_out_jobs()
+        if not has_arrived:
+            begun = perf_counter()
+            store.bell.wait()
+            store.spans.add(Counter.T_IDLE, begun)
+    row[Counter.PHASE] = Phase.LEFT

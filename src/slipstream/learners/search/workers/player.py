@@ -1,0 +1,239 @@
+"""Plays episodes in one batch of environments, each with the weights of its own job."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from slipstream.assembly.compute_path import get_kernels
+from slipstream.assembly.environment import make_environment, seed_worker
+from slipstream.assembly.normalization import make_normalizer
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.envs.core.seeded_episodes import SeededEpisodes
+from slipstream.envs.core.step_loop import Program, StepLoop
+from slipstream.envs.description import describe
+from slipstream.envs.random_actions import sample_random_actions
+from slipstream.learners.search.batches import PURPOSES, BatchEpisode, Purpose
+from slipstream.learners.search.evolution.measurement import Measurement
+from slipstream.learners.search.identification.recording import Recording
+from slipstream.learners.search.parts import count_own_weights, require_copies
+from slipstream.learners.search.workers.exchange import EpisodeJob
+from slipstream.nets.distributions import compute_mode
+from slipstream.nets.kernels.definitions import find_edited_file, find_edited_update_path
+from slipstream.nets.kernels.library import Calls
+from slipstream.nets.kernels.small import CompiledSmallPolicy
+from slipstream.nets.small.batched import Views
+from slipstream.policies.kinds.small import SmallKind
+from slipstream.rollout import Array
+
+
+class PopulationPlayer:
+    """An episode's result depends on its job alone, and not on the others in the batch."""
+
+    def __init__(self, run: Run, objects: UserObjects, worker: int, weights: Array, moments: Array) -> None:
+        """`weights` and `moments` are the store's, of which a base and its normalization are used."""
+        seed = derive_seeds(run, Role.ENVIRONMENT, worker, 0)
+        seed_worker(run, objects, seed)
+        self.env = make_environment(run, objects, run.copies, seed, training=True, first=worker * run.copies)
+        seed_worker(run, objects, seed, self.env)
+        self.episodes = SeededEpisodes(require_copies(run, self.env))
+        self.network = SmallKind(run).make_network(objects, describe(self.env))
+        self.network.weights[:] = weights
+        self.network.update_base()
+        self.normalizer = make_normalizer(run, self.env)
+        self.normalizer.use(moments)
+        self.limit = run.algo.episode_steps
+        self.capacity = run.copies
+
+        self.jobs: list[EpisodeJob] = []
+        self.measurements: list[Measurement | None] = []
+        self.noise = run.algo.noise if run.traits.design_feedback else 0.0  # only an identification records episodes
+        self.recordings: list[Recording] = []
+        self.weights = np.zeros((run.copies, count_own_weights(run, describe(self.env))), np.float32)
+        self.views: dict[int, Views] = {}  # by the number of open episodes
+        self.state = np.zeros((run.copies, self.network.state_size), np.float32)
+        self.totals = np.zeros(run.copies)
+        self.first_steps = np.zeros(run.copies, np.int64)  # the values of `steps` at which they began
+        self.steps = 0
+        self.next_cut = self.limit
+        self.measured = 0  # open episodes with a measurement
+        kernels = get_kernels(run) if run.revised_search and not find_edited_file() else None
+        self.compiled: CompiledSmallPolicy | None = None
+        if kernels is not None and CompiledSmallPolicy.covers(self.network):
+            self.compiled = CompiledSmallPolicy(kernels, self.network)
+        self.has_loop = self.compiled is not None and StepLoop.suits(self.env) and not run.has_slow_steps
+        self.has_loop &= not (self.normalizer.obs or find_edited_update_path())
+        self.loops: dict[int, tuple[StepLoop, Program, Array]] = {}  # by the number of open episodes
+
+    @property
+    def has_room(self) -> bool:
+        """Whether an environment is free."""
+        return len(self.jobs) < self.capacity
+
+    def begin(self, job: EpisodeJob) -> None:
+        """Begin a job's episode in a free environment."""
+        row = len(self.jobs)
+        self.episodes.begin(job.seed)
+        self.jobs.append(job)
+        self.weights[row] = job.weights
+        self.state[row] = 0
+        self.totals[row] = 0
+        self.first_steps[row] = self.steps
+        measurement = None
+        if job.batch % PURPOSES in (Purpose.RANDOM_UNITS, Purpose.UNITS):
+            measurement = Measurement(self.network.blocks)
+            if job.batch % PURPOSES == Purpose.RANDOM_UNITS:
+                measurement.rng = np.random.default_rng([job.seed, 1])  # the environment has the seed's own stream
+            self.measured += 1
+        self.measurements.append(measurement)
+        if self.noise:
+            is_excited = job.batch % PURPOSES in (Purpose.EXCITATION, Purpose.EXCITATION_AHEAD)
+            obs = self._normalize_observations()[row]
+            self.recordings.append(Recording(obs, self.network.head.outputs, job.seed, self.noise * is_excited))
+
+    def step(self, seconds: float = 0.0) -> list[BatchEpisode]:
+        """Step every open episode, and return those that have ended. Further steps may follow for up to `seconds`."""
+        count = len(self.jobs)
+        begun = None
+        steps_to_cut = self.next_cut - self.steps - 1
+        if self.has_loop and not self.measured and steps_to_cut > 0 and self._get_loop(count)[0].take_turn():
+            loop, program, outputs = self._get_loop(count)
+            played, begun = loop.play(program, 0, steps_to_cut, seconds)
+            self.steps += played
+            if begun is None:
+                return []
+            raw = self._select_modes(outputs)
+        else:
+            with np.errstate(all="ignore"):  # a diverged plant has a bad return, which says enough
+                raw = self._choose_actions(count)
+        rewards, ended = self.episodes.step(raw, begun)
+        self.totals[:count] += rewards
+        self.steps += 1
+        cut: list[int] = []
+        if self.steps >= self.next_cut:
+            ages = self.steps - self.first_steps[:count]
+            cut = [row for row in np.flatnonzero(ages >= self.limit).tolist() if row not in ended]
+            self.next_cut = self.steps + self.limit - ages[ages < self.limit].max(initial=0)
+        if self.noise:
+            cut = self._record_steps(rewards, ended, cut)
+        if not (ended or cut):
+            return []
+        return [self._finish(row, row in cut) for row in sorted(ended + cut, reverse=True)]
+
+    def _get_loop(self, count: int) -> tuple[StepLoop, Program, Array]:
+        """Return the compiled loop over so many episodes, its program, and the array of the policy's outputs."""
+        if count not in self.loops:
+            assert self.compiled is not None
+            copies = self.episodes.copies
+            library = self.compiled.library
+            loop = StepLoop(copies, count, keeps_episodes=False)
+            with library.record_calls() as before:
+                outputs = self.compiled.compute_outputs(copies.obs[:count], self.weights[:count])
+
+            def decode() -> Array:
+                return copies.decoder.decode(self._select_modes(outputs))
+
+            after: Calls = [(library.add_rewards, (loop.rewards, self.totals[:count]))]
+            self.loops[count] = loop, Program(before, decode, after), outputs
+        return self.loops[count]
+
+    def _select_modes(self, outputs: Array) -> Array:
+        """Return the deterministic actions of a policy without a base."""
+        head = self.network.head
+        if not head.choices:
+            return outputs
+        params, _ = self.network.add_base(outputs, outputs, self.state)
+        return compute_mode(head, params, self.episodes.mask)
+
+    def _record_steps(self, rewards: list[float], ended: list[int], cut: list[int]) -> list[int]:
+        """Add the last step to each recording, and return the rows to cut, with excited episodes at their limits."""
+        obs = self._normalize_observations()
+        first = self.network.inner_state_size
+        actions = self.state[:, first : first + self.network.head.outputs]
+        for row, recording in enumerate(self.recordings):
+            if row not in self.episodes.terminated:
+                recording.add(obs[row], actions[row], rewards[row])
+            if 0 < recording.limit <= self.steps - self.first_steps[row] and row not in ended + cut:
+                cut.append(row)
+        return cut
+
+    def _normalize_observations(self) -> Array:
+        obs = self.episodes.obs
+        if self.normalizer.obs:
+            obs = np.empty_like(obs)
+            self.normalizer.observations(self.episodes.obs, obs)
+        return obs
+
+    def _add_feedback(self, raw: Array, obs: Array, inner: Array) -> tuple[Array, Array]:
+        """An identification has other feedback in each row, and adds noise. A refinement has the frozen one."""
+        network = self.network
+        assert network.feedback is not None
+        assert network.feedback_views is not None
+        views = network.feedback.view_weights(self.weights[: len(raw)]) if self.noise else network.feedback_views
+        for row, recording in enumerate(self.recordings):
+            if recording.limit:
+                raw[row] += recording.get_noise()
+        params, state = network.add_feedback(raw, obs, inner, self.state[: len(raw), network.inner_state_size :], views)
+        return compute_mode(network.head, params, None), state
+
+    def _choose_actions(self, count: int) -> Array:
+        network = self.network
+        obs = self._normalize_observations()
+        if self.compiled is not None:
+            raw = self._select_modes(self.compiled.compute_outputs(obs, self.weights[:count]))
+            if self.measured:
+                self._measure([obs.reshape(count, 1, -1)], raw)
+            return raw
+        if count not in self.views:
+            self.views[count] = network.view_weights(self.weights[:count, -network.blocks.size :])
+        inputs, state = network.compute_inputs(obs, self.state[:count, : network.inner_state_size])
+        raw = network.compute_outputs(inputs, self.views[count])
+        if network.feedback is not None:
+            raw, state = self._add_feedback(raw, obs, state)
+        elif network.base is not None or network.head.choices:
+            params, state = network.add_base(raw, obs, state)
+            raw = compute_mode(network.head, params, self.episodes.mask)
+        if network.state_size:
+            self.state[:count] = state
+        if self.measured:
+            self._measure(inputs, raw)
+        return raw
+
+    def _measure(self, inputs: list[Array], raw: Array) -> None:
+        """Add the inputs to the measurements, and put random actions into `raw`."""
+        mask = self.episodes.mask
+        for row, measurement in enumerate(self.measurements):
+            if measurement is None:
+                continue
+            measurement.add([z[row] for z in inputs])
+            if measurement.rng is not None:
+                allowed = None if mask is None else mask[row : row + 1]
+                raw[row] = sample_random_actions(self.network.head, 1, measurement.rng, allowed)[0]
+
+    def _finish(self, row: int, is_cut: bool) -> BatchEpisode:
+        """Close an episode; the last open one takes its row."""
+        job = self.jobs[row]
+        moments = None
+        if (measurement := self.measurements[row]) is not None:
+            moments = measurement.get_moments()
+            self.measured -= 1
+        if self.noise:
+            moments = np.array(self.recordings[row].rows)
+            self.recordings[row] = self.recordings[-1]
+            del self.recordings[-1]
+        length = int(self.steps - self.first_steps[row])
+        episode = BatchEpisode(job.batch, job.index, float(self.totals[row]), length, is_cut, moments)
+        last = len(self.jobs) - 1
+        self.episodes.remove(row)
+        for array in (self.weights, self.state, self.totals, self.first_steps):
+            array[row] = array[last]
+        self.jobs[row] = self.jobs[last]
+        self.measurements[row] = self.measurements[last]
+        del self.jobs[last], self.measurements[last]
+        return episode
+
+    def take_failures(self) -> list[str]:
+        """Return the tracebacks of the environments since the last call."""
+        copies = self.episodes.copies
+        failures, copies.failures = copies.failures, []
+        return failures

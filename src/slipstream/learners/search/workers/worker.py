@@ -1,0 +1,100 @@
+"""A worker of a search: it plays the episodes that the board lists for it, and has no state of its own."""
+
+from __future__ import annotations
+
+from collections import deque
+from pathlib import Path
+from time import perf_counter
+
+from slipstream.assembly.worker_context import WorkerContext
+from slipstream.config.values import Json
+from slipstream.envs.description import describe
+from slipstream.learners.search.batches import BatchEpisode
+from slipstream.learners.search.parts import MESSAGE_EPISODES, BoardShape
+from slipstream.learners.search.workers.exchange import EpisodeJob, JobReader, ResultRing
+from slipstream.learners.search.workers.player import PopulationPlayer
+from slipstream.rollout import Array, Saved
+from slipstream.store.counters import Counter, Phase
+from slipstream.store.layout import Word, as_memoryview
+from slipstream.store.parameters import Store
+from slipstream.workers.lifecycle import pause
+
+SLICE_SECONDS = 0.004  # of play between two looks at the board; a message costs the learner about 0.1 ms
+
+
+class SearchWorker:
+    """See `lifecycle.Member`."""
+
+    def __init__(self, context: WorkerContext, store: Store) -> None:
+        self.context = context
+        self.store = store
+        slot = store.current  # a base and its statistics are the same in every version
+        self.player = PopulationPlayer(context.run, context.objects, context.index, slot.weights, slot.moments)
+        shape = BoardShape.from_run(context.run, describe(self.player.env))
+        self.reader = JobReader(store, shape, context.index)
+        self.ring = ResultRing(store, shape, context.index)
+        self.waiting: deque[EpisodeJob] = deque()
+        self.unsent: deque[BatchEpisode] = deque()
+
+    def save(self) -> Saved:
+        """Return nothing: the learner hands open episodes out again."""
+        return {}, {}
+
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
+        """Restore nothing."""
+
+    def close(self) -> None:
+        """Close the environments."""
+        self.player.env.close()
+
+    def play_slice(self) -> None:
+        """Play for `SLICE_SECONDS`, or until no job is left."""
+        player = self.player
+        row = self.context.row
+        row[Counter.PHASE] = Phase.COLLECT
+        begun = perf_counter()
+        steps = 0
+        while (player.jobs or self.waiting) and (left := begun + SLICE_SECONDS - perf_counter()) > 0:
+            while self.waiting and player.has_room:
+                player.begin(self.waiting.popleft())
+            episodes, steps_before = len(player.jobs), player.steps
+            self.unsent += player.step(left)
+            steps += episodes * (player.steps - steps_before)
+        row[Counter.STEPS] += steps
+        row[Counter.ROLLOUTS] += 1
+        self.context.spans.add(Counter.T_COLLECT, begun, 0, steps)
+        for failure in player.take_failures():
+            row[Counter.ENV_FAILURES] += 1
+            self.context.log("warning", f"environment failed: {failure}")
+
+    def send_results(self) -> None:
+        """Send finished episodes as far as the ring has room."""
+        while self.unsent and not self.ring.tally.full:
+            message = [self.unsent.popleft()]
+            while self.unsent and len(message) < MESSAGE_EPISODES and message[-1].moments is None:
+                message.append(self.unsent.popleft())
+            self.ring.send(message)
+            self.context.row[Counter.BYTES_ROLLOUTS] += self.store.layout.rollouts[1]
+
+
+def play_jobs(worker: SearchWorker, store: Store, directory: Path) -> None:
+    """Play until the run's steps are used up or the parent says stop."""
+    row = store.row
+    control = as_memoryview(store.control)
+    row[Counter.ACTIVE] = 1
+    store.bell.ring(store.layout.actors)
+    while not store.is_stopped() and store.current.steps < worker.context.run.total_steps:
+        row[Counter.BEAT] += 1
+        if control[Word.PAUSE] > row[Counter.PAUSED]:
+            pause(worker, store, directory)
+        worker.waiting += worker.reader.read_new()
+        if worker.waiting or worker.player.jobs:
+            worker.play_slice()
+        else:
+            row[Counter.PHASE] = Phase.WAIT
+            begun = perf_counter()
+            store.bell.wait()
+            store.spans.add(Counter.T_WAIT, begun)
+        worker.send_results()
+    row[Counter.ACTIVE] = 0
+    row[Counter.PHASE] = Phase.LEFT

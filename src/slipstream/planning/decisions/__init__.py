@@ -1,0 +1,1 @@
+"""The automatic decisions as named records. Each kind of learner lists those that it takes, in their order."""

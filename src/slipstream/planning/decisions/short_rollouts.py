@@ -1,0 +1,59 @@
+"""The decisions of the algorithms that make one update of each rollout."""
+
+from __future__ import annotations
+
+from slipstream.planning.decisions.conditions import BOARD_GAME, GAME, HAS_MLP, IMAGES, get_step_budget, when_set
+from slipstream.planning.decisions.record import Decision, Formula, restrict_decisions
+
+SHORT_ROLLOUT_DECISIONS = restrict_decisions(
+    ("a3c", "impala"),
+    Decision(
+        "tanh for few updates",
+        when=(HAS_MLP,),
+        sets={"net.activation": "tanh"},
+        reason="ReLU is unreliable with few updates",
+    ),
+    Decision(
+        "short rollouts of a game",
+        when=(GAME,),
+        sets={
+            "algo.learning_rate": 1e-3,
+            "algo.entropy": Formula(
+                "0.1, or 0.01 with continuous actions", lambda case: 0.1 if case.facts.discrete else 0.01
+            ),
+        },
+        reason="the games stay varied",
+    ),
+    Decision(
+        "step size of short rollouts",
+        when=(~GAME, ~IMAGES),
+        sets={"algo.learning_rate": 2e-3},
+        reason="each sample is used once",
+    ),
+    Decision(
+        "traces of A3C",
+        when=(~GAME, ~IMAGES, ~when_set("algo.hindsight")),
+        sets={"algo.gae_lambda": 0.9},
+        reason="n-step returns vary more",
+        algorithms=("a3c",),
+    ),
+    Decision(
+        "traces of IMPALA",
+        when=(~GAME, ~IMAGES, ~when_set("algo.hindsight")),
+        sets={"algo.trace_lambda": 0.9},
+        reason="n-step returns vary more",
+        algorithms=("impala",),
+    ),
+    Decision(
+        "n-step Q-learning",
+        when=(~IMAGES, ~BOARD_GAME),
+        sets={
+            "algo.learning_rate": 2e-3,
+            "algo.explore_steps": Formula(
+                "min(20,000, steps / 5)", lambda case: min(20_000, get_step_budget(case.asked) // 5)
+            ),
+        },
+        reason="epsilon must decay within the budget",
+        algorithms=("nstep_q",),
+    ),
+)

@@ -1,0 +1,73 @@
+"""The kind of policy that is the user's controller, together with a learned policy of any other kind."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from slipstream.assembly.flat_network import FlatNetwork, Traits
+from slipstream.assembly.policy_kind import PolicyKind
+from slipstream.config.options import Net
+from slipstream.config.user_objects import UserObjects
+from slipstream.config.values import Json
+from slipstream.envs.controllers import name_controller
+from slipstream.envs.description import Description
+from slipstream.nets.policy_file import PolicyFile, Usage
+from slipstream.nets.program import Translator, Value
+from slipstream.policies.corrected import CorrectedEpisode, check_same_base
+from slipstream.policies.kinds.corrected_export import explain_deployment
+from slipstream.rollout import Environment
+
+if TYPE_CHECKING:
+    from torch import nn
+
+
+class CorrectedKind(PolicyKind):
+    """The learned policy corrects the controller or replaces it. Until it has won, the controller acts alone."""
+
+    def __init__(self, learned: PolicyKind) -> None:
+        super().__init__(learned.run)
+        self.learned = learned
+        self.traits = learned.traits
+        self.name = name_controller(self.run.base)
+        self.form = self.run.residual.form
+
+    def build(self, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:
+        return self.learned.build(objects, env, on_device)
+
+    def initialize(self, flat: FlatNetwork, env: Environment, own_torso: bool) -> Traits:
+        return self.learned.initialize(flat, env, own_torso)
+
+    def make_module(self, objects: UserObjects, env: Description) -> nn.Module:
+        return self.learned.make_module(objects, env)
+
+    def needs_controller(self, usage: Usage) -> bool:
+        return usage.follows_base or self.form != "none"
+
+    def check_controller(self, objects: UserObjects, env: Description, usage: Usage) -> None:
+        if self.needs_controller(usage):
+            check_same_base(self.run, objects, env.outer)
+
+    def begin_episode(self, objects: UserObjects, env: Description, usage: Usage) -> CorrectedEpisode:
+        return CorrectedEpisode(self.run, objects, env.outer, usage.follows_base)
+
+    def describe(self, env: Description | None, own_torso: bool = False, parent: PolicyKind | None = None) -> str:
+        text = self.learned.describe(env, own_torso, parent)
+        return text if self.form == "none" else f"{self.name} with its {self.form} corrected by {text}"
+
+    def list_burdens(self, default: Net) -> list[str]:
+        burdens = self.learned.list_burdens(default)
+        return [*burdens, "shifted observations"] if self.form == "input" else burdens
+
+    def store(self, file: PolicyFile, objects: UserObjects) -> None:
+        self.learned.store(file, objects)
+        file.options["base"] = self.name  # without its place, so that nothing is imported
+        file.base_sample = vars(objects.base_sample) if objects.base_sample else None
+
+    def translate(self, translator: Translator, x: Value) -> Value:
+        return self.learned.translate(translator, x)
+
+    def list_layers(self, module: nn.Module, has_value: bool) -> Json | None:
+        return self.learned.list_layers(module, has_value)
+
+    def explain_deployment(self, env: Description) -> str:
+        return explain_deployment(self.name, self.run.residual, env)
