@@ -114,3 +114,12 @@ def test_a_script_distils_and_compares_its_own_controller(tmp_path: Path) -> Non
     assert ss.load(alone).act(np.zeros(2, np.float32)) == pytest.approx(55, abs=3)
     with pytest.raises(ss.ConfigError, match=r"needs the controller <lambda>.*the result of its ss\.train"):
         ss.train(Valve, init=pair.directory, run=tmp_path / "other", **SHORT)
+
+
+def test_using_the_controller_after_training_leaves_the_policy_as_it_is(tmp_path: Path) -> None:
+    controller = Integrator()
+    result = ss.train(Boiler, base=controller, run=tmp_path / "run", **SHORT)
+    obs = {"temperature": np.float32([54]), "demand": np.float32([0])}
+    for _ in range(20):
+        controller(obs)
+    assert ss.load(result).act(obs) == pytest.approx(4.05)

@@ -13,6 +13,7 @@ from gymnasium import spaces
 from plants import Match, Valve
 
 import slipstream as ss
+from slipstream.config.facts import Facts
 from slipstream.config.options import Residual
 from slipstream.envs.controllers import ControlledEpisode, Situation
 from slipstream.envs.residual.forms import OutputForm
@@ -200,3 +201,29 @@ def test_no_command_steps_an_exclusive_environment_unannounced(
     }.items():
         command()
         assert f"the environment is exclusive, and {name} now steps it" in capsys.readouterr().err
+
+
+@pytest.mark.trains
+def test_a_stored_limit_holds_in_check_and_distilling_says_that_it_ends() -> None:
+    first = ss.train(Audited, base=open_too_far, residual={"limit": 0.004}, run="first", **SHORT)
+    for start in ({"config": "first/config.yaml"}, {"init": first}):
+        assert ss.check_env(Audited, base=open_too_far, **start).ok
+    assert take_corrections().max() < 0.401
+    with pytest.warns(UserWarning, match=r"residual\.limit of 0\.004 does not hold"):
+        make_plan(*make_request(Audited, None, {"init": first}), examine=lambda *_: Facts("gaussian"))
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"residual.limit": 0.02}, "is an option of base"),
+        ({"base": open_too_far, "residual.limit": -0.02}, r"residual\.limit: -0\.02"),
+        ({"base": open_too_far, "residual.limit": 0.02, "residual.form": "input"}, "is for residual.form output"),
+        ({"base": open_too_far, "residual.noise": 0.01, "residual.form": "none"}, "is for residual.form output or"),
+        ({"base": open_too_far, "residual.limit": 0.02, "init": lambda obs: 0.0}, "give only one of them"),
+    ],
+)
+def test_a_bound_that_cannot_hold_is_refused_before_the_first_step(options: dict[str, Any], message: str) -> None:
+    with pytest.raises(ss.ConfigError, match=message):
+        ss.check_env(Audited, **options)
+    assert not Path("corrections").exists()

@@ -32,7 +32,6 @@ from slipstream.envs.wrappers.delegate import strip_wrappers
 from slipstream.envs.wrappers.divergence import DivergenceLimit
 from slipstream.envs.wrappers.global_seeds import GlobalSeeds
 from slipstream.errors import ConfigError
-from slipstream.experience.logs.step_log import StepLog
 from slipstream.nets.distributions import Head
 from slipstream.nets.torsos.kind import list_image_torsos
 from slipstream.planning.learner_kind import find_learner
@@ -163,9 +162,7 @@ def _list_wrappers(run: Run, objects: UserObjects, training: bool) -> dict[str, 
         wrappers["divergence_limit"] = partial(DivergenceLimit, limit=run.divergence_limit)
     for feature in list_features(run) if training else ():
         wrappers |= feature.list_training_wrappers(objects)
-    if objects.step_log:
-        wrappers["time_budget"] = partial(StepLog, folder=Path(objects.step_log), source=objects.step_source)
-    return wrappers
+    return wrappers | objects.wrappers
 
 
 def list_single_environments(env: Environment) -> list[object]:

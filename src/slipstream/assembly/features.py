@@ -103,8 +103,9 @@ class Feature:
         """Fix the options that all trials of a time budget must have in common."""
         return plan
 
-    def prepare_trials(self, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> None:
-        """Do the work that all trials of a time budget share."""
+    def prepare_trials(self, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> UserObjects:
+        """Do the work that all trials of a time budget share, and return their objects."""
+        return objects
 
     def list_services(self) -> Sequence[type]:
         """List the subclasses of `session.context.Service` that the parent polls."""

@@ -89,5 +89,5 @@ def restore_run(file: PolicyFile, path: Path, env: object, torso: Callable[..., 
     objects = UserObjects(
         given or (None if by_name else NotIncluded(path, name)), torso, registrations.list_user_registrations()
     )
-    objects.base_sample = None if file.base_sample is None else ControllerSample(**file.base_sample)
+    objects = replace(objects, base_sample=None if file.base_sample is None else ControllerSample(**file.base_sample))
     return run, objects

@@ -73,10 +73,10 @@ def find_unsendable(objects: UserObjects, **others: object) -> str:
     return ""
 
 
-def capture_modules(run: Run, objects: UserObjects) -> None:
-    """Capture the current module settings of a resumed run's environment."""
+def capture_modules(run: Run, objects: UserObjects) -> UserObjects:
+    """Return the objects with the current module settings of a resumed run's environment."""
     env = objects.env.place["import"] if isinstance(objects.env, Remembered) else objects.env or run.env
-    objects.module_state = module_state.capture(env)
+    return replace(objects, module_state=module_state.capture(env))
 
 
 def separate_large_arguments(run: Run, objects: UserObjects) -> Run:
@@ -164,20 +164,23 @@ def load_user_objects(
     registrations.read(directory)
     env = registry.find(env) if isinstance(env, str) else resolve_environment(env, borrow=once)
     made = UserObjects(
-        env or known.env, torso or known.torso, registrations.list_user_registrations(), dict(known.arguments)
+        env or known.env,
+        torso or known.torso,
+        registrations.list_user_registrations(),
+        dict(known.arguments),
+        controller=known.controller,
+        against=known.against,
+        base=known.base,
+        base_sample=read_base_sample(directory),
     )
-    made.controller = known.controller
-    made.against = known.against
-    made.base = known.base
-    made.base_sample = read_base_sample(directory)
     try:
         told = json.loads((directory / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):
         told = {n: {"import": None, "defined": "a callable"} for n in _read_callable_names(directory)}
     if made.env is None and "env" in told:
-        made.env = restore_callables(directory, "env", told["env"])
+        made = replace(made, env=restore_callables(directory, "env", told["env"]))
     if made.torso is None and "torso" in told:
-        made.torso = Remembered(directory, "torso", told["torso"]).target()
+        made = replace(made, torso=Remembered(directory, "torso", told["torso"]).target())
     return made
 
 
@@ -200,7 +203,7 @@ def override_env_kwargs(run: Run, objects: UserObjects, directory: Path, kwargs:
         run = separate_large_arguments(replace(run, env_kwargs={**run.env_kwargs, **kwargs}), objects)
     for name in KWARGS:
         lacking = {k: v for k, v in getattr(run, name).items() if getattr(v, "key", None) not in objects.arguments}
-        objects.arguments |= arguments.read(checkpoint.find_run_directory(directory), lacking)
+        objects.arguments.update(arguments.read(checkpoint.find_run_directory(directory), lacking))
     return run
 
 

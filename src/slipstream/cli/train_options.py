@@ -21,6 +21,7 @@ from slipstream.config.request import read_request
 from slipstream.config.run import Run
 from slipstream.config.values import ALIASES, Json, get_option_types
 from slipstream.errors import ConfigError
+from slipstream.examination.planning import plan_run
 from slipstream.planning.resolver import draft_run
 
 OF_THE_COMMAND = {
@@ -236,12 +237,12 @@ def parse_train_arguments(arguments: list[str], prog: str = "slipstream train") 
 
 def train_options(arguments: list[str]) -> tuple[Run, Any]:
     """The run that `slipstream train` would make of its options, and all options: also where and how to show it."""
-    from slipstream.examination.planning import make_plan, make_request
+    from slipstream.examination.planning import make_request
     from slipstream.examination.precision import decide_precision
 
     asked = parse_train_arguments(arguments)
     request, objects = make_request(asked.env, None, asked.settings, preset=asked.preset)
-    return decide_precision(make_plan(request, objects), objects, None).run, asked.parsed
+    return decide_precision(*plan_run(request, objects), None).run, asked.parsed
 
 
 def split_env_argument(arguments: list[str]) -> tuple[str | None, list[str]]:

@@ -293,9 +293,11 @@ def join_arguments(kwargs: dict[str, Any], outside: dict[str, Any]) -> Json:
         if isinstance(value, External) and value.key not in outside:
             why = f"its file {FOLDER}/{value.key}.npz is missing" if value.stored else "a run cannot store it"
             option = "env_kwargs" if value.stored else value.key.partition(".")[0]
+            lacking = [key for key, each in kwargs.items() if isinstance(each, External) and each.key not in outside]
+            example = ", ".join(f"{key!r}: ..." for key in lacking)
             raise ConfigError(
                 f"{option}.{name}: the run was trained with a {value.kind}, and {why}; give it again in Python: "
-                f"{option}={{{name!r}: ...}}"
+                f"{option}={{{example}}}"
             )
     return {name: outside[v.key] if isinstance(v, External) else v for name, v in kwargs.items()}
 

@@ -39,7 +39,11 @@ class ControllerSample:
     fingerprint: str = ""
 
 
-@dataclass
+class CallIdentity:
+    """Tells the calls of `train` in one process apart. In another process it is that of no call."""
+
+
+@dataclass(frozen=True)
 class UserObjects:
     """Python objects that YAML cannot hold; they override the names in the configuration.
 
@@ -47,6 +51,7 @@ class UserObjects:
         env: a factory of environments, or the name of another environment.
         registered: environments that the calling process has registered.
         arguments: values of the environment's arguments that are not in the configuration, by `External.key`.
+            Further ones are added as they are read.
         description: the environment's description, once it is known.
         reward_model: a closed copy of an environment that exists once, whose `compute_reward` learners call.
         first_index: `env_index` of the run's first environment.
@@ -56,12 +61,11 @@ class UserObjects:
         module_state: the settings in the modules of the environment, as the calling process has them.
         controller: the function, class or object that `init` was given.
         clone: the files of a clone that was made before the run, by their paths in its directory.
-        pool: the `SimulatorPool` of the call, whose processes hold environments with `keep_open`.
+        call: the call that they were given to.
         base: the function, class or object that `base` was given.
         base_sample: of the controller with which the run was trained; None in a run that has stored none.
         reads_environment: a controller takes the environment or `info`, so environments are made one by one.
-        step_log: the folder in which all steps are logged for the off-policy trials of a time budget.
-        step_source: the number of the trial that trains with these steps; 0 for those of a validation.
+        wrappers: around each environment, by the option that needs them.
         against: the controller or the policy that `against` was given.
     """
 
@@ -77,11 +81,10 @@ class UserObjects:
     module_state: ModuleState | None = None
     controller: Any = None
     clone: dict[str, bytes] = field(default_factory=dict)
-    pool: Any = None
+    call: CallIdentity = field(default_factory=CallIdentity, compare=False, repr=False)
     spare_index: int = 0
     against: LocalValue = field(default_factory=LocalValue)
-    step_log: str = ""
-    step_source: int = 0
+    wrappers: dict[str, Callable[[Any], Any]] = field(default_factory=dict)
     base: Any = None
     reads_environment: bool = False
     base_sample: ControllerSample | None = None

@@ -25,12 +25,28 @@ PLAIN = (int, float, str, np.ndarray, np.generic)
 
 def copy_controller(controller: Any) -> tuple[Any, list[object]]:
     """Return a copy, and the objects in it that may have a `reset`; raises whatever copying raises."""
+    made = _copy_callable(controller, _make_memo(controller))
+    return made, list_owners(made)
+
+
+def freeze_controller(controller: Any) -> Any:
+    """Return a copy that the caller's later use does not change; one that holds an environment stays as it is."""
+    if inspect.isclass(controller) or inspect.isfunction(controller):  # these are found again by their names
+        return controller
+    memo = _make_memo(controller)
+    shared = set(memo)
+    try:
+        made = _copy_callable(controller, memo)
+    except Exception:  # such as a lock, a socket or the handle of a solver
+        return controller
+    return controller if any(is_environment(memo[key]) for key in memo.keys() - shared) else made
+
+
+def _make_memo(controller: Any) -> Memo:
     memo: Memo = dict(OPEN)  # a controller may read the environment that it controls
     # Copies of a generator would give every episode the same random numbers.
     generators = list_generators([*list_owners(controller), *_list_arguments(controller)])
-    memo |= {id(generator): generator for generator in generators}
-    made = _copy_callable(controller, memo)
-    return made, list_owners(made)
+    return memo | {id(generator): generator for generator in generators}
 
 
 def list_owners(controller: Any) -> list[object]:

@@ -12,9 +12,10 @@ import numpy as np
 from slipstream.config import arguments
 from slipstream.config.user_objects import ControllerSample
 from slipstream.envs.columns import flatten_value
+from slipstream.envs.controller_fingerprint import compute_controller_fingerprint
 from slipstream.envs.controller_replay import ACTION_TOLERANCE, ControllerReplay, measure_distance
 from slipstream.envs.controllers import Situation, name_controller
-from slipstream.envs.core.fingerprint import compute_controller_fingerprint, fingerprints_differ
+from slipstream.envs.core.fingerprint import fingerprints_differ
 from slipstream.envs.core.spaces import Actions
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.rollout import Array

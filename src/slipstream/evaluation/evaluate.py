@@ -27,12 +27,10 @@ from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import (
     Controller,
-    bind_controller,
     import_controller,
     is_controller,
     is_copyable,
     name_controller,
-    reads_environment,
 )
 from slipstream.envs.core import instances
 from slipstream.envs.core.generators import GeneratorStates
@@ -52,6 +50,7 @@ from slipstream.evaluation.protocol.scenarios import DEFAULT_STREAMS, MAX_EPISOD
 from slipstream.evaluation.repeats import do_copies_repeat
 from slipstream.evaluation.result import Evaluation, list_caveats, summarize_episodes, summarize_info
 from slipstream.evaluation.verdict_file import read_horizon, read_scenarios
+from slipstream.examination.given_players import adopt_controller
 from slipstream.policies.corrected import find_base
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, announce_steps, exists_once
@@ -226,8 +225,7 @@ def _enter_policy(policy: Policy, run: Run, objects: UserObjects, deterministic:
 
 
 def _enter_controller(controller: Any, run: Run, objects: UserObjects) -> PlayerSetup:
-    bound = bind_controller(controller, objects.env)
-    objects.reads_environment |= bound is not controller or reads_environment(controller)
+    bound, objects = adopt_controller(controller, objects)
     is_shared = not is_copyable(import_controller(bound))
     make = functools.partial(players.ControllerPlayer, bound)
     name = name_controller(controller)
@@ -250,7 +248,7 @@ def _enter_subject(
         return _enter_policy(policy, policy.run, policy.objects, deterministic)
     objects = replace(subject.objects, arguments=dict(subject.objects.arguments))
     if env is not None:
-        objects.env = resolve_environment(env, borrow=bool(subject.run.exclusive))
+        objects = replace(objects, env=resolve_environment(env, borrow=bool(subject.run.exclusive)))
     run = override_env_kwargs(subject.run, objects, checkpoint.find_run_directory(subject.checkpoint), env_kwargs)
     return _enter_policy(subject, run, objects, deterministic)
 
@@ -260,10 +258,13 @@ def _enter_opponent(
 ) -> PlayerSetup:
     """Load the other side of a comparison, for the environment and the seeds of `ours`."""
     if is_controller(subject):
-        return replace(_enter_controller(subject, ours.run, ours.objects), role=THEIRS)
+        theirs = replace(_enter_controller(subject, ours.run, ours.objects), role=THEIRS)
+        ours.objects = theirs.objects  # both meet the same seeds, so their environments are made alike
+        return theirs
     policy = subject if isinstance(subject, Policy) else load(subject, torso=torso)
     shared: Json = {name: vars(ours.run)[name] for name in ("env", "env_kwargs", "seed", "exclusive", "backend")}
-    ours.objects.reads_environment |= policy.needs_base or bool(ours.run.base)  # both meet the same seeds
+    if policy.needs_base or ours.run.base:
+        ours.objects = replace(ours.objects, reads_environment=True)
     objects = replace(ours.objects, torso=policy.objects.torso, base=policy.objects.base, description=None)
     return replace(_enter_policy(policy, replace(policy.run, **shared), objects, deterministic), role=THEIRS)
 

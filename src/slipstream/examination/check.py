@@ -19,6 +19,7 @@ import numpy as np
 from slipstream.assembly.environment import build_request, make_environment
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_to_dict
+from slipstream.config.request import Request
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.typed_options import TrainOptions
@@ -29,7 +30,7 @@ from slipstream.envs.core.sync_vector import Copies
 from slipstream.errors import ConfigError, SlipstreamError, abbreviate_value
 from slipstream.examination import probe, random_play, shared_state
 from slipstream.examination.copy_comparison import UNOPENED
-from slipstream.examination.planning import make_plan, make_request
+from slipstream.examination.planning import make_request, plan_run
 from slipstream.examination.precision import decide_precision
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.seeding import Seeding, check_seeding
@@ -142,7 +143,7 @@ def check_env(
 
     def examine(run: Run, objects: UserObjects) -> Facts:
         try:
-            examined.append(_examine(run, objects, outcome, asked.stated))
+            examined.append(_examine(run, objects, outcome, asked))
         except SlipstreamError as e:
             outcome.problems.append(
                 _make_fatal_problem(e.__cause__ if not isinstance(e, ConfigError) and e.__cause__ else e)
@@ -155,7 +156,7 @@ def check_env(
 
     try:
         with redirect_stdout(sys.stderr):
-            plan = make_plan(asked, objects, examine=examine)
+            plan, objects = plan_run(asked, objects, examine=examine)
             if not examined:
                 examine(plan.run, objects)
             plan = decide_precision(plan, objects, None)
@@ -191,9 +192,11 @@ def _make_fatal_problem(error: BaseException) -> Problem:
     return Problem("error", text, "correct it there; the other checks need an environment that runs")
 
 
-def _examine(run: Run, objects: UserObjects, found: EnvCheck, asked: Json) -> Facts:
+def _examine(run: Run, objects: UserObjects, found: EnvCheck, request: Request) -> Facts:
     """Examine the environment as `train` does, and then run the further checks, unless random actions are ruled out."""
-    is_limited = bool(asked.get("residual.limit") or asked.get("residual.noise"))
+    asked = request.stated
+    has_stored_bounds = run.base and (run.init or request.base is not None)
+    is_limited = bool(run.residual.limit or asked.get("residual.noise") or has_stored_bounds)
     announce_steps(run, objects, "check", "its controller's actions" if is_limited else "random actions")
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # Gymnasium's passive checker repeats its full checker

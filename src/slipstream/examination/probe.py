@@ -51,7 +51,7 @@ from slipstream.planning.time_limits import get_time_limit
 from slipstream.processes.jobs import get_loading_seconds
 from slipstream.processes.launcher import Launcher, announce_torch
 from slipstream.processes.process_pool import ProcessPool, ThreadPool
-from slipstream.processes.simulator_pool import PooledJobs
+from slipstream.processes.simulator_pool import PooledJobs, find_pool
 from slipstream.processes.waiting import wait_for
 from slipstream.rollout import Environment
 from slipstream.store.checkpoint import write_file
@@ -453,10 +453,11 @@ def _make_pool(room: Path, run: Run, objects: UserObjects, launcher: Launcher | 
     """Use the call's pool for as long as the plan may still keep the environment open."""
     if run.backend == "thread":
         return ThreadPool(room)
-    if objects.pool is None or not objects.pool.is_open:
+    pool = find_pool(objects)
+    if pool is None:
         return ProcessPool(room, launcher)
     one_copy = replace(run, workers=1, copies=1, max_envs=0, waits=True, keep_open=True)
-    return PooledJobs(room, objects.pool, one_copy, objects, 1, 1)
+    return PooledJobs(room, pool, one_copy, objects, 1, 1)
 
 
 def run_in_worker(

@@ -48,6 +48,15 @@ def check_run(run: Run) -> None:
     find_learner(run.algorithm).check_options(run, changed)
 
 
+def check_section(run: Run, section: str) -> None:
+    """Check the options of one section against their declarations, while the others may still be open."""
+    for setting in list_run_settings(run):
+        if setting.name.startswith(f"{section}."):
+            if setting.declaration.within is not None:
+                setting.declaration.within.check(setting.name, setting.value)
+            _check_needs(setting, run)
+
+
 def list_run_settings(run: Run) -> Iterator[Setting]:
     """List every option of a run with its declaration."""
     return list_settings(run, borrowed=_borrow_declarations(run))

@@ -46,7 +46,8 @@ def check_same_base(run: Run, objects: UserObjects, plant: Description) -> None:
     if change := find_changed_action(controller, plant.decoder, sample):
         raise ConfigError(
             f"base: {name_controller(controller)} has changed, or is not the controller {name} that the policy was "
-            f"trained and tested with: {change}. Restore that controller, or train with this one in a new run"
+            f"trained and tested with: {change}. Restore that controller, also to the state that it had, or train "
+            "with this one in a new run"
         )
     if has_other_code(controller, name, sample):
         evidence = (

@@ -67,7 +67,7 @@ def load(
             raise ConfigError(f"base: {os.fspath(run)} was trained without one, so it corrects no controller")
         if not is_controller(base):
             raise ConfigError(f"base: {abbreviate_value(base)} is not a controller")
-        policy.objects.base = bind_controller(import_controller(base), policy.objects.env)
+        policy.objects = replace(policy.objects, base=bind_controller(import_controller(base), policy.objects.env))
     if check_base:
         policy.kind.check_controller(policy.objects, policy.description, policy.usage)
     return policy
@@ -104,7 +104,7 @@ def _load_policy(
             first_index=assign_env_indices(options)["video" if Path(run).name == checkpoint.VIDEO_POLICY else "end"],
         )
     else:
-        objects.spare_index = find_spare_index(options, checkpoint.find_run_directory(Path(run)))
+        objects = replace(objects, spare_index=find_spare_index(options, checkpoint.find_run_directory(Path(run))))
     return Policy(override_env_kwargs(options, objects, Path(run), env_kwargs), objects, loaded)
 
 
@@ -115,7 +115,7 @@ def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kw
         raise ConfigError(f"{path}: not a valid policy file (env_kwargs name other files)")
     run = override_env_kwargs(run, objects, path, env_kwargs)
     if not file.usage.waits:
-        objects.spare_index = file.usage.environments
+        objects = replace(objects, spare_index=file.usage.environments)
     pieces, size = lay_out_parameters((name, array.shape) for name, array in file.weights.items())
     weights = np.zeros(size, np.float32)
     for piece in pieces:

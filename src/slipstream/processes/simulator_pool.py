@@ -18,11 +18,13 @@ from collections.abc import Callable, Container
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
+from weakref import WeakKeyDictionary
 
 import cloudpickle
 
 from slipstream.config.env_indices import count_open_envs
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.user_objects import CallIdentity
 from slipstream.envs import registry
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.processes.jobs import leave_error, redirect_output
@@ -76,9 +78,6 @@ class SimulatorPool:
         self.seats: list[Host | None] = []  # those that serve several jobs
         self.started = 0
         self.is_open = True
-
-    def __reduce__(self) -> tuple[type[None], tuple[()]]:
-        return type(None), ()  # it travels within `UserObjects`, and belongs to this process
 
     def start(self, job: HostJob, seat: int = 0, copies: int = 0) -> Host:
         """Give a job to the host of this seat, or else to another idle one. A last job gets a process of its own."""
@@ -214,16 +213,30 @@ def _execute(job: HostJob) -> None:
         signal.signal(signals.INTERRUPT, lambda *_: None)  # the job's handler reads a store that is closed
 
 
+_POOLS: WeakKeyDictionary[CallIdentity, SimulatorPool] = WeakKeyDictionary()
+
+
+def open_pool(objects: UserObjects, launcher: Launcher | None) -> SimulatorPool:
+    """Return the pool of the call that has these objects; it is made if there is none."""
+    pool = _POOLS[objects.call] = find_pool(objects) or SimulatorPool(objects, launcher)
+    return pool
+
+
+def find_pool(objects: UserObjects) -> SimulatorPool | None:
+    """Return the call's pool while it is open."""
+    pool = _POOLS.get(objects.call)
+    return pool if pool is not None and pool.is_open else None
+
+
 def find_open_pool(run: Run, objects: UserObjects) -> SimulatorPool | None:
     """Return the call's pool, if the run's jobs are to use it."""
-    pool: SimulatorPool | None = objects.pool
-    return pool if pool is not None and pool.is_open and run.uses_pool else None
+    return find_pool(objects) if run.uses_pool else None
 
 
 def close_pool(objects: UserObjects) -> None:
     """Close the call's pool, if it has one."""
-    if objects.pool is not None:
-        objects.pool.close()
+    if (pool := _POOLS.pop(objects.call, None)) is not None:
+        pool.close()
 
 
 class PooledJobs(ProcessPool):

@@ -6,6 +6,7 @@ import os
 import sys
 import tempfile
 import warnings
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,7 @@ from slipstream.config.values import Json
 from slipstream.envs.core.instances import Instance
 from slipstream.envs.external import StandIn
 from slipstream.errors import ArgumentError, Interrupted
-from slipstream.examination.planning import make_plan, make_request
+from slipstream.examination.planning import make_request, plan_run
 from slipstream.sb3.callbacks import CallbackList, Polled, is_periodic
 from slipstream.sb3.stepping import ScriptEnvironments
 from slipstream.sb3.vec_env import DummyVecEnv, can_copy_to_workers
@@ -112,7 +113,7 @@ class Learning:
             model.ep_info_buffer.clear()
             model.ep_info_buffer += ({"r": r, "l": n} for r, n in zip(episodes.returns, episodes.lengths, strict=True))
         elif isinstance(self.env, DummyVecEnv) and not self.env.name:  # for slipstream.evaluate and resume
-            model.result.given.env = self.env.for_training()
+            model.result = replace(model.result, given=replace(model.result.given, env=self.env.for_training()))
 
     def _run_in_calling_thread(self, pending: Pending, steps: int, log_interval: int | None) -> Any:
         model, callbacks, started = self.model, self.callbacks, False
@@ -164,12 +165,12 @@ class Learning:
             if model.tensorboard_log and self.name and model.result.directory.name.rpartition("_")[0] != self.name:
                 warnings.warn(f"tb_log_name: this call continues the run {model.result.directory}", stacklevel=5)
             changes = {key: value for key, value in settings.items() if key not in fixed}
-            objects.arguments |= model.result.given.arguments
+            objects.arguments.update(model.result.given.arguments)
             return Pending(self.segments.resume(model.result.directory, objects, changes))
         if model._pretrained or model._was_edited():
             settings["init"] = os.fspath(model.trained.save(room / "model.safetensors", {}))
         settings["env_kwargs"] = self.env.env_kwargs if ours and name == self.env.name else {}
-        plan = make_plan(read_request(name, settings, Run()), objects)
+        plan, objects = plan_run(read_request(name, settings, Run()), objects)
         plan = finalize_plan(plan, objects, None)
         return open_plan(plan, objects, self._choose_directory(), self.segments)
 

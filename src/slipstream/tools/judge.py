@@ -6,6 +6,7 @@ import json
 import os
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from numbers import Integral
 from pathlib import Path
 
@@ -23,7 +24,7 @@ from slipstream.evaluation.layout import POLICY_EPISODES
 from slipstream.evaluation.proof import secure_proof
 from slipstream.evaluation.protocol.claims import MIN_EPISODES
 from slipstream.evaluation.verdict import Verdict
-from slipstream.examination.planning import name_base, name_opponent
+from slipstream.examination.given_players import name_base, name_opponent
 from slipstream.policies.corrected import check_same_base, find_base
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
@@ -72,11 +73,11 @@ def judge(
     objects = load_user_objects(run, env, torso, bool(options.exclusive))
     if env is not None:
         _require_same_environment(options, objects)
-    _restore_opponents(options, objects, base, against)
+    objects = _restore_opponents(options, objects, base, against)
     if options.base and (described := read_description(loaded.state["parts"])) is not None:
         check_same_base(options, objects, described.outer)
     override_env_kwargs(options, objects, directory)
-    capture_modules(options, objects)
+    objects = capture_modules(options, objects)
     summary = _read_summary(directory)
     tested = count_tested_episodes(loaded, checkpoint.read_proof(directory))
     if episodes is not None and episodes < tested:
@@ -104,7 +105,7 @@ def _require_same_environment(run: Run, objects: UserObjects) -> None:
         raise ConfigError(f"env: {name} is not the run's, which has {stored}; `eval` plays any environment")
 
 
-def _restore_opponents(run: Run, objects: UserObjects, base: Controller | None, against: object) -> None:
+def _restore_opponents(run: Run, objects: UserObjects, base: Controller | None, against: object) -> UserObjects:
     """Take the players that the run cannot import; raises ConfigError if they are others, or its base is missing."""
     for option, given, stored, adopt in (
         ("base", base, run.base, name_base),
@@ -112,16 +113,17 @@ def _restore_opponents(run: Run, objects: UserObjects, base: Controller | None, 
     ):
         if given is None:
             continue
-        name = adopt(given, objects)
+        name, objects = adopt(given, objects)
         if name_controller(name) != name_controller(stored):
             was = f"has {name_controller(stored)}" if stored else "has none"
             raise ConfigError(f"{option}: {name_controller(name)} is not the run's, which {was}; `eval` compares any")
         if isinstance(given, str) and option == "base":
-            objects.base = name
+            objects = replace(objects, base=name)
         elif isinstance(given, str):
-            objects.against = LocalValue(name)
+            objects = replace(objects, against=LocalValue(name))
     if run.base:
         find_base(run, objects)
+    return objects
 
 
 def _read_summary(directory: Path) -> Json:

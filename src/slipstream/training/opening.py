@@ -30,14 +30,8 @@ from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, TooManyCopies, explain_read_errors, quote_shell_word
 from slipstream.evaluation.proof import secure_proof
 from slipstream.examination import probe
-from slipstream.examination.planning import (
-    describe_machine,
-    find_access,
-    make_plan,
-    make_request,
-    name_base,
-    name_opponent,
-)
+from slipstream.examination.given_players import name_base, name_opponent
+from slipstream.examination.planning import describe_machine, find_access, make_request, plan_run
 from slipstream.examination.precision import decide_precision
 from slipstream.planning.checks import check_resumed
 from slipstream.planning.completion import complete_run
@@ -47,7 +41,7 @@ from slipstream.planning.resolver import resolve, resolve_again
 from slipstream.planning.time_limits import parse_duration
 from slipstream.policies.corrected import check_same_base
 from slipstream.processes.launcher import Launcher, reclaim
-from slipstream.processes.simulator_pool import SimulatorPool, close_pool, find_open_pool
+from slipstream.processes.simulator_pool import close_pool, find_open_pool, find_pool, open_pool
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.training import requeue
@@ -94,7 +88,7 @@ def open_run(
         return probe.measure_facts(probe_run, objects, launcher, request.stated.get("algorithm"))
 
     try:
-        plan = make_plan(request, objects, launcher, examine)
+        plan, objects = plan_run(request, objects, launcher, examine)
         if not plan.run.uses_pool:
             close_pool(objects)
         _open_pool(plan.run, objects, segments)
@@ -119,8 +113,8 @@ def _open_with_fallback(
         except ConfigError:  # the user's own options need more
             raise error from None
         discard(pending.work.directory, made=False)
-        if objects.pool is not None:
-            objects.pool.close_idle_hosts()
+        if (pool := find_pool(objects)) is not None:
+            pool.close_idle_hosts()
         cause = str(error).splitlines()[0].partition(". If only")[0]
         note = f"the run goes on with at most {count // 2} environments (max_envs), as {cause}"
         warnings.warn(note, stacklevel=2)
@@ -226,13 +220,13 @@ def reopen_run(
     secure_proof(directory)
     given = UserObjects()
     if "against" in settings:
-        settings["against"] = name_opponent(settings["against"], given)
+        settings["against"], given = name_opponent(settings["against"], given)
     base = settings.pop("base", None)
     ledger = read_ledger(directory)
     asks_for_time = set(settings) == {"time_budget"} and parse_duration(settings["time_budget"])
     if ledger is not None and (not ledger.finished or (asks_for_time and _can_go_on(directory, ledger))):
         objects = replace(load_user_objects(run, env, torso), against=given.against)
-        _restore_base(base, objects, ledger.restore_inputs()[0].stated.get("base", ""))
+        objects = _restore_base(base, objects, ledger.restore_inputs()[0].stated.get("base", ""))
         _check_stored_base(directory, objects)
         return Pending(_reopen_budget(directory, ledger, objects, settings, segments))
 
@@ -242,8 +236,8 @@ def reopen_run(
     _convert_time_budget(directory, settings, segments)
     objects = _load_objects(run, env, torso, old, settings)
     if "against" in settings:
-        objects.against = given.against
-    _restore_base(base, objects, old.base)
+        objects = replace(objects, against=given.against)
+    objects = _restore_base(base, objects, old.base)
     _check_stored_base(directory, objects)
     _merge_unstored_arguments(old, settings)
     if old.population > 1:
@@ -253,15 +247,15 @@ def reopen_run(
     return Pending(segments)
 
 
-def _restore_base(base: object, objects: UserObjects, stored: str) -> None:
+def _restore_base(base: object, objects: UserObjects, stored: str) -> UserObjects:
     """Take the controller that the run cannot import. Its correction would not suit another one."""
     if base is None or base == stored:
-        return
-    name = name_base(base, objects)
+        return objects
+    name, objects = name_base(base, objects)
     if name_controller(name) != name_controller(stored):
         was = f"corrects {name_controller(stored)}" if stored else "has none"
         raise ConfigError(f"base: {name_controller(name)} cannot be given now, as the run {was}; start a new run")
-    objects.base = objects.base or name
+    return replace(objects, base=objects.base or name)
 
 
 def _check_stored_base(directory: Path, objects: UserObjects) -> None:
@@ -278,8 +272,8 @@ def _check_stored_base(directory: Path, objects: UserObjects) -> None:
 
 
 def _open_pool(run: Run, objects: UserObjects, segments: Segments) -> None:
-    if run.uses_pool and find_open_pool(run, objects) is None:
-        objects.pool = SimulatorPool(objects, segments.launcher)
+    if run.uses_pool:
+        open_pool(objects, segments.launcher)
 
 
 def _can_go_on(directory: Path, ledger: Ledger) -> bool:
@@ -367,7 +361,7 @@ def _reopen_budget(
         ledger.seconds = ledger.used + seconds
         ledger.clear_ending()
     if objects.env is not None and objects.env == request.env:
-        objects.env = None
+        objects = replace(objects, env=None)
     env = objects.env or request.env
     named = (env if isinstance(env, str) else registry.get_env_name(env)).rpartition(":")[2]
     changes = [name for name, value in settings.items() if not are_same(value, request.stated.get(name))]

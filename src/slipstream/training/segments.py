@@ -6,7 +6,6 @@ import dataclasses
 import math
 import time
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 
 from slipstream.assembly import compute_path
@@ -15,6 +14,7 @@ from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, Split, UserObjects
+from slipstream.config.user_objects import CallIdentity
 from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
@@ -27,7 +27,7 @@ from slipstream.planning.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.planning.plan import Plan
 from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.processes.launcher import Launcher
-from slipstream.processes.simulator_pool import SimulatorPool, find_open_pool
+from slipstream.processes.simulator_pool import close_pool, find_open_pool, open_pool
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.connection import connect, count_required_gpus
@@ -81,7 +81,7 @@ class Segments:
         if new.workers == "auto":
             new = choose_fastest_workers(lambda workers: dataclasses.replace(new, workers=workers), objects)
         check_resumed(old, new)
-        capture_modules(new, objects)
+        objects = capture_modules(new, objects)
         if loaded.state["steps"] >= new.total_steps:
             raise ConfigError(
                 f"total_steps: the run has {loaded.state['steps']:,} of its {new.total_steps:,} steps; "
@@ -100,9 +100,12 @@ class Segments:
         context = self.session.context
         if not context.run.uses_pool or find_open_pool(context.run, context.objects):
             return self._run_segments()
-        context.objects.pool = SimulatorPool(context.objects, self.launcher)
-        with closing(context.objects.pool):
+        objects = context.objects = dataclasses.replace(context.objects, call=CallIdentity())
+        open_pool(objects, self.launcher)
+        try:
             return self._run_segments()
+        finally:
+            close_pool(objects)
 
     def _run_segments(self) -> Result:
         while True:

@@ -176,7 +176,7 @@ class _Replayer:
         run = self._enter(part)
         layout, weights, described = store_contents.plan_store(run, self.objects, self.directory)
         self.objects = replace(self.objects, description=described.description)
-        self.objects.reward_model = store_contents.copy_reward_model(run, self.objects)
+        self.objects = replace(self.objects, reward_model=store_contents.copy_reward_model(run, self.objects))
         later = (count_exchanged_sums(run_from_dict(p["config"]), len(layout.networks) or 1) for p in self.parts[part:])
         layout = replace(layout, sums=max(later))  # the following segments may continue in this store
         self.segment = Segment.create(layout.locate_regions()[1], [tempfile.gettempdir()])

@@ -15,7 +15,7 @@ from slipstream.config.request import expand_aliases
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
-from slipstream.examination.planning import make_plan, make_request
+from slipstream.examination.planning import make_request, plan_run
 from slipstream.planning.resolver import draft_run, is_derived
 from slipstream.tools.federate.settings import Federation
 from slipstream.training.session.run_directory import make_directory
@@ -100,7 +100,8 @@ def federate(
         # A device has one worker that learns, and would refuse a derived exploration bonus.
         device = {"workers": 1, "algorithm": draft_run(request, Access()).algorithm}
         request = request.with_arguments(device | {"explore": request.stated.get("explore", "none")})
-    made = make_plan(request, objects).run
+    plan, objects = plan_run(request, objects)
+    made = plan.run
     if made.time_budget:
         raise ConfigError("time_budget: is not for federated learning, which ends after its rounds")
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")

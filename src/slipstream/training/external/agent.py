@@ -130,7 +130,8 @@ class Agent:
         """Check the options now, so that no error waits until after random play."""
         with closing(probe.open_environment(Run(EXTERNAL), self._objects)[1]) as env:
             first = FirstEpisodes(Run(), describe(env))
-        run = make_external_plan(self._request, self._objects, first.collect_facts).run
+        plan, self._objects = make_external_plan(self._request, self._objects, first.collect_facts)
+        run = plan.run
         resolve_architecture(run, first.description)
         if self._place:
             make_directory(run, self._place)
@@ -145,9 +146,9 @@ class Agent:
 
     def _begin(self, first: FirstEpisodes) -> None:
         if self._cloning is not None:
-            self._objects.clone = self._cloning.dagger.finish()
-        self._objects.stand_in = partial(self._stand_in, first.get_example_observations())
-        made = make_external_plan(self._request, self._objects, first.collect_facts)
+            self._objects = replace(self._objects, clone=self._cloning.dagger.finish())
+        self._objects = replace(self._objects, stand_in=partial(self._stand_in, first.get_example_observations()))
+        made, self._objects = make_external_plan(self._request, self._objects, first.collect_facts)
         made = finalize_plan(made, self._objects, None)
         self._start(open_plan(made, self._objects, self._place, self._segments))
         self._await_actor()

@@ -11,7 +11,7 @@ from slipstream.config.request import Request, read_request
 from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.errors import ConfigError, abbreviate_value
-from slipstream.examination.planning import Examine, make_plan
+from slipstream.examination.planning import Examine, plan_run
 from slipstream.planning.completion import complete_run
 from slipstream.planning.plan import Plan
 from slipstream.planning.resolver import draft_run
@@ -74,11 +74,11 @@ def _require_learner(algorithm: str) -> None:
         )
 
 
-def make_external_plan(request: Request, objects: UserObjects, examine: Examine) -> Plan:
+def make_external_plan(request: Request, objects: UserObjects, examine: Examine) -> tuple[Plan, UserObjects]:
     """Resolve an agent's request for one actor with independent episodes; raises ConfigError if it is not valid."""
     asked = request.stated
     split = {name: value for name, value in asked.items() if name.startswith("split.")}
-    plan = make_plan(_drop_options(request, ("split.",)).with_arguments(FIXED), objects, examine=examine)
+    plan, objects = plan_run(_drop_options(request, ("split.",)).with_arguments(FIXED), objects, examine=examine)
     run = replace(plan.run, copies=1, update="lock")
     _require_learner(run.algorithm)
     if not run.has_replay:
@@ -87,4 +87,6 @@ def make_external_plan(request: Request, objects: UserObjects, examine: Examine)
     elif run.step_cost == "expensive" and "replay.throttle" not in asked:  # no step is dropped
         run = replace(run, replay=replace(run.replay, throttle=False))
     complete_run(run := run_from_dict(nest_options(split), run))
-    return replace(plan, run=run, layout_notes=(), warnings=plan.facts.warnings if plan.facts else plan.warnings)
+    return replace(
+        plan, run=run, layout_notes=(), warnings=plan.facts.warnings if plan.facts else plan.warnings
+    ), objects

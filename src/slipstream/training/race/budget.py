@@ -46,7 +46,6 @@ class TimeBudget:
         self, plan: Plan, objects: UserObjects, directory: Path, ledger: Ledger, show: str, callbacks: Callbacks
     ) -> None:
         self.plan = plan
-        self.objects = objects
         self.directory = directory
         self.ledger = ledger
         self.show = show
@@ -55,6 +54,11 @@ class TimeBudget:
         self.referee = Referee(self.state)
         self.trainer = Trainer(self.state, callbacks, self.referee.deliver_unvalidated)
         self.actions = plan.facts.actions if plan.facts else ""
+
+    @property
+    def objects(self) -> UserObjects:
+        """The objects of all trials."""
+        return self.state.objects
 
     def run(self) -> Result:
         """Use the time, and return the best checkpoint with its verdict.
@@ -124,7 +128,7 @@ class TimeBudget:
         state = self.state
         run = resolve_trial(state, {}, self.plan.machine.cores).run
         for feature in list_features(replace(run, time_budget=self.ledger.seconds)):
-            feature.prepare_trials(self.objects, self.directory, state.runner.stopping.is_set)
+            state.objects = feature.prepare_trials(self.objects, self.directory, state.runner.stopping.is_set)
 
     def _reserve_verdict(self) -> None:
         self.state.end_of_training = self.ledger.seconds - self.state.is_judged * reserve_verdict_seconds(self.state)

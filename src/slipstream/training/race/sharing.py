@@ -5,13 +5,14 @@ from __future__ import annotations
 import shutil
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
-from slipstream.experience.logs.step_log import read_logged_steps
+from slipstream.experience.logs.step_log import StepLog, read_logged_steps
 from slipstream.experience.replay_buffer.shared_steps import write_shared_steps
 from slipstream.training.race.state import BudgetState
 
@@ -41,7 +42,8 @@ def add_step_log(state: BudgetState, source: int = 0) -> UserObjects:
         return state.objects
     with suppress(OSError):
         _locate_log(state).mkdir(parents=True, exist_ok=True)
-    return replace(state.objects, step_log=str(_locate_log(state)), step_source=source)
+    log = partial(StepLog, folder=_locate_log(state), source=source)
+    return replace(state.objects, wrappers={"time_budget": log})
 
 
 def share_steps(state: BudgetState, number: int, run: Run, first_step: int, last_step: int) -> None:

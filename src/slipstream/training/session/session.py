@@ -107,7 +107,7 @@ class Session:
         context.parts = RunParts.from_dict(values["parts"])
         context.objects = dataclasses.replace(objects, description=context.parts.description, clone={})
         if "reward_model" in arrays:
-            context.objects.reward_model = arrays["reward_model"].tobytes()
+            context.objects = dataclasses.replace(context.objects, reward_model=arrays["reward_model"].tobytes())
         self.start.check_environment()
         layout = layout_from_dict(values["layout"])
         segments = parameters.create(layout, arrays["weights"], context.directory, run.replay.place, arrays["moments"])

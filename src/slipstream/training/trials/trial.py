@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from slipstream.config.run import Run, UserObjects
@@ -61,9 +61,9 @@ class Trial:
             run = complete_run(self.run)
             discard(self.directory, made=False)  # what a kill before the first checkpoint has left
             store_inputs(self.directory, run, self.objects)
-            return segments.start(run, replace(self.objects), self.directory, self.plan).run()
+            return segments.start(run, self.objects, self.directory, self.plan).run()
         copied = not (self.directory / "metrics.jsonl").exists()
-        segments.resume(self.directory, replace(self.objects), self.changes | {"total_steps": self.run.total_steps})
+        segments.resume(self.directory, self.objects, self.changes | {"total_steps": self.run.total_steps})
         segments.session.context.drops_open_episodes = self.restarts_episodes
         if copied and (loaded := segments.session.context.loaded):  # with its source's episodes it would act alike
             loaded.workers = {i: file for i, file in loaded.workers.items() if i >= self.run.worker_count}

@@ -73,8 +73,8 @@ class Hooks(Feature):
     def share_among_trials(self, plan: Plan) -> Plan:
         return shared_clone.share_clone(plan)
 
-    def prepare_trials(self, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> None:
-        shared_clone.provide_clone(self.run, objects, directory, should_stop)
+    def prepare_trials(self, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> UserObjects:
+        return shared_clone.provide_clone(self.run, objects, directory, should_stop)
 
     def list_services(self) -> Sequence[type]:
         if find_learner(self.run.algorithm).keeps_best_policy:

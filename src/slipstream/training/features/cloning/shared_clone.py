@@ -36,11 +36,11 @@ def share_clone(plan: Plan) -> Plan:
     return resolve_again(replace(plan, request=replace(plan.request, inherited=inherited)))
 
 
-def provide_clone(run: Run, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> None:
-    """Put the clone's files into `objects`: those that an earlier trial has delivered, or new ones."""
+def provide_clone(run: Run, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> UserObjects:
+    """Return the objects with the clone's files: those that an earlier trial has delivered, or new ones."""
     if all((directory / name).exists() for name in FILES):
-        objects.clone = {name: (directory / name).read_bytes() for name in FILES}
-        return
+        return replace(objects, clone={name: (directory / name).read_bytes() for name in FILES})
     make_pool = borrow_simulators(run, objects, 1, run.copies)
     for files in run_jobs([partial(clone_teacher, run, objects)], run.backend == "thread", should_stop, make_pool):
-        objects.clone = files
+        objects = replace(objects, clone=files)
+    return objects
