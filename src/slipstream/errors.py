@@ -48,6 +48,11 @@ class RunFailed(SlipstreamError):
 class TooManyCopies(RunFailed):
     """A further copy of the environment cannot be opened beside those that are."""
 
+    def __str__(self) -> str:
+        return (
+            f"{self.args[0]}. If only so many can exist, as with licences, max_envs limits the copies of all processes"
+        )
+
 
 class Interrupted(SlipstreamError):
     """The user stopped the run (Ctrl-C or SIGTERM); it was checkpointed first."""
@@ -148,3 +153,8 @@ def unknown(what: str, name: str, valid: Iterable[str]) -> ConfigError:
     shown = ", ".join(names) if len(names) <= 12 else ""
     allowed = f" Valid: {shown}." if shown else ""
     return ConfigError(f"{what}: no such value {abbreviate_value(name)}.{hint}{allowed}")
+
+
+def format_count(count: int, noun: str) -> str:
+    """Write `1 player` or `2 players`."""
+    return f"{count:,} {noun}" if count == 1 else f"{count:,} {noun}s"

@@ -50,7 +50,7 @@ def test_each_kind_of_warning_is_shown_once_and_only_when_whole(tmp_path: Path) 
     with log.path.open("a") as file:
         file.write('{"level": "warning", "mess')
         file.flush()
-        assert warnings.poll_lines() == ["warning: update 0: not finite", "entropy: is 0"]
+        assert [each.text for each in warnings.poll()] == ["warning: update 0: not finite", "entropy: is 0"]
         file.write('age": "late"}\n')
-    assert warnings.poll_lines() == ["warning: late"]
+    assert [each.text for each in warnings.poll()] == ["warning: late"]
     log.close()

@@ -164,11 +164,11 @@ def loss(
         valid = batch.valid.reshape(-1)
         weight = torch.where(batch.valid, batch.weight, 0).reshape(-1)
     if batch.bonus is not None:
-        more = batch.bonus.reshape(*batch.bonus.shape, *(1,) * several)
+        more = batch.bonus[..., None] if several else batch.bonus
         chooser, later = chooser + more, later + more
     n, rows = max(1, batch.samples), torch.arange(len(q), device=q.device)
     mask = batch.mask.reshape(len(q), -1)
-    reward, discount = (a.reshape(-1, *(1,) * several) for a in (batch.reward, batch.discount))
+    reward, discount = (a.reshape((-1, 1) if several else -1) for a in (batch.reward, batch.discount))
     with torch.no_grad():
         if members:
             best = heads.best_action(chooser.transpose(-1, -2), mask.unsqueeze(-2))

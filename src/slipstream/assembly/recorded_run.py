@@ -76,7 +76,11 @@ def _apply_recorded_kernels(run: Run, parts: Json) -> Run:
     if not parts.get("kernels"):
         return replace(run, kernels=run.kernels and False)
     if isinstance(why := library.find(), str):
-        portable = f"; {library.VARIABLE}=portable runs them on any CPU" if "lacks" in why else ""
+        portable = (
+            f"; {library.VARIABLE}=portable runs them on any CPU"
+            if isinstance(why, library.MissingInstructions)
+            else ""
+        )
         raise ConfigError(f"this run was computed by compiled kernels, and here are none: {why}{portable}")
     return run
 

@@ -85,8 +85,9 @@ class WorkerContext:
                 np.savez_compressed(file, weights=snapshot.weights, **arrays)
         except OSError as e:
             self.log("warning", f"could not save the rollout: {e}")
-        said = f"worker {self.index}, update {version}: {why}; gradient dropped, rollout in {file}"
-        self.log("warning", said, version=version)
+        cause = f"worker {self.index}, update {version}: {why}"
+        said = f"{cause}; gradient dropped, rollout in {file}"
+        self.log("warning", said, version=version, cause=cause)
         if row[Counter.NONFINITE_IN_A_ROW] > self.run.limits.max_nonfinite:
             raise RunFailed(f"{int(row[Counter.NONFINITE_IN_A_ROW])} gradients in a row were not finite. {said}")
 

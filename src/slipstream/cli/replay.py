@@ -12,7 +12,7 @@ from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
 from slipstream.config.argument_types import RunPath
 from slipstream.config.values import Json
-from slipstream.errors import quote_shell_word
+from slipstream.errors import format_count, quote_shell_word
 
 
 @dataclass(frozen=True)
@@ -61,7 +61,7 @@ def replay_command(arguments: list[str]) -> int:
         _print_worker_state(r.looked_at, r.files)
         return 0
     taken = f", {r.rollouts:,} rollouts of actors" if r.rollouts else ""
-    marks = f" and {r.checkpoints} checkpoint{'s' * (r.checkpoints > 1)}" if r.checkpoints else ""
+    marks = f" and {format_count(r.checkpoints, 'checkpoint')}" if r.checkpoints else ""
     compared = f"contributions of {r.workers} workers made {r.updates:,} updates; each loss and gradient norm{taken}"
     compared = r.compared or compared
     print(
@@ -130,7 +130,7 @@ def run_diff_command(arguments: list[str]) -> int:
     if first.quantity == "end":
         print(f"the same as long as both last, {d.events:,} events; {a.a} has {first.a:,}, {a.b} {first.b:,}")
         return 1
-    print(f"the same for {d.events:,} event{'s' * (d.events != 1)}")
+    print(f"the same for {format_count(d.events, 'event')}")
     if first.quantity == "order":
         print(f"then they take turns in another order\n  {a.a}: {first.a}\n  {a.b}: {first.b}")
     if cause is None:

@@ -135,10 +135,10 @@ def enable_switches(options: Section) -> Section:
 
 @functools.lru_cache(maxsize=64)
 def read_declarations(cls: type) -> dict[str, Declaration]:
-    """Return the declarations of a dataclass. A subclass that only changes a default keeps that of its base."""
+    """Return the declarations of a dataclass. A subclass that only changes a default keeps that of its superclass."""
     declarations = {}
-    for base in filter(is_dataclass, reversed(cls.__mro__)):
-        for each in fields(base):
+    for superclass in filter(is_dataclass, reversed(cls.__mro__)):
+        for each in fields(superclass):
             if KEY in each.metadata:
                 declarations[each.name] = each.metadata[KEY]
     return declarations

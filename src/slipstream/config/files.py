@@ -40,26 +40,26 @@ FORMAT = 4
 """
 
 
-def run_from_dict(values: Json, base: Run | None = None) -> Run:
-    """Build a run from nested plain values that override `base`, or the defaults.
+def run_from_dict(values: Json, below: Run | None = None) -> Run:
+    """Build a run from nested plain values that override `below`, or the defaults.
 
     Raises:
         ConfigError: an unknown key (with the nearest valid one) or a value of the wrong type.
     """
-    base, values = base or Run(), expand_a2c(replace_aliases(values))
-    algorithm = coerce(values.get("algorithm", base.algorithm), str, "algorithm")
+    below, values = below or Run(), expand_a2c(replace_aliases(values))
+    algorithm = coerce(values.get("algorithm", below.algorithm), str, "algorithm")
     values = {**values, "algorithm": make_name_absolute(algorithm)}
     values |= {name: arguments.decode(values[name]) for name in KWARGS if name in values}
     if isinstance(values.get("algo"), dict):
         values["algo"] = sample_schedules(values["algo"])
     hyper = get_hyperparameter_class(algorithm)
-    algo = base.algo if type(base.algo) is hyper else hyper()
-    base = dataclasses.replace(base, algorithm=algorithm, algo=algo)
+    algo = below.algo if type(below.algo) is hyper else hyper()
+    below = dataclasses.replace(below, algorithm=algorithm, algo=algo)
     try:
-        return typing.cast(Run, overlay_options(base, values, ""))
+        return typing.cast(Run, overlay_options(below, values, ""))
     except UnknownOption as error:
         choices: Json = {name: values[name] for name in ("update", "self_play") if isinstance(values.get(name), str)}
-        raise _explain_unknown_option(error.name, dataclasses.replace(base, **choices)) from None
+        raise _explain_unknown_option(error.name, dataclasses.replace(below, **choices)) from None
 
 
 def _explain_unknown_option(name: str, run: Run) -> ConfigError:

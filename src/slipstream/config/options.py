@@ -30,6 +30,7 @@ SUITS_TABLES = (
     excludes("run.explore", "is incompatible with explore: ucb", among=("ucb",)),
     excludes("run.observation_offset", "is incompatible with observation_offset, which would shift the padding"),
 )
+FROZEN_NETWORK = "net.base"  # as runs and policy files store it; it has nothing to do with the option `base`
 HAS_SMALL_POLICY = requires(
     "run.traits.learner.has_small_policy",
     "is for the small policy of cmaes or lqr, not for {run.algorithm!r}",
@@ -171,6 +172,11 @@ class Net:
     def has_tables(self) -> bool:
         """Whether the torso is `table`."""
         return self.torso == "table" or bool(self.tables)
+
+    @property
+    def has_frozen_network(self) -> bool:
+        """Whether a small policy corrects the network that the other options describe."""
+        return self.base
 
     @property
     def has_state(self) -> bool:

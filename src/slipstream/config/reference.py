@@ -37,9 +37,9 @@ class Option:
 def read_field_docs(cls: type) -> dict[str, str]:
     """The string under each field of a dataclass and of its bases."""
     texts: dict[str, str] = {}
-    for base in reversed(cls.__mro__[:-1]):
+    for superclass in reversed(cls.__mro__[:-1]):
         with suppress(OSError, TypeError):  # a class without a source file
-            (definition,) = ast.parse(textwrap.dedent(inspect.getsource(base))).body
+            (definition,) = ast.parse(textwrap.dedent(inspect.getsource(superclass))).body
             for field, below in itertools.pairwise(typing.cast(ast.ClassDef, definition).body):
                 if isinstance(field, ast.AnnAssign) and isinstance(below, ast.Expr):
                     texts[ast.unparse(field.target)] = " ".join(ast.literal_eval(below.value).split())

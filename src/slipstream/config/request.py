@@ -28,7 +28,7 @@ class Request:
         env: the name of the environment.
         arguments: the options of the command line or of the call.
         file: the options of a YAML file, which the arguments override.
-        base: a whole configuration, in the place of the preset or the derived one.
+        config: a whole configuration, in the place of the preset or the derived one.
         preset: whether the environment's preset applies.
         inherited: the options that keep the meaning of the weights in `init`.
     """
@@ -36,7 +36,7 @@ class Request:
     env: str
     arguments: Json = field(default_factory=dict)
     file: Json = field(default_factory=dict)
-    base: Run | None = None
+    config: Run | None = None
     preset: bool = True
     inherited: Json = field(default_factory=dict)
 
@@ -53,7 +53,7 @@ class Request:
     @property
     def exclusive(self) -> bool:
         """Whether the options say that the environment can be open only once."""
-        return is_exclusive((vars(self.base) if self.base else {}) | self.stated)
+        return is_exclusive((vars(self.config) if self.config else {}) | self.stated)
 
     def with_arguments(self, options: Mapping[str, object]) -> Request:
         """Return the request with further arguments."""
@@ -114,16 +114,16 @@ def find_foreign_options(algorithm: str, options: Json) -> list[str]:
 
 
 def read_request(
-    env: str | None, settings: Mapping[str, object], base: Run | None = None, preset: bool = True
+    env: str | None, settings: Mapping[str, object], config: Run | None = None, preset: bool = True
 ) -> Request:
     """Build the request of a call; `settings["config"]` names its YAML file.
 
     Raises:
         ConfigError: the file cannot be read, or an option is given under two names.
     """
-    if base is not None and not isinstance(base, Run):
+    if config is not None and not isinstance(config, Run):
         raise ConfigError(
-            f"options: {abbreviate_value(base)} is not a whole configuration (ss.Run). Give single options as "
+            f"options: {abbreviate_value(config)} is not a whole configuration (ss.Run). Give single options as "
             "keywords, and the environment's arguments as env_kwargs; a wrapper can pass options to its reset"
         )
     arguments = expand_aliases(settings)
@@ -135,9 +135,9 @@ def read_request(
         if _is_whole_configuration(Path(path), file):
             file |= {"algorithm": arguments["algorithm"]} if "algorithm" in arguments else {}
             stored = _find_start(run_from_dict(nest_options(file)), Path(path).parent)
-            base, file = _load_large_arguments(stored, Path(path).parent), {}
-    named = coerce(file.pop("env", base.env if base else Run.env), str, "env")
-    return Request(env or named, arguments, file, base, preset)
+            config, file = _load_large_arguments(stored, Path(path).parent), {}
+    named = coerce(file.pop("env", config.env if config else Run.env), str, "env")
+    return Request(env or named, arguments, file, config, preset)
 
 
 def _is_whole_configuration(path: Path, options: Json) -> bool:

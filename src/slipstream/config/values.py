@@ -57,13 +57,13 @@ def get_option_types(cls: type) -> Mapping[str, Any]:
     return typing.get_type_hints(cls)
 
 
-def overlay_options(base: Any, values: dict[str, Any], where: str) -> Any:
-    """Copy the dataclass `base` with `values` in place of its own; `where` is the options' prefix.
+def overlay_options(below: Any, values: dict[str, Any], where: str) -> Any:
+    """Copy the dataclass `below` with `values` in place of its own; `where` is the options' prefix.
 
     Raises:
         ConfigError: an unknown key or a value of the wrong type.
     """
-    cls: type = type(base)
+    cls: type = type(below)
     hints = get_option_types(cls)
     changes: dict[str, Any] = {}
     for raw_key, value in values.items():
@@ -71,14 +71,14 @@ def overlay_options(base: Any, values: dict[str, Any], where: str) -> Any:
         key = key if key in hints else key.lower()
         if key not in hints:
             raise UnknownOption(f"{where}{raw_key}")
-        current = getattr(base, key)
+        current = getattr(below, key)
         if dataclasses.is_dataclass(current):
             if not isinstance(value, dict):
                 raise ConfigError(f"{where}{key}: needs a mapping of options, got {abbreviate_value(value)}")
             changes[key] = overlay_options(current, value, f"{where}{key}.")
         else:
             changes[key] = coerce(value, hints[key], f"{where}{key}")
-    return dataclasses.replace(base, **changes)
+    return dataclasses.replace(below, **changes)
 
 
 def coerce(value: Any, hint: Any, where: str) -> Any:

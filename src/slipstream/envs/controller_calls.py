@@ -70,7 +70,7 @@ class Call:
             if _takes_context(parameter, has_masks):
                 name = parameter.name
             elif not has_observation and (is_action or parameter.name in OBSERVATION_NAMES):
-                name = OBSERVATION * (parameter.kind != parameter.VAR_KEYWORD)
+                name = "" if parameter.kind == parameter.VAR_KEYWORD else OBSERVATION
                 has_observation = True
             if name and parameter.default is parameter.empty:
                 self.required.add(name)

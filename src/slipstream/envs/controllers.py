@@ -80,7 +80,8 @@ def import_controller(controller: Controller) -> Callable[..., Any]:
             return target  # type: ignore[no-any-return]
     own = [key for key, value in vars(module).items() if callable(value) and inspect.getmodule(value) is module]
     hint = " or ".join(f"{place}:{key}" for key in nearest(name, own, cutoff=0.0))
-    raise ConfigError(f"controller: {place} has no function or class {name!r}." + f" Did you mean {hint}?" * bool(hint))
+    question = f" Did you mean {hint}?" if hint else ""
+    raise ConfigError(f"controller: {place} has no function or class {name!r}.{question}")
 
 
 def is_copyable(controller: Controller) -> bool:

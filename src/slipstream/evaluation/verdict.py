@@ -192,7 +192,9 @@ def summarize_verdict(verdict: Verdict, policy: str, columns: int) -> str:
             comparison += f", as {withheld}"
     else:
         cautions = _join_sentences(cautions, _list_cautions(verdict))
-        figure += f" in {_describe_fresh_episodes(verdict)}{', with sampled actions' * (not verdict.deterministic)}"
+        figure += f" in {_describe_fresh_episodes(verdict)}"
+        if not verdict.deterministic:
+            figure += ", with sampled actions"
         comparison = _summarize_comparisons(verdict)
     steps = verdict.advice.removesuffix(".").split("; ")
     next_step = next((step for step in steps if "slipstream export" in step), steps[0])

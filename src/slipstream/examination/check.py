@@ -195,7 +195,7 @@ def _make_fatal_problem(error: BaseException) -> Problem:
 def _examine(run: Run, objects: UserObjects, found: EnvCheck, request: Request) -> Facts:
     """Examine the environment as `train` does, and then run the further checks, unless random actions are ruled out."""
     asked = request.stated
-    has_stored_bounds = run.base and (run.init or request.base is not None)
+    has_stored_bounds = run.base and (run.init or request.config is not None)
     is_limited = bool(run.residual.limit or asked.get("residual.noise") or has_stored_bounds)
     announce_steps(run, objects, "check", "its controller's actions" if is_limited else "random actions")
     with warnings.catch_warnings():

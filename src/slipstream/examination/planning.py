@@ -50,13 +50,13 @@ def make_request(
     env: object,
     torso: Callable[..., object] | None,
     settings: Mapping[str, object],
-    base: Run | None = None,
+    config: Run | None = None,
     preset: bool = True,
 ) -> tuple[Request, UserObjects]:
     """Split the arguments of `train` into a request and the Python objects that no file can hold."""
-    request = read_request(env if isinstance(env, str) else None, settings, base, preset)
+    request = read_request(env if isinstance(env, str) else None, settings, config, preset)
     borrow = request.exclusive and request.stated.get("backend") != "process"
-    kwargs = request.stated.get("env_kwargs", request.base.env_kwargs if request.base else None)
+    kwargs = request.stated.get("env_kwargs", request.config.env_kwargs if request.config else None)
     objects = collect_user_objects(request.env if env is None else env, torso, kwargs, borrow)
     for option, name_player in (("against", name_opponent), ("base", name_base)):
         if option in request.stated:
@@ -93,16 +93,16 @@ def plan_run(
         file=file,
         arguments=given,
     )
-    if request.base is not None:
+    if request.config is not None:
         overridden: Json = {name: {} for name in KWARGS if name in request.stated}
-        request = replace(request, base=separate_large_arguments(replace(request.base, **overridden), objects))
+        request = replace(request, config=separate_large_arguments(replace(request.config, **overridden), objects))
     inherited, objects = _inherit_options(request, objects)
     request = replace(request, inherited=inherited)
-    is_auto = request.stated.get("device", request.base and request.base.device) == "auto"
+    is_auto = request.stated.get("device", request.config and request.config.device) == "auto"
     if is_auto:
         request = request.with_arguments({"device": "cpu"})
     access, facts = find_access(request, objects), None
-    has_base = request.stated.get("base", request.base and request.base.base)
+    has_base = request.stated.get("base", request.config and request.config.base)
     if is_derived(request, access) or is_auto or has_base:
         run = _make_probe_run(request, access)
         facts = (
@@ -156,7 +156,7 @@ def _inherit_options(request: Request, objects: UserObjects) -> tuple[Json, User
         return {"teacher": "controller"}, objects
     if init and (is_table(init) or init.endswith(".npz")):
         return {"teacher": "log", "cloning_steps": 0}, objects
-    if request.base is not None:
+    if request.config is not None:
         return {} if init is None else {"teacher": None, "cloning_steps": 0}, objects
     if not init:
         return {}, objects

@@ -41,11 +41,11 @@ class Mailbox:
 
     def __init__(self, store: Store, actor: int, place: int, arrays: Shapes) -> None:
         """`place` is the index of the actor's collector."""
-        base = store.questions + actor * store.layout.questions + place * count_mailbox_bytes(arrays)
-        self.tally = Tally(store, actor, base, 1, hub=store.layout.workers - 1)
-        self.numbers = as_memoryview(np.frombuffer(store.memory, np.int64, 2, base + 2 * CACHE_LINE))
-        self.time = as_memoryview(np.frombuffer(store.memory, np.float64, 1, base + 2 * CACHE_LINE + 16))
-        made = view_arrays(store.memory, base + 3 * CACHE_LINE, arrays)
+        origin = store.questions + actor * store.layout.questions + place * count_mailbox_bytes(arrays)
+        self.tally = Tally(store, actor, origin, 1, hub=store.layout.workers - 1)
+        self.numbers = as_memoryview(np.frombuffer(store.memory, np.int64, 2, origin + 2 * CACHE_LINE))
+        self.time = as_memoryview(np.frombuffer(store.memory, np.float64, 1, origin + 2 * CACHE_LINE + 16))
+        made = view_arrays(store.memory, origin + 3 * CACHE_LINE, arrays)
         self.obs, self.before, self.starts = made["obs"], made["before"], made["starts"]
         self.params, self.after = made["params"], made["after"]
 

@@ -55,14 +55,14 @@ class RolloutRing:
     def __init__(self, store: Store, actor: int, arrays: Shapes, stack: int) -> None:
         self.store, layout = store, store.layout
         depth, size = layout.rollouts
-        base = store.rollouts + actor * (2 * CACHE_LINE + depth * size)
-        self.tally = Tally(store, actor, base, depth)
+        origin = store.rollouts + actor * (2 * CACHE_LINE + depth * size)
+        self.tally = Tally(store, actor, origin, depth)
         self.slots: list[Rollout] = []
         self.numbers: list[Any] = []
         self.moments: list[NDArray[np.float64]] = []
         self.masks: list[Array | None] = []
         for i in range(depth):
-            at, memory = base + 2 * CACHE_LINE + i * size, store.memory
+            at, memory = origin + 2 * CACHE_LINE + i * size, store.memory
             self.numbers.append(as_memoryview(np.frombuffer(memory, np.int64, HEADER_WORDS, at)))
             at += pad_to_cache_line(8 * HEADER_WORDS)
             self.moments.append(np.frombuffer(memory, np.float64, layout.moments, at))

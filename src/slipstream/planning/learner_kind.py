@@ -12,6 +12,7 @@ from typing import cast
 
 from slipstream.config.contracts import Algorithm
 from slipstream.config.facts import Facts
+from slipstream.config.options import FROZEN_NETWORK
 from slipstream.config.process_layout import ProcessLayout, Topology
 from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.run import Run
@@ -25,7 +26,7 @@ from slipstream.planning.plan import Plan
 
 MIN_SIMULATORS = 8  # the fewest environments that are opened if they wait off the CPU
 FRUGAL_STEP_SECONDS = 3e-4  # of learning, for each step of a learner that needs few
-OF_SMALL_POLICY = ("net.base", "net.units", "net.ordered", "net.averages", "net.lags")
+OF_SMALL_POLICY = (FROZEN_NETWORK, "net.units", "net.ordered", "net.averages", "net.lags")
 
 
 class ExplorationNoise(Enum):
@@ -144,7 +145,7 @@ class LearnerKind(ABC):
 
     def can_take_weights(self, source: LearnerKind, theirs: Json) -> bool:
         """Tell whether it can continue from those weights, or must clone the policy."""
-        has_network = source.trains_network or bool(theirs.get("net.base"))
+        has_network = source.trains_network or bool(theirs.get(FROZEN_NETWORK))
         # A network that feedback has corrected would lose too much without it.
         return self.trains_network and has_network and not theirs.get("net.lags")
 

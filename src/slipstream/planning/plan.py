@@ -64,7 +64,7 @@ class Plan:
         algorithm = f"{shorten_name(self.run.algorithm)}, {self.origins['algorithm'].reason}"
         if self.facts is not None:
             return [f"configuration derived from the environment: {algorithm}", *self.notes, *self.layout_notes]
-        source = "the given configuration" if self.request.base else f"the preset of {self.run.env}"
+        source = "the given configuration" if self.request.config else f"the preset of {self.run.env}"
         others = "" if source in algorithm else f"; the other options are from {source}"
         return [f"configuration: {algorithm}{others}", *self.notes, *self.layout_notes]
 

@@ -65,7 +65,7 @@ def resolve(request: Request, access: Access, facts: Facts | None, machine: Mach
     blank = Plan(request, access, facts if is_derived(request, access) else None, machine, Run())
     stated = _expand_shorthands(request)
     plan = _build_plan(blank, stated)
-    if request.base is None:
+    if request.config is None:
         plan = _ignore_redundant_options(blank, stated, plan)
     if access.own_torso:
         find_learner(plan.run.algorithm).check_own_torso(plan.run)
@@ -82,7 +82,7 @@ def is_derived(request: Request, access: Access) -> bool:
     """Tell whether the configuration is derived from the environment, for lack of a preset or a whole one."""
     algorithm = request.fixed.get("algorithm")
     may_have_preset = request.preset and access.by_id and not request.stated.get("base")
-    return request.base is None and not (may_have_preset and has_preset(request.env, algorithm))
+    return request.config is None and not (may_have_preset and has_preset(request.env, algorithm))
 
 
 def draft_run(request: Request, access: Access, unparsed: Iterable[str] = ()) -> Run:
@@ -94,29 +94,31 @@ def draft_run(request: Request, access: Access, unparsed: Iterable[str] = ()) ->
         ConfigError: as `resolve`.
     """
     options = request.fixed
-    if request.base is not None:
-        base = replace(request.base, env=request.env)
+    if request.config is not None:
+        below = replace(request.config, env=request.env)
     elif is_derived(request, access):
         options = _get_preset_choices(request, access) | options
         needed = options | dict.fromkeys(unparsed)
         able = (
             name for name in ("ppo", "a3c", *list_built_in_names("algorithm")) if not find_foreign_options(name, needed)
         )
-        base = run_from_dict({"env": request.env, "algorithm": options.get("algorithm") or next(able, "ppo")})
+        below = run_from_dict({"env": request.env, "algorithm": options.get("algorithm") or next(able, "ppo")})
     else:
-        base = run_from_dict(
+        below = run_from_dict(
             {"env": request.env, **find_preset_for_options(request.env, options.get("algorithm"), options)}
         )
-    run = run_from_dict(nest_options(options), base)
+    run = run_from_dict(nest_options(options), below)
     forced, _ = _find_forced_options(request, access, request.stated)
     return replace(run, **{"exclusive": False, **forced}).as_new()
 
 
 def _expand_shorthands(request: Request) -> Json:
     """Expand the pairs of stated options that have a joint meaning."""
-    stated = {name: value for name, value in request.stated.items() if name != "workers" or value != 0 or request.base}
+    stated = {
+        name: value for name, value in request.stated.items() if name != "workers" or value != 0 or request.config
+    }
     # PPO's learner also applies its gradients under the lock, so the rule alone does not ask for learning workers.
-    if request.base is None and stated.get("update") == "lock" and "algorithm" in stated:
+    if request.config is None and stated.get("update") == "lock" and "algorithm" in stated:
         stated.setdefault("split.schedule", None)
     algorithm = (request.inherited | stated).get("algorithm")
     return find_learner(algorithm).expand_shorthands(stated) if algorithm else stated
@@ -177,7 +179,7 @@ def _record_stated_origins(plan: Plan) -> Plan:
         notes.append("update lock is the learner's; with --split.schedule none, every worker learns under the lock")
     if request.stated.get("kernels") and plan.machine.missing_kernels:
         warnings.append(f"kernels: True cannot take effect, as {plan.machine.missing_kernels}")
-    if request.stated.get("step_cost") and request.base is None and plan.facts is None:
+    if request.stated.get("step_cost") and request.config is None and plan.facts is None:
         warnings.append(f"step_cost: {run.step_cost} changes nothing, as {run.env} has a preset; see --no-preset")
     return replace(plan, origins=origins, notes=tuple(notes), warnings=tuple(warnings))
 
@@ -187,8 +189,8 @@ def _build_plan(blank: Plan, stated: Json) -> Plan:
     plan = _layer_options(blank, stated)
     request = blank.request
     settled = []  # a whole configuration has the options of its own features
-    if request.base is not None:
-        settled = [type(feature) for feature in list_features(request.base)]
+    if request.config is not None:
+        settled = [type(feature) for feature in list_features(request.config)]
     for feature in list_features(plan.run):
         is_changed = any(name.partition(".")[0] == feature.SECTION for name in stated)
         if feature.PROCEDURE is None or (type(feature) in settled and not is_changed):
@@ -209,9 +211,9 @@ def _layer_options(blank: Plan, stated: Json) -> Plan:
     origins |= dict.fromkeys(forced, procedures.ACCESS.explain(why))
     options = request.inherited | stated | forced
     plan = replace(blank, origins=origins, notes=(why,) if why else ())
-    if request.base is not None:
+    if request.config is not None:
         run = run_from_dict(
-            nest_options({**options, "exclusive": False, **forced}), replace(request.base, env=request.env)
+            nest_options({**options, "exclusive": False, **forced}), replace(request.config, env=request.env)
         )
         return _set_run(plan, run, {}, Origin(OptionSource.CONFIGURATION, "from the given configuration"))
     if plan.facts is None:
@@ -251,7 +253,7 @@ def _set_run(plan: Plan, run: Run, origins: dict[str, Origin], others: Origin | 
 
 def _find_forced_options(request: Request, access: Access, stated: Json) -> tuple[Json, str]:
     """Return the options, with reasons, that an exclusive or unpicklable environment forces."""
-    options = (vars(request.base) if request.base else {}) | stated
+    options = (vars(request.config) if request.config else {}) | stated
     forced: Json = {"exclusive": True} if request.exclusive else {}
     reason = ""
     if why := access.borrowed:

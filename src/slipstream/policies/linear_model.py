@@ -124,7 +124,7 @@ def _describe_model(policy: Policy) -> str:
     if policy.description.plant is not None:
         change = "a shift of what that observes" if run.residual.form == "input" else "a correction of its action"
         text = f"A and B are of the closed loop with {controller}, not of the plant, and u is {change}"
-    elif run.net.base:
+    elif run.net.has_frozen_network:
         text = "A and B are of the closed loop with the network of init, not of the plant, and u is a correction"
     if policy.kind.traits.has_linear_weights:
         text += "; K is the regulator before it was fine-tuned, so the policy's actions differ from it"
@@ -136,11 +136,11 @@ def _describe_model(policy: Policy) -> str:
 def _name_actions(policy: Policy) -> list[str]:
     run = policy.run
     plant = policy.description.plant
-    names = [each.name for each in list_action_quantities(policy.description.action_space, run.net.base)]
+    names = [each.name for each in list_action_quantities(policy.description.action_space, run.net.has_frozen_network)]
     if plant is not None and run.residual.form == "input":
         shifted = make_form(plant.observation_space, plant.action_space, run.residual).name_corrections()
         return [f"shift of {name}" for name in shifted]
-    return [f"correction of {name}" for name in names] if plant is not None or run.net.base else names
+    return [f"correction of {name}" for name in names] if plant is not None or run.net.has_frozen_network else names
 
 
 def _convert_projection(policy: Policy, design: dict[str, Array], scales: Array, centres: Array) -> tuple[Array, Array]:
@@ -179,7 +179,7 @@ def _convert_units(policy: Policy, designed: dict[str, Array]) -> LinearModel:
     a, b = step[:, 1 + count :], step[:, 1 : 1 + count]
     rest = np.linalg.lstsq(np.eye(size) - a - b @ gain[:, 1:], step[:, 0] + b @ gain[:, 0], rcond=1e-6)[0]
 
-    quantities = list_action_quantities(policy.description.action_space, policy.run.net.base)
+    quantities = list_action_quantities(policy.description.action_space, policy.run.net.has_frozen_network)
     actions = [
         (name, each.offset + each.factor * centre, each.factor * scale)
         for name, each, centre, scale in zip(
@@ -211,7 +211,7 @@ def _convert_units(policy: Policy, designed: dict[str, Array]) -> LinearModel:
         outputs=int(is_output.sum()),
         errors=designed["errors"][is_output],
         description=_describe_model(policy),
-        is_closed_loop=policy.description.plant is not None or policy.run.net.base,
+        is_closed_loop=policy.description.plant is not None or policy.run.net.has_frozen_network,
         features=[each.name for each in list_feature_quantities(policy)],
         projection=projection[is_output],
         offset=offset[is_output],

@@ -49,18 +49,18 @@ def list_linear_weights(policy: Policy) -> list[LinearWeights]:
     blocks = SmallKind(policy.run).lay_out_blocks(policy.description)
     own = policy.weights[-blocks.size :]
     features = list_feature_quantities(policy)
-    actions = list_action_quantities(policy.description.action_space, policy.run.net.base)
+    actions = list_action_quantities(policy.description.action_space, policy.run.net.has_frozen_network)
     listed = []
     for block in blocks.each:
         inputs = _list_inputs(blocks, block, features)
-        outputs = _list_outputs(blocks, block, actions, policy.run.net.base)
+        outputs = _list_outputs(blocks, block, actions, policy.run.net.has_frozen_network)
         first, bias, _ = block.view_weights(own.astype(np.float64))
         slopes = first[: block.outputs].T * [[each.factor] for each in inputs]
         constant = bias[: block.outputs] - np.array([each.offset for each in inputs]) @ slopes
         weights = np.vstack([slopes, constant]) * [each.factor for each in outputs]
         weights[-1] += [each.offset for each in outputs]
         names = [*(each.name for each in inputs), "constant"], [each.name for each in outputs]
-        listed.append(LinearWeights(*names, weights, count_used_units(blocks, own), policy.run.net.base))
+        listed.append(LinearWeights(*names, weights, count_used_units(blocks, own), policy.run.net.has_frozen_network))
     return listed
 
 

@@ -6,7 +6,7 @@ import json
 import shutil
 from contextlib import suppress
 
-from slipstream.errors import ConfigError, RunFailed, SlipstreamError
+from slipstream.errors import ConfigError, RunFailed, SlipstreamError, TooManyCopies
 from slipstream.processes.process_pool import Ended, ProcessPool, ThreadPool
 
 MAX_OUTPUT = 2000  # characters in a message
@@ -18,7 +18,9 @@ def read_job_error(pool: ProcessPool | ThreadPool, ended: Ended, problem: str) -
         error = json.loads(pool.get_error_path(ended.index).read_text(encoding="utf-8"))
         if error["kind"] == "config":
             return ConfigError(error["message"])
-        if error["kind"] in ("failed", "copies"):
+        if error["kind"] == "copies":  # fewer workers would not help this job
+            return RunFailed(str(TooManyCopies(error["message"])))
+        if error["kind"] == "failed":
             return RunFailed(error["message"])
         return RunFailed(f"{problem}: {error['message']}\n{error['traceback']}")
     with suppress(OSError):  # it could not even write its error

@@ -69,6 +69,8 @@ def leave_error(file: str, e: BaseException) -> None:
     kinds = {"config": ConfigError, "copies": TooManyCopies, "failed": RunFailed}
     kind = next((name for name, of_kind in kinds.items() if isinstance(e, of_kind)), "raised")
     text, message = "".join(traceback.format_exception(e)), str(e)
+    if isinstance(e, TooManyCopies):  # its type adds the advice again
+        message = e.args[0]
     modules = [frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(e.__traceback__)]
     if modules[-1:] in (["bdb"], ["pdb"]):  # it quits by BdbQuit, and from Python 3.14 by SystemExit
         from slipstream.envs.core.failures import DEBUGGER

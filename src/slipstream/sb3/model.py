@@ -284,8 +284,10 @@ class Model:
     def logger(self) -> Any:
         """A logger of Stable-Baselines3 for the script's own values, beside the metrics of the run."""
         if self._logger is None:
-            run, formats = self._progress or self.result, ["stdout"] * bool(self.verbose)
-            formats += ["tensorboard"] * bool(run and self.tensorboard_log)
+            run = self._progress or self.result
+            formats = ["stdout"] if self.verbose else []
+            if run and self.tensorboard_log:
+                formats.append("tensorboard")
             self._logger = original.import_helper("configure")(
                 run and str(run.directory / "tensorboard" / "script"), formats or [""]
             )

@@ -74,13 +74,13 @@ def find_active_senders(store: Store) -> NDArray[np.bool_]:
 class Tally:
     """The two positions of a worker's ring in shared memory. Each has a single writer."""
 
-    def __init__(self, store: Store, worker: int, base: int, depth: int, hub: int | None = None) -> None:
-        """The ring begins at `base`, with one cache line per position. `hub` is the receiver's process index."""
+    def __init__(self, store: Store, worker: int, origin: int, depth: int, hub: int | None = None) -> None:
+        """The ring begins at `origin`, with one cache line per position. `hub` is the receiver's process index."""
         self.store, self.worker, self.depth, self.bell = store, worker, depth, store.bell
         self.hub = store.layout.actors if hub is None else hub
         # number of the last message written (by the worker), and of the last acknowledged (by the hub)
-        self.head = as_memoryview(np.frombuffer(store.memory, np.int64, 1, base))
-        self.tail = as_memoryview(np.frombuffer(store.memory, np.int64, 1, base + CACHE_LINE))
+        self.head = as_memoryview(np.frombuffer(store.memory, np.int64, 1, origin))
+        self.tail = as_memoryview(np.frombuffer(store.memory, np.int64, 1, origin + CACHE_LINE))
 
     @property
     def in_flight(self) -> int:
@@ -123,9 +123,9 @@ class Ring:
     def __init__(self, store: Store, worker: int) -> None:
         self.store, self.worker, layout = store, worker, store.layout
         self.depth, capacity, read = layout.uplink
-        base = store.uplinks + worker * (2 * CACHE_LINE + self.depth * layout.entry_bytes)
+        origin = store.uplinks + worker * (2 * CACHE_LINE + self.depth * layout.entry_bytes)
         memory = store.memory
-        self.tally = Tally(store, worker, base, self.depth)
+        self.tally = Tally(store, worker, origin, self.depth)
         self.has_arrived, self.acknowledge = self.tally.has_arrived, self.tally.acknowledge
         self.heads: list[int] = []  # where each message begins
         self.to_sums = MESSAGE_HEAD + 8 * layout.moments  # bytes from there
@@ -133,7 +133,7 @@ class Ring:
         self.payloads: list[NDArray[np.uint8]] = []
         self.reads: list[NDArray[np.float32]] = []
         for i in range(self.depth):
-            at = base + 2 * CACHE_LINE + i * layout.entry_bytes
+            at = origin + 2 * CACHE_LINE + i * layout.entry_bytes
             self.heads.append(at)
             self.moments.append(np.frombuffer(memory, np.float64, layout.moments, at + MESSAGE_HEAD))
             at += layout.head_bytes

@@ -244,9 +244,9 @@ class Store:
         if not self.layout.in_place:
             header = self.current.header
             return int(header[Header.VERSION]), int(header[Header.STEPS])
-        base = self.slots[0].header
-        version = int(base[Header.VERSION] + self.rows[:, Counter.UPDATES].sum())
-        return version, int(base[Header.STEPS] + self.rows[:, Counter.STEPS].sum())
+        first_header = self.slots[0].header
+        version = int(first_header[Header.VERSION] + self.rows[:, Counter.UPDATES].sum())
+        return version, int(first_header[Header.STEPS] + self.rows[:, Counter.STEPS].sum())
 
     # -- writing ---------------------------------------------------------------------------------
 

@@ -50,7 +50,7 @@ def claim(directory: Path) -> int:
         time.sleep(0.01)
     if busy:
         os.close(fd)
-        ours = " (this one: close its agent, or stop its background run)" * (owner == str(os.getpid()))
+        ours = " (this one: close its agent, or stop its background run)" if owner == str(os.getpid()) else ""
         raise ConfigError(f"{directory}: process {owner} trains in it; stop that first{ours}")
     with suppress(OSError):  # a full disk
         os.ftruncate(fd, 0)

@@ -40,9 +40,9 @@ class PythonChild(subprocess.Popen[bytes]):
         stderr: Stream = None,
     ) -> None:
         program, parent, self.job, self.cpu_seconds = sys.executable, os.getpid(), 0, 0.0
-        if sys.platform == "win32" and (base := vars(sys)["_base_executable"]) != program:
+        if sys.platform == "win32" and (interpreter := vars(sys)["_base_executable"]) != program:
             # A virtual environment's python.exe only starts the real one, which would have another pid.
-            program, environ = base, {**environ, "__PYVENV_LAUNCHER__": program}
+            program, environ = interpreter, {**environ, "__PYVENV_LAUNCHER__": program}
         super().__init__(
             [program, *arguments],
             env=environ,

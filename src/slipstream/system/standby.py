@@ -112,8 +112,8 @@ def _make_private_directory() -> Path:
     Raises:
         OSError: there is none.
     """
-    base = os.environ.get("XDG_RUNTIME_DIR")
-    room = Path(base, "slipstream") if base else Path(tempfile.gettempdir(), f"slipstream-{os.getuid()}")
+    runtime = os.environ.get("XDG_RUNTIME_DIR")
+    room = Path(runtime, "slipstream") if runtime else Path(tempfile.gettempdir(), f"slipstream-{os.getuid()}")
     room.mkdir(mode=0o700, exist_ok=True)
     status = room.lstat()
     if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.getuid() or status.st_mode & 0o077:

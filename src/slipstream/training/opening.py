@@ -115,7 +115,7 @@ def _open_with_fallback(
         discard(pending.work.directory, made=False)
         if (pool := find_pool(objects)) is not None:
             pool.close_idle_hosts()
-        cause = str(error).splitlines()[0].partition(". If only")[0]
+        cause = error.args[0].splitlines()[0]
         note = f"the run goes on with at most {count // 2} environments (max_envs), as {cause}"
         warnings.warn(note, stacklevel=2)
         again = _open_with_fallback(smaller, objects, pending.work.directory, segments)
@@ -196,7 +196,7 @@ def repeat_request(
         changes = {name: value for name, value in request.stated.items() if name not in decided}
     else:
         changes = requeue.find_changes(directory, request)
-        named = request.env if env or request.base else None
+        named = request.env if env or request.config else None
         result = requeue.get_finished_result(directory, changes, objects, named)
         if result is not None:
             return result

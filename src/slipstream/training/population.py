@@ -62,7 +62,7 @@ class Population:
     def __init__(
         self, run: Run, objects: UserObjects, directory: Path, show: str, callbacks: Callbacks, resumed: bool = False
     ) -> None:
-        self.base, self.objects, self.directory, self.callbacks = run, objects, directory, callbacks
+        self.template, self.objects, self.directory, self.callbacks = run, objects, directory, callbacks
         title = f"{run.env}  a population of {run.population}"
         place = terminal.open_notebook_display() if show == "auto" else None
         self.view = terminal.make_view("plain" if show == "auto" else show, title, run.total_steps, place)
@@ -70,7 +70,9 @@ class Population:
         self.jobs = min(run.population, count_usable_cores())
         self.show = show
         self.control: Control | None = None  # of the verdict's test, before training
-        self.runner = TrialRunner(self.jobs, lambda name, text: self.view.warn(f"{name}, {text}"), self._save_all)
+        self.runner = TrialRunner(
+            self.jobs, lambda name, warning: self.view.warn(f"{name}, {warning.text}"), self._save_all
+        )
         self.results: dict[int, Result] = {}
         self.solved = False  # a target reached in an earlier segment does not stop this one
         self.begun = time.perf_counter()
@@ -94,11 +96,11 @@ class Population:
 
     def _make_rng(self, *what: int) -> np.random.Generator:
         """Make a generator from the seed, so that a resumed population takes the same decisions."""
-        return np.random.default_rng([self.base.seed, *what])
+        return np.random.default_rng([self.template.seed, *what])
 
     def _make_first_member(self, member: int) -> Life:
         """Make a member's first generation: the given options for the first member, and sampled ones for the others."""
-        rng, now = self._make_rng(0, member), flatten_options(run_to_dict(self.base))
+        rng, now = self._make_rng(0, member), flatten_options(run_to_dict(self.template))
         options = {n: now[n] if member == 0 else r.draw(rng) for n, r in self.ranges.items()}
         return {"member": member, "life": 0, "parent": None, "from": 0, "steps": 0, "options": options, "scores": []}
 
@@ -113,7 +115,7 @@ class Population:
 
     def options(self, life: Life) -> Run:
         """Return the options of a member's run."""
-        run = self.base
+        run = self.template
         keeps = (
             run.processes.has_learner or run.update_rule.meets or run.waits
         )  # else the updates do not depend on the workers
@@ -129,8 +131,8 @@ class Population:
         Raises:
             Interrupted: Ctrl-C or SIGTERM; `resume` continues.
         """
-        total, every = self.base.total_steps, get_comparison_interval(self.base)
-        self.view.say(f"run {self.directory}: {self.base.population} members, {self.jobs} at a time")
+        total, every = self.template.total_steps, get_comparison_interval(self.template)
+        self.view.say(f"run {self.directory}: {self.template.population} members, {self.jobs} at a time")
         self._write()
         with hold_directory(self.directory), self.runner:
             while True:
@@ -156,7 +158,7 @@ class Population:
                 self._write()
         self._write()
         result = dataclasses.replace(self._build_result(ranked[0]), given=self.objects)
-        limits = VerdictLimits(allot_seconds(result, self.control), control=self.control, seed=self.base.seed)
+        limits = VerdictLimits(allot_seconds(result, self.control), control=self.control, seed=self.template.seed)
         return add_verdict(result, limits, self.show)
 
     def _save_all(self) -> None:
@@ -231,7 +233,7 @@ class Population:
             for name in ("summary.json", SLICE):  # all there is of it, should it have gone beyond the next comparison
                 shutil.copyfile(self.get_directory(strong) / name, place / name)
             save_config(self.options(life), place / "config.yaml")
-            write_user_objects(place, self.objects, self.base)
+            write_user_objects(place, self.objects, self.template)
             self.lives.append(life)
             changed = ", ".join(
                 f"{n.rpartition('.')[2]} {v:.3g}" if isinstance(v, float) else f"{n.rpartition('.')[2]} {v}"
@@ -253,7 +255,7 @@ class Population:
         temporary = room / ".best.tmp"
         copy_tree(newest, temporary)
         replace_path(temporary, room / (f"{steps:012d}.{max(again) + 1}" if again else f"{steps:012d}"))
-        for old in checkpoint.list_checkpoints(self.directory)[: -max(1, self.base.watch.keep_checkpoints)]:
+        for old in checkpoint.list_checkpoints(self.directory)[: -max(1, self.template.watch.keep_checkpoints)]:
             shutil.rmtree(old, ignore_errors=True)
         if lines := read_metrics(self.get_directory(best)):
             with (self.directory / "metrics.jsonl").open("a", encoding="utf-8") as f:
@@ -267,11 +269,11 @@ class Population:
         result, seconds = self.results[best["member"]], time.perf_counter() - self.begun
         speed = result.steps / seconds
         summary = {
-            **{name: value for name, value in result.summary.items() if name != "ended"},
+            **{name: value for name, value in result.summary.items() if name not in ("ended", "stop_cause")},
             "run": str(self.directory),
             "seconds": seconds,
             "steps_per_second": speed,
-            "population": {"members": self.base.population, "best": best["member"], "options": best["options"]},
+            "population": {"members": self.template.population, "best": best["member"], "options": best["options"]},
         }
         checkpoint.write_file(self.directory / "summary.json", json.dumps(summary, indent=1).encode())
         return dataclasses.replace(

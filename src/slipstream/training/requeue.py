@@ -50,7 +50,7 @@ def find_changes(directory: Path, request: Request) -> Json:
     decided |= {name for name in ("workers", "precision") if asked.get(name) in (0, "auto")}
     decided |= {"update"} if asked.get("update") == old.update else set()
     decided |= {name for name, value in asked.items() if is_data_frame(value)}
-    whole = {} if request.base is None else {"algorithm": request.base.algorithm, "seed": request.base.seed}
+    whole = {} if request.config is None else {"algorithm": request.config.algorithm, "seed": request.config.seed}
     return whole | {name: value for name, value in asked.items() if name not in decided}
 
 

@@ -5,9 +5,19 @@ from __future__ import annotations
 import json
 import re
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 MAX_KINDS_SHOWN = 50  # kinds of warning that are shown; the log has all
+
+
+@dataclass(frozen=True)
+class LoggedWarning:
+    """A line to show. An alarm is about the learning, and `is_of_resume` says that resuming the run has caused it."""
+
+    text: str
+    is_alarm: bool
+    is_of_resume: bool
 
 
 class Warnings:
@@ -18,8 +28,8 @@ class Warnings:
         self.log, self.position = log, log.stat().st_size if log.exists() else 0
         self.shown = set() if shown is None else shown
 
-    def poll_lines(self) -> list[str]:
-        """The lines to show since the last call."""
+    def poll(self) -> list[LoggedWarning]:
+        """The warnings to show since the last call."""
         lines = []
         for line in self._read():
             with suppress(ValueError, KeyError):  # cut off by a full disk
@@ -28,7 +38,7 @@ class Warnings:
                 kind = re.sub(r"\d+", "", text)
                 if entry["level"] == "warning" and kind not in self.shown and len(self.shown) < MAX_KINDS_SHOWN:
                     self.shown.add(kind)
-                    lines.append(text)
+                    lines.append(LoggedWarning(text, "alarm" in entry, "of_resume" in entry))
         return lines
 
     def _read(self) -> list[bytes]:

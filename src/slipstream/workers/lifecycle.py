@@ -104,7 +104,7 @@ def make_or_restore(make: Callable[[int], AnyMember], incarnation: int, log: Log
             restore(member, values, arrays)
             return member
         except ValueError as e:
-            log("warning", f"open episodes restart: {e}")
+            log("warning", f"open episodes restart: {e}", of_resume=True)
             member.close()
     return make(incarnation)
 

@@ -92,7 +92,8 @@ def convert_actor_and_critic(theirs: Arrays) -> tuple[Arrays, Arrays]:
     prefixes = r"mlp_extractor\.policy_net", "action_net", r"q_net\.q_net", r"actor\.latent_pi", r"actor\.mu"
     *hidden, (weight, bias) = shared + [layer for prefix in prefixes for layer in _list_layers(theirs, prefix)]
     # gSDE has a matrix in the place of this layer
-    for more in _list_layers(theirs, r"actor\.log_std") or [(0 * weight, 0 * bias - 1)] * ("actor.log_std" in theirs):
+    constant = [(0 * weight, 0 * bias - 1)] if "actor.log_std" in theirs else []
+    for more in _list_layers(theirs, r"actor\.log_std") or constant:
         weight, bias = np.concatenate([weight, more[0]]), np.concatenate([bias, more[1]])
     actor = _name_parameters(hidden, "torso.layers.") | _name_parameters([(weight, bias)], "pi")
     if (log_std := theirs.get("log_std")) is not None:

@@ -98,9 +98,9 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
     taken = fitting + [f"the {name}" for name, applies in statistics if applies]
     if SMALL in here:
         return f"starts from {run.init} (step {source.steps:,}), and searches around it"
-    fresh = (
-        [group for group in here if group not in fitting] + ["the optimizer"] + ["the replay buffer"] * run.has_replay
-    )
+    fresh = [group for group in here if group not in fitting] + ["the optimizer"]
+    if run.has_replay:
+        fresh.append("the replay buffer")
     without = ", without the correction that its search has found" if is_corrected else ""
     return (
         f"starts from {run.init} (step {source.steps:,}){without}; taken: {', '.join(taken)}; fresh: {', '.join(fresh)}"

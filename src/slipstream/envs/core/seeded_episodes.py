@@ -77,7 +77,8 @@ class SeededEpisodes:
                 reward, terminated, truncated = math.nan, True, False
             if terminated or truncated:
                 ended.append(len(rewards))
-                self.terminated += [len(rewards)] * terminated
+                if terminated:
+                    self.terminated.append(len(rewards))
             rewards.append(reward)
         copies.recent.steps += self.count - counted
         if ended:

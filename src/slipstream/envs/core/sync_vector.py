@@ -83,7 +83,7 @@ def build_all(build: Callable[[], Any], copies: int) -> list[Any]:
         if made and isinstance(error, Exception) and not isinstance(error, SlipstreamError):
             raise TooManyCopies(
                 f"a further copy cannot be opened beside the {len(made)} of this process ({type(error).__name__}: "
-                f"{error}). If only so many can exist, as with licences, max_envs limits the copies of all processes"
+                f"{error})"
             ) from error
         raise
     return made

@@ -83,11 +83,11 @@ def find(env_id: str) -> Any:
 
 def find_current_id(name: str) -> list[str]:
     """The current id for an outdated, unversioned or miscased one: an Atari game, or the newest version."""
-    base = re.sub(r"-v\d*$", "", name).lower()
-    game = base if base == name.lower() else re.sub(r"(deterministic|noframeskip|-ram.*)+$", "", base)
+    stem = re.sub(r"-v\d*$", "", name).lower()
+    game = stem if stem == name.lower() else re.sub(r"(deterministic|noframeskip|-ram.*)+$", "", stem)
     if game in (games := {n[4:-3].lower(): n for n in gym.registry if re.fullmatch("ALE/.*-v5", n)}):
         return [games[game]]
-    same = [n for n in gym.registry if base and n.rpartition("-v")[0].lower() == base]
+    same = [n for n in gym.registry if stem and n.rpartition("-v")[0].lower() == stem]
     return sorted(same, key=lambda n: int(n.rpartition("-v")[2]))[-1:]
 
 

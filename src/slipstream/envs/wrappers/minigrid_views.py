@@ -14,11 +14,11 @@ def install_fast_views() -> None:
     """Make every MiniGrid environment in this process use `compute_view`."""
     from minigrid.minigrid_env import MiniGridEnv
 
-    base: Any = MiniGridEnv
-    step_by_step = base.gen_obs
+    superclass: Any = MiniGridEnv
+    step_by_step = superclass.gen_obs
     if getattr(step_by_step, "at_once", False):
         return
-    plain = base.gen_obs_grid
+    plain = superclass.gen_obs_grid
 
     def gen_obs(self: Any) -> Any:
         if type(self).gen_obs_grid is not plain:
@@ -26,7 +26,7 @@ def install_fast_views() -> None:
         return {"image": compute_view(self), "direction": self.agent_dir, "mission": self.mission}
 
     gen_obs.at_once = True  # type: ignore[attr-defined]
-    base.gen_obs = gen_obs
+    superclass.gen_obs = gen_obs
 
 
 def compute_view(env: Any) -> Any:

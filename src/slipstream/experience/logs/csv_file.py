@@ -105,7 +105,8 @@ def _read_rows(
                 if (first[0] == "#" and not complete) or (len(filled) == 1 and first[0].isalpha()):
                     continue
                 if first.casefold().rstrip(":") in SUMMARIES:
-                    doubtful += [(titles + reader.line_num, row)] * (complete and min(filled) not in used)
+                    if complete and min(filled) not in used:
+                        doubtful.append((titles + reader.line_num, row))
                     continue
                 if any(cell.strip() for cell in row[width:]):
                     raise ConfigError(

@@ -67,7 +67,8 @@ def _read_steps(file: Path, encoder: Observations, decoder: Actions, rewards: bo
     observations, actions = name_columns("obs", encoder.space), name_columns("action", decoder.space)
     kinds = (is_text(leaf) for leaf in list_leaves(encoder.space) for _ in range(math.prod(leaf.shape or ())))
     texts = ("episode", *(name for name, text in zip(observations, kinds, strict=True) if text))
-    expected = ExpectedColumns((*observations, *actions, *["reward"] * rewards), ("episode", "step", *FLAGS), texts)
+    required = (*observations, *actions, "reward") if rewards else (*observations, *actions)
+    expected = ExpectedColumns(required, ("episode", "step", *FLAGS), texts)
     read, unit = csv_file.read_columns, "line"
     if file.name == data_frames.FILE:
         read, unit = data_frames.read_columns, "row"

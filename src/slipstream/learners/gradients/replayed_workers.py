@@ -63,7 +63,7 @@ class Workers:
         self.said = ""  # the last message of a worker: what was not finite, and where
 
     def _log(self, level: str, text: str, **more: object) -> None:
-        self.said = text.partition("; gradient dropped")[0]  # drop the path of the saved copy, which is temporary here
+        self.said = str(more.get("cause", text))  # without the path of the saved copy, which is temporary here
 
     def make(self, index: int, incarnation: int) -> Any:
         """Create a worker, actor or learner with the given restart count."""

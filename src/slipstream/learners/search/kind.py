@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from slipstream.config.contracts import Algorithm
+from slipstream.config.options import FROZEN_NETWORK
 from slipstream.config.process_layout import ProcessLayout, Topology
 from slipstream.config.run import EXTERNAL, Run
 from slipstream.config.values import Json
@@ -73,9 +74,9 @@ class Kind(LearnerKind):
     def check_options(self, run: Run, changed: Json) -> None:
         for name, value in changed.items():
             refuse_gradient_option(name, value, run.algorithm)
-            if not run.net.base:
+            if not run.net.has_frozen_network:
                 _refuse_network_option(name, value, run.algorithm)
-        if self.identifies and (run.net.averages or (run.net.has_tables and not run.net.base)):
+        if self.identifies and (run.net.averages or (run.net.has_tables and not run.net.has_frozen_network)):
             raise ConfigError(f"net: {run.algorithm!r} has feedback on a window (net.lags), and no averages or tables")
         if run.env == EXTERNAL:
             raise ConfigError(
@@ -83,7 +84,7 @@ class Kind(LearnerKind):
             )
 
     def check_own_torso(self, run: Run) -> None:
-        if not run.net.base:
+        if not run.net.has_frozen_network:
             raise ConfigError(
                 f"torso: {run.algorithm!r} searches for a small policy, which has no feature extractor; train the "
                 "network with ppo, and give that run as init"
@@ -97,13 +98,13 @@ class Kind(LearnerKind):
         """A network is frozen, and the small policy corrects it."""
         if not source.trains_network:
             return kept
-        kept = kept | {"net.base": True}
+        kept = kept | {FROZEN_NETWORK: True}
         if theirs.get("net.critic", "auto") != "auto":
             kept["net.critic"] = theirs["net.critic"]
         return kept
 
     def list_clone_options(self) -> Json:
-        return {"net.base": True, "net.activation": "relu"}
+        return {FROZEN_NETWORK: True, "net.activation": "relu"}
 
     def check_candidate(self, plan: Plan, actions: str, is_corrected: bool) -> None:
         facts = plan.facts

@@ -103,6 +103,10 @@ def find() -> Library | str:
     return _find(os.environ.get(VARIABLE, "").strip().lower())
 
 
+class MissingInstructions(str):
+    """The reason why there are no kernels, where the portable ones would run."""
+
+
 def get_library() -> Library | None:
     """The library for this machine, if there is one."""
     library = find()
@@ -124,4 +128,4 @@ def _find(wanted: str) -> Library | str:
             library = Library(module, name)
             if wanted or library.name != "portable":  # without fused multiply-add it is slower than NumPy
                 return library
-    return f"this CPU lacks {wanted or 'AVX2 or NEON'}"
+    return MissingInstructions(f"this CPU lacks {wanted or 'AVX2 or NEON'}")

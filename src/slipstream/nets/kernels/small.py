@@ -22,7 +22,7 @@ class CompiledSmallPolicy:
     @staticmethod
     def covers(network: SmallNetwork) -> bool:
         """Tell whether a network has no tables, memory, base or feedback."""
-        return not (network.blocks.tables.each or network.state_size or network.base or network.feedback)
+        return not (network.blocks.tables.each or network.state_size or network.frozen or network.feedback)
 
     def compute_outputs(self, obs: Array, weights: Array) -> Array:
         """Return the outputs `[B, outputs]` of the policies with `weights [B, size]`."""

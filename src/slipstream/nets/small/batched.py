@@ -18,7 +18,7 @@ Views = list[tuple[Array, Array, Array]]
 
 
 @dataclass(frozen=True)
-class Base:
+class FrozenNetwork:
     """The frozen network that a small policy corrects: its weights, and `act(obs, state, starts)`, which reads them."""
 
     weights: Array
@@ -28,22 +28,23 @@ class Base:
 
 
 class SmallNetwork(NumpyNetwork):
-    """`weights` are those of the base and of the feedback, if there are any, and then the blocks' `own`.
+    """`weights` are those of the frozen network and of the feedback, if there are any, and then the blocks' `own`.
 
-    A row's result depends on no other row. The hidden state is the base's or the averages, and then the feedback's.
+    A row's result depends on no other row.
+    The hidden state is the frozen network's or the averages, and then the feedback's.
     """
 
-    def __init__(self, blocks: Blocks, base: Base | None, feedback: Feedback | None = None) -> None:
+    def __init__(self, blocks: Blocks, frozen: FrozenNetwork | None, feedback: Feedback | None = None) -> None:
         self.blocks = blocks
-        self.base = base
+        self.frozen = frozen
         self.head = blocks.head
         self.state_size = blocks.state_size
         self.pieces: list[Piece] = []
         start = 0
-        if base is not None:
-            self.state_size += base.state_size  # they exclude each other
-            self.pieces += base.pieces
-            start = len(base.weights)
+        if frozen is not None:
+            self.state_size += frozen.state_size  # they exclude each other
+            self.pieces += frozen.pieces
+            start = len(frozen.weights)
         self.feedback = feedback
         feedback_start = start
         self.inner_state_size = self.state_size
@@ -65,10 +66,10 @@ class SmallNetwork(NumpyNetwork):
             views.append((first.transpose(0, 2, 1), bias[:, None], second.transpose(0, 2, 1)))
         return views
 
-    def update_base(self) -> None:
-        """Give the base its part of `weights`."""
-        if self.base is not None:
-            self.base.weights[:] = self.weights[: len(self.base.weights)]
+    def update_frozen(self) -> None:
+        """Give the frozen network its part of `weights`."""
+        if self.frozen is not None:
+            self.frozen.weights[:] = self.weights[: len(self.frozen.weights)]
 
     def compute_inputs(self, obs: Array, state: Array) -> tuple[list[Array], Array]:
         """Return the inputs `[B, rows, inputs]` of each block, and the next moving averages."""
@@ -123,40 +124,40 @@ class SmallNetwork(NumpyNetwork):
             outputs[:, blocks.others] = y
         return outputs
 
-    def add_base(self, outputs: Array, obs: Array, state: Array) -> tuple[Array, Array]:
-        """Return the distribution parameters `[B, P]` for these outputs, and the state after the base's step."""
-        if self.base is None:
+    def add_frozen(self, outputs: Array, obs: Array, state: Array) -> tuple[Array, Array]:
+        """Return the distribution parameters `[B, P]` for these outputs, and the frozen network's next state."""
+        if self.frozen is None:
             if not self.head.deviations:
                 return outputs, state
             params = np.full((len(obs), self.head.parameters), LOG_STD, np.float32)
             params[:, : self.head.outputs] = outputs
             return params, state
-        params, after = self.base.act(obs, state[:, : self.base.state_size], np.zeros(len(obs), bool))
+        params, after = self.frozen.act(obs, state[:, : self.frozen.state_size], np.zeros(len(obs), bool))
         params = np.array(params)
         params[:, : self.head.outputs] += outputs
-        if self.base.state_size:
+        if self.frozen.state_size:
             return params, after
         return params, state
 
     def act(self, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
         """Compute the distribution parameters `[B, P]` of one step under `weights`, and the next state."""
-        self.update_base()
+        self.update_frozen()
         if self.state_size:
             state = np.where(starts[:, None], np.float32(0), state)
         inputs, inner = self.compute_inputs(obs, state[:, : self.inner_state_size])
         outputs = self.compute_outputs(inputs, self.views)
         if self.feedback_views is None:
-            return self.add_base(outputs, obs, inner)
+            return self.add_frozen(outputs, obs, inner)
         return self.add_feedback(outputs, obs, inner, state[:, self.inner_state_size :], self.feedback_views)
 
     def add_feedback(
         self, outputs: Array, obs: Array, inner: Array, state: Array, views: FeedbackViews
     ) -> tuple[Array, Array]:
-        """As `add_base`, with the feedback and its `state`. Its window gets the executed action, less the base's."""
+        """As `add_frozen`, with the feedback and its `state`. Its window gets the executed correction."""
         assert self.feedback is not None
         own, window = self.feedback.compute_outputs(obs.reshape(len(obs), -1), state, views)
         own += outputs
-        params, inner = self.add_base(own, obs, inner)
+        params, inner = self.add_frozen(own, obs, inner)
         total = params[:, : self.head.outputs]
-        executed = clip_actions(total, views.slack) - (0 if self.base is None else total - own)
+        executed = clip_actions(total, views.slack) - (0 if self.frozen is None else total - own)
         return params, np.concatenate([inner, self.feedback.advance(window, state, executed)], 1)

@@ -62,7 +62,7 @@ class Blocks:
         self.offsets: Array | None = None
         outputs = len(self.others)
         if net.ordered and head.choices:
-            self.expansion, self.offsets = _order_choices(head, self.others, net.base)
+            self.expansion, self.offsets = _order_choices(head, self.others, net.has_frozen_network)
             outputs = len(self.expansion)
         sizes: list[tuple[int, int, Table | None]] = []
         if outputs:

@@ -53,8 +53,10 @@ class FeedbackModule(nn.Module):
         for name, shape in sizes.shapes:
             self.register_parameter(name.partition(".")[2], nn.Parameter(torch.zeros(shape), requires_grad=False))
 
-    def forward(self, x: Tensor, others: Tensor, base: Tensor, state: Tensor, starts: Tensor) -> tuple[Tensor, Tensor]:
-        """Return its own outputs `[T, B, actions]`, given those of the blocks and of the base, and the next state."""
+    def forward(
+        self, x: Tensor, others: Tensor, frozen: Tensor, state: Tensor, starts: Tensor
+    ) -> tuple[Tensor, Tensor]:
+        """Return its own outputs `[T, B, actions]`, given the other and the frozen ones, and the next state."""
         sizes = self.sizes
         outputs = []
         for t in range(x.shape[0]):
@@ -64,14 +66,14 @@ class FeedbackModule(nn.Module):
             by_age = window @ self.gains.flatten(0, 1).T + self.constants.flatten()
             is_chosen = (age == torch.arange(sizes.lags + 1)).unsqueeze(2)
             outputs.append(torch.where(is_chosen, by_age.reshape(-1, sizes.lags + 1, sizes.actions), 0.0).sum(1))
-            total = torch.minimum(torch.maximum(outputs[t] + others[t] + base[t], -1 - self.slack), 1 + self.slack)
+            total = torch.minimum(torch.maximum(outputs[t] + others[t] + frozen[t], -1 - self.slack), 1 + self.slack)
             kept = window[:, : sizes.window - sizes.row]
-            state = torch.cat([total - base[t], kept, (age + 1).clamp(max=sizes.lags)], -1)
+            state = torch.cat([total - frozen[t], kept, (age + 1).clamp(max=sizes.lags)], -1)
         return torch.stack(outputs), state
 
 
 class SmallPolicy(Policy):
-    """The inherited network is the base. Without `net.base` it has no weights.
+    """The inherited network is the frozen network. Without `net.base` it has no weights.
 
     Attributes:
         uses_feedback: cloning turns it off, as the feedback is zero there and its loop over time is slow.
@@ -84,7 +86,7 @@ class SmallPolicy(Policy):
     offsets: Tensor
 
     def __init__(self, shape: tuple[int, ...], head: Head, net: Net, torso: Any, tables: Tables | None) -> None:
-        if net.base:
+        if net.has_frozen_network:
             super().__init__(shape, head, net, torso, tables=tables)
         else:
             super().__init__(shape, head, replace(net, torso="mlp", hidden=(), critic="shared"))
@@ -110,20 +112,20 @@ class SmallPolicy(Policy):
 
     @property
     def inner_state_size(self) -> int:
-        """The part of the hidden state that is the base's, or the moving averages."""
+        """The part of the hidden state that is the frozen network's, or the moving averages."""
         return super().state_size + self.blocks.state_size
 
     @property
     def deviations(self) -> Tensor | None:
         """See `Policy.deviations`."""
-        if self.net.base or not self.head.deviations:
+        if self.net.has_frozen_network or not self.head.deviations:
             return self.log_std
         return torch.full((self.head.deviations,), LOG_STD)
 
     def forward(
         self, obs: Tensor, state: Tensor, starts: Tensor, carry: bool = True, whole: bool = False
     ) -> tuple[tuple[Tensor, Tensor], Tensor]:
-        """See `Policy.forward`; the values are the base's, or 0."""
+        """See `Policy.forward`; the values are the frozen network's, or 0."""
         x = obs.flatten(2)
         memory = x[..., :0]
         after = inner = state if self.feedback is None else state[:, : self.inner_state_size]
@@ -133,9 +135,9 @@ class SmallPolicy(Policy):
         log_std = torch.zeros_like(outputs[..., : self.head.deviations])
         params = torch.cat([torch.zeros_like(outputs), log_std + LOG_STD], -1)
         value = torch.zeros_like(outputs[..., 0])
-        if self.net.base:
-            (params, value), of_base = super().forward(obs, inner, starts, carry)
-            after = after if self.core is None else of_base
+        if self.net.has_frozen_network:
+            (params, value), of_frozen = super().forward(obs, inner, starts, carry)
+            after = after if self.core is None else of_frozen
         if self.feedback is not None and self.uses_feedback:
             own_state = state[:, self.inner_state_size :]
             own, own_state = self.feedback(x, outputs, params[..., : self.head.outputs], own_state, starts)

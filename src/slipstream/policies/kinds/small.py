@@ -18,7 +18,7 @@ from slipstream.config.values import Json
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError, format_one_line
 from slipstream.nets.program import Translator, Value
-from slipstream.nets.small.batched import Base, SmallNetwork
+from slipstream.nets.small.batched import FrozenNetwork, SmallNetwork
 from slipstream.nets.small.blocks import AVERAGES, Blocks
 from slipstream.nets.small.feedback import MAX_ACTIONS, MAX_FEATURES, MAX_WINDOW, Feedback
 from slipstream.policies.kinds.network import NetworkKind
@@ -35,7 +35,7 @@ class SmallKind(PolicyKind):
 
     def __init__(self, run: Run) -> None:
         super().__init__(run)
-        self.frozen = NetworkKind(run) if run.net.base else None
+        self.frozen = NetworkKind(run) if run.net.has_frozen_network else None
         self.traits = PolicyTraits(is_small=True, has_linear_weights=True, has_linear_model=bool(run.net.lags))
         if self.frozen is None:
             self.traits = replace(self.traits, computed_by="NumPy", recurrence=("net.averages", AVERAGES))
@@ -66,7 +66,7 @@ class SmallKind(PolicyKind):
             return SmallNetwork(blocks, None, feedback)
         flat = self.frozen.build(objects, env, on_device=False)
         act, _ = flat.make_acting_functions()
-        return SmallNetwork(blocks, Base(flat.weights, flat.pieces, flat.network.state_size, act), feedback)
+        return SmallNetwork(blocks, FrozenNetwork(flat.weights, flat.pieces, flat.network.state_size, act), feedback)
 
     def build(self, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:
         small = self.make_network(objects, env)

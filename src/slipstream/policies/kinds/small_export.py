@@ -50,7 +50,7 @@ class SmallTranslation:
         program = self.program
         if self.network.feedback is not None:
             return self._run_with_feedback(self.network.feedback, x)
-        if self.network.net.base:
+        if self.network.net.has_frozen_network:
             correction = program.join(self._run_small_policy(x), self._fill_deviations(0.0))
             return program.apply("add", self.translator.run_network(x), correction)
         return program.join(self._run_small_policy(x), self._fill_deviations(LOG_STD))
@@ -107,16 +107,16 @@ class SmallTranslation:
         total = program.reduce_rows("sum", program.apply("where", is_chosen, program.reshape(by_age, order + 1), 0.0))
         if any(parameter.any() for parameter in network.small.parameters()):
             total = program.apply("add", total, self._run_small_policy(x))
-        parameters = program.join(total, self._fill_deviations(0.0 if network.net.base else LOG_STD))
-        base = program.add_constant(np.zeros(sizes.actions))
-        if network.net.base:
-            of_base = self.translator.run_network(x)
-            base = program.take_columns(of_base, 0, sizes.actions)
-            parameters = program.apply("add", of_base, parameters)
+        parameters = program.join(total, self._fill_deviations(0.0 if network.net.has_frozen_network else LOG_STD))
+        frozen = program.add_constant(np.zeros(sizes.actions))
+        if network.net.has_frozen_network:
+            of_frozen = self.translator.run_network(x)
+            frozen = program.take_columns(of_frozen, 0, sizes.actions)
+            parameters = program.apply("add", of_frozen, parameters)
         bound = 1 + feedback.slack.numpy()
         action = program.take_columns(parameters, 0, sizes.actions)
         executed = program.apply(
-            "subtract", program.apply("minimum", program.apply("maximum", action, -bound), bound), base
+            "subtract", program.apply("minimum", program.apply("maximum", action, -bound), bound), frozen
         )
         kept = program.take_columns(window, 0, sizes.window - sizes.row)
         next_age = program.apply("minimum", program.apply("add", age, 1.0), sizes.lags)

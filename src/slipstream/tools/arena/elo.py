@@ -74,8 +74,8 @@ def fit_ratings(points: Array, games: Array, anchor: int | None = None) -> Array
         x += step / np.maximum(1, largest)  # a full step could overshoot far from the optimum
         if largest.max() < 1e-10:
             break
-    base = x.mean(-1) if anchor is None else x[..., anchor]
-    return np.asarray(SCALE * (x - base[..., None]))
+    origin = x.mean(-1) if anchor is None else x[..., anchor]
+    return np.asarray(SCALE * (x - origin[..., None]))
 
 
 def _tabulate_pairs(pairs: Array) -> tuple[Array, Array]:

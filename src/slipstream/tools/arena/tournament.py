@@ -97,7 +97,9 @@ class Arena:
         order = sorted(range(len(self.players)), key=lambda i: -merit[i])
         width = max(6, *(len(name) for name in self.players))
         head = "".join(f"{k:>7}" for k in range(1, len(order) + 1))
-        last = "   return" * (self.mean_return(0) is not None) + "  NashConv  exploitability" * bool(self.nash)
+        last = "" if self.mean_return(0) is None else "   return"
+        if self.nash:
+            last += "  NashConv  exploitability"
         lines = [
             f"{self.env}: {self.games:,} games between each two players, half from each seat; seed {self.seed}",
             "",
@@ -114,10 +116,10 @@ class Arena:
         return "\n".join([*lines, "", *self._list_notes(order)])
 
     def _list_notes(self, order: list[int]) -> list[str]:
-        base = "random is 0" if "random" in self.players else "the mean is 0"
+        origin = "random is 0" if "random" in self.players else "the mean is 0"
         notes = [
             "Columns 1, 2, ...: % of the points the row's player made against that one; a draw is half a point.",
-            f"Elo: {base}; the intervals are by bootstrap over pairs of games, one from each seat.",
+            f"Elo: {origin}; the intervals are by bootstrap over pairs of games, one from each seat.",
         ]
         place = {i: k for k, i in enumerate(order, 1)}
         numbered = {(min(place[i], place[j]), max(place[i], place[j])): m for (i, j), m in self.matches.items()}

@@ -84,8 +84,12 @@ def _format_spread(s: Statistic | None, shape: Callable[[float], str]) -> tuple[
         return "-", "-", "-"
     ends = "-"
     if s.low is not None and s.high is not None:
-        ends = f"{'> ' * s.open_low}{shape(s.low)} to {'> ' * s.open_high}{shape(s.high)}"
-    return "> " * s.open_median + shape(s.median), "> " * s.open_iqm + shape(s.iqm), ends
+
+        def mark(value: float, is_open: bool) -> str:
+            return f"> {shape(value)}" if is_open else shape(value)
+
+        ends = f"{mark(s.low, s.open_low)} to {mark(s.high, s.open_high)}"
+    return mark(s.median, s.open_median), mark(s.iqm, s.open_iqm), ends
 
 
 def _seed(r: Measured, key: str) -> str:

@@ -70,8 +70,8 @@ def from_flower(config: Json) -> tuple[Run, Federation]:
             raise unknown("run-config", name, [*Federation.__dataclass_fields__, "env", "algorithm", "options"])
     made = Federation(**provided)
     made.check()
-    base = run_from_dict({"env": env, **find_preset_for_options(env, options.get("algorithm"), options)})
-    return run_from_dict(options, base).as_new(), made
+    preset_run = run_from_dict({"env": env, **find_preset_for_options(env, options.get("algorithm"), options)})
+    return run_from_dict(options, preset_run).as_new(), made
 
 
 def parse_yaml_value(name: str, text: object, kind: type) -> Any:

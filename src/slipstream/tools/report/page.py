@@ -163,10 +163,8 @@ def describe_chart(chart: Chart) -> str:
         )
     if many:
         return "At the end: " + ", ".join(f"{s['name']} {format_number(s['y'][-1])}" for s in series)
-    text = (
-        "The mean: " * str(chart["title"]).startswith("Mean ")
-        + f"{format_number(y[0], 3)} at first, {format_number(y[-1], 3)} at the end"
-    )
+    subject = "The mean: " if str(chart["title"]).startswith("Mean ") else ""
+    text = f"{subject}{format_number(y[0], 3)} at first, {format_number(y[-1], 3)} at the end"
     return text + (f"; between {format_number(min(y), 3)} and {format_number(max(y), 3)}" if len(y) > 2 else "")
 
 
@@ -271,7 +269,7 @@ def _list_trials(state: Json) -> str:
     """Tabulate the trials of a time budget, and the user's rules."""
     rows = [
         [
-            f"{trial['number']}: {trial['name']}" + " (delivered)" * (trial["number"] == state["best"]),
+            f"{trial['number']}: {trial['name']}" + (" (delivered)" if trial["number"] == state["best"] else ""),
             format_number(trial["steps"]),
             format_duration(trial["seconds"]),
             trial["failure"] or format_number(trial["score"]),

@@ -182,8 +182,8 @@ def get_default_options(options: Options) -> tuple[Options, Options]:
         return {}, {}
     try:
         provided, default = (
-            flatten_options(run_to_dict(run_from_dict({**base, "env": env, "algorithm": algorithm}).as_new()))
-            for base in (find_preset_for_options(env, algorithm, options), {})
+            flatten_options(run_to_dict(run_from_dict({**below, "env": env, "algorithm": algorithm}).as_new()))
+            for below in (find_preset_for_options(env, algorithm, options), {})
         )
     except ConfigError:
         return {}, {}

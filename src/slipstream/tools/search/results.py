@@ -58,7 +58,13 @@ def rank_trials(study: optuna.Study, ranges: dict[str, SearchRange | Choice], me
 
 
 def check_again(
-    candidates: list[Checked], base: Run, metric: Metric, seeds: int, directory: Path, tell: Tell, runner: TrialRunner
+    candidates: list[Checked],
+    template: Run,
+    metric: Metric,
+    seeds: int,
+    directory: Path,
+    tell: Tell,
+    runner: TrialRunner,
 ) -> None:
     """Run each on fresh seeds, with the workers that a run has, and put the best first; done ones are not run again."""
     for seed in range(FIRST_CHECK_SEED, FIRST_CHECK_SEED + seeds):
@@ -67,7 +73,7 @@ def check_again(
             if (place / "value.json").exists():
                 c.again.append(json.loads((place / "value.json").read_text(encoding="utf-8")))
                 continue
-            options = run_from_dict({**nest_options(c.chosen), "seed": seed}, base)
+            options = run_from_dict({**nest_options(c.chosen), "seed": seed}, template)
             for n in range(2, 1000):  # an interrupted directory is left untouched
                 if not place.exists():
                     break
@@ -90,9 +96,9 @@ def check_overwrite(file: Path) -> None:
         raise ConfigError(f"save: there is no directory {file.parent}")
 
 
-def write_preset(file: Path, base: Run, best: Checked, metric: Metric) -> None:
+def write_preset(file: Path, template: Run, best: Checked, metric: Metric) -> None:
     """The options that differ from the defaults, for `slipstream train --config`."""
-    run = run_from_dict(nest_options(best.chosen), base)
+    run = run_from_dict(nest_options(best.chosen), template)
     plain = flatten_options(run_to_dict(run_from_dict({"algorithm": run.algorithm})))
     values = {
         n: v
@@ -100,7 +106,7 @@ def write_preset(file: Path, base: Run, best: Checked, metric: Metric) -> None:
         if v != plain[n] or n in ("env", "algorithm", *best.chosen)
     }
     again = f", on fresh seeds {', '.join(f'{format_figure(v)}' for v in best.again)}" if best.again else ""
-    head = f"{SEARCH_HEADING} {base.env}`: {metric.unit} {format_figure(best.value)}{again}.\n"
+    head = f"{SEARCH_HEADING} {template.env}`: {metric.unit} {format_figure(best.value)}{again}.\n"
     try:
         write_file(file, (head + to_yaml(nest_options(values))).encode())
     except OSError as e:

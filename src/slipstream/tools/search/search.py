@@ -91,32 +91,32 @@ def search(
     provided = resolve([options.env, *asked, *more, *budget])
     cluster = provided.cluster
     provided = dataclasses.replace(provided, cluster="")  # trials are distributed, not their workers
-    base = dataclasses.replace(
+    template = dataclasses.replace(
         provided,
         target_return=metric.score,
         seed=options.seed,
         record=False,
         watch=dataclasses.replace(provided.watch, tensorboard=False, checkpoint_every=0.0),
     )
-    complete_run(base)
-    ranges = get_search_space(base, options.ranges)
-    name = re.sub(r"[^A-Za-z0-9._-]+", "-", f"search-{base.env.split(':')[-1]}-{shorten_name(base.algorithm)}")
+    complete_run(template)
+    ranges = get_search_space(template, options.ranges)
+    name = re.sub(r"[^A-Za-z0-9._-]+", "-", f"search-{template.env.split(':')[-1]}-{shorten_name(template.algorithm)}")
     directory = Path(options.out) if options.out else Path("runs") / name
     same = {
-        "env": base.env,
-        "algorithm": base.algorithm,
+        "env": template.env,
+        "algorithm": template.algorithm,
         "metric": options.metric,
-        "total steps": base.total_steps,
+        "total steps": template.total_steps,
         "ranges": {n: list(vars(r).values()) for n, r in ranges.items()},
         "options": more,
     }
     cores, largest, gpus = (
-        measure_capacity(cluster, base.device) if cluster else (count_usable_cores(), count_usable_cores(), 0)
+        measure_capacity(cluster, template.device) if cluster else (count_usable_cores(), count_usable_cores(), 0)
     )
     jobs = options.jobs or (
-        1 if base.exclusive else max(1, cores // base.worker_count) if _has_joint_batch(base) else cores
+        1 if template.exclusive else max(1, cores // template.worker_count) if _has_joint_batch(template) else cores
     )
-    one = _choose_trial_workers(base, max(1, min(largest, cores // jobs)))
+    one = _choose_trial_workers(template, max(1, min(largest, cores // jobs)))
     study = open_study(directory, same, metric)
     work = Study(
         study,
@@ -128,7 +128,7 @@ def search(
         cluster=bool(cluster),
         gpus=gpus and 1 / math.ceil(jobs / gpus),
     )
-    tell(f"{len(ranges)} options of {shorten_name(base.algorithm)}, {jobs} trials at a time, in {directory}")
+    tell(f"{len(ranges)} options of {shorten_name(template.algorithm)}, {jobs} trials at a time, in {directory}")
     again = f"the same command resumes the search in {quote_shell_word(directory)}"
     try:
         work.carry_out(options.trials, jobs, options.max_seconds)
@@ -138,7 +138,7 @@ def search(
         candidates = best[: max(1, options.check)]
         if options.check:
             with TrialRunner() as runner:
-                results.check_again(candidates, base, metric, options.check_seeds, directory, tell, runner)
+                results.check_again(candidates, template, metric, options.check_seeds, directory, tell, runner)
     except (KeyboardInterrupt, Interrupted) as e:
         raise Interrupted.by(e, f"; {again}") from None
     for file in {save, directory / "best.yaml"}:
@@ -158,16 +158,16 @@ def search(
     }
 
 
-def _has_joint_batch(base: Run) -> bool:
+def _has_joint_batch(template: Run) -> bool:
     """Whether the batch would change with the number of workers."""
-    return base.workers not in (0, "auto") and (base.update_rule.meets or base.processes.is_scheduled)
+    return template.workers not in (0, "auto") and (template.update_rule.meets or template.processes.is_scheduled)
 
 
-def _choose_trial_workers(base: Run, workers: int) -> Run:
+def _choose_trial_workers(template: Run, workers: int) -> Run:
     """A trial's fraction of the cores; it keeps the workers of a joint batch, and the actors of a learner."""
-    base = base.with_learners(workers)
+    template = template.with_learners(workers)
     return (
-        base
-        if _has_joint_batch(base) or (base.processes.has_learner and base.workers)
-        else dataclasses.replace(base, workers=workers)
+        template
+        if _has_joint_batch(template) or (template.processes.has_learner and template.workers)
+        else dataclasses.replace(template, workers=workers)
     )

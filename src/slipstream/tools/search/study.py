@@ -22,6 +22,7 @@ from slipstream.tools.search.metrics import Metric
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
 from slipstream.watch.digits import format_figure
+from slipstream.watch.warnings import LoggedWarning
 
 if TYPE_CHECKING:
     import optuna
@@ -93,7 +94,7 @@ class Study:
     def __init__(
         self,
         study: optuna.Study,
-        base: Run,
+        template: Run,
         ranges: dict[str, SearchRange | Choice],
         metric: Metric,
         directory: Path,
@@ -102,7 +103,7 @@ class Study:
         gpus: float = 0.0,
     ) -> None:
         """`gpus`: the fraction of a GPU that a trial asks of the cluster."""
-        self.study, self.base, self.ranges, self.metric = study, base, ranges, metric
+        self.study, self.template, self.ranges, self.metric = study, template, ranges, metric
         self.directory, self.tell, self.cluster = directory, tell, cluster
         self.claims, self.gpus, self.runner = Claims(directory), gpus, TrialRunner(warn=self._warn)
 
@@ -148,10 +149,10 @@ class Study:
                 return None
             waiting = self.study.get_trials(deepcopy=False, states=(TrialState.WAITING,))
             if not any("known" in t.user_attrs for t in [*counted.values(), *waiting]):  # the preset is a candidate
-                now = flatten_options(run_to_dict(self.base))
+                now = flatten_options(run_to_dict(self.template))
                 known = {name: range_.find_nearest(now[name]) for name, range_ in self.ranges.items()}
                 self.study.enqueue_trial(known, user_attrs={"known": True})
-            self.study.sampler = make_sampler(self.base.seed, len(self.study.get_trials(deepcopy=False)))
+            self.study.sampler = make_sampler(self.template.seed, len(self.study.get_trials(deepcopy=False)))
             trial = self.study.ask()
             chosen = {name: range_.suggest(trial, name) for name, range_ in self.ranges.items()}
             return trial, chosen, self.claims.claim(trial.number)
@@ -167,9 +168,9 @@ class Study:
             if self.runner.stopping.is_set() or time.monotonic() > end:
                 ended = "stopped"
                 return "the search ends"
-            due = steps * REPORTS_PER_TRIAL >= (looks + 1) * self.base.total_steps
-            if due and steps < self.base.total_steps and mean_return == mean_return:
-                looks = steps * REPORTS_PER_TRIAL // self.base.total_steps
+            due = steps * REPORTS_PER_TRIAL >= (looks + 1) * self.template.total_steps
+            if due and steps < self.template.total_steps and mean_return == mean_return:
+                looks = steps * REPORTS_PER_TRIAL // self.template.total_steps
                 trial.report(self.metric.on_the_way(mean_return), looks)
                 if trial.should_prune() and "known" not in trial.user_attrs:  # what comes out is at least that
                     ended = "pruned"
@@ -177,7 +178,7 @@ class Study:
             return ""
 
         try:
-            options = run_from_dict(nest_options(chosen), self.base)
+            options = run_from_dict(nest_options(chosen), self.template)
             place = self.directory / "trials" / f"{trial.number:04d}"
             asked = Trial(f"trial {trial.number}", options, place, should_stop=should_stop)
             result = self.runner.train(asked, self.cluster, self.gpus)
@@ -199,9 +200,9 @@ class Study:
         how = f"pruned at step {result.steps:,}" if ended else f"{self.metric.unit} {format_figure(value)}"
         self.tell(f"trial {trial.number}: {how}  ({shown})")
 
-    def _warn(self, trial: str, text: str) -> None:
-        if text.startswith("warning"):  # alarms are to be expected of bad hyperparameters
-            self.tell(f"{trial}, {text}")
+    def _warn(self, trial: str, warning: LoggedWarning) -> None:
+        if not warning.is_alarm:  # alarms are to be expected of bad hyperparameters
+            self.tell(f"{trial}, {warning.text}")
 
     def _give_up(self) -> None:
         """Raise ConfigError if nothing works."""

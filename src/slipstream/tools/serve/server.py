@@ -49,7 +49,7 @@ class SocketServer:
     def report_connection(self, number: int, event: str) -> None:
         """Print an event of one of the first connections."""
         if number <= MAX_NOTICES:
-            last = "; later clients are not listed" * (number == MAX_NOTICES)
+            last = "; later clients are not listed" if number == MAX_NOTICES else ""
             print(f"client {number} {event}; {len(self.clients)} connected{last}", file=sys.stderr, flush=True)
 
     def report_refusal(self, number: int, why: str) -> None:

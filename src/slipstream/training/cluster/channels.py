@@ -106,10 +106,10 @@ class MessageChannel:
         if not depth:
             depth, size, first = layout.uplink[0], layout.entry_bytes, store.uplinks
         self.store, self.depth, self.size = store, depth, size
-        base = first + worker * (2 * CACHE_LINE + depth * size)
-        self.head = np.frombuffer(store.memory, np.int64, 1, base)
-        self.tail = np.frombuffer(store.memory, np.int64, 1, base + CACHE_LINE)
-        self.first, self.sent = base + 2 * CACHE_LINE, 0
+        origin = first + worker * (2 * CACHE_LINE + depth * size)
+        self.head = np.frombuffer(store.memory, np.int64, 1, origin)
+        self.tail = np.frombuffer(store.memory, np.int64, 1, origin + CACHE_LINE)
+        self.first, self.sent = origin + 2 * CACHE_LINE, 0
 
     def state(self) -> int:
         """Return the number of the latest message."""

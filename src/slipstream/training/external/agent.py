@@ -119,7 +119,7 @@ class Agent:
     def _pad_sequences(self, space: Space) -> Space:
         """Give each Sequence the `max_rows` of the options, of the stored run, or of the policy in `init`."""
         stated = self._request.stated
-        rows = stated.get("max_rows") or (self._request.base or Run()).max_rows
+        rows = stated.get("max_rows") or (self._request.config or Run()).max_rows
         if not rows and any(isinstance(leaf, gym.spaces.Sequence) for leaf in list_leaves(space)):
             for place in (self._place, stated.get("init")):
                 with suppress(ConfigError):
@@ -141,7 +141,7 @@ class Agent:
 
             with closing(probe.open_environment(run, self._objects)[1]) as env:
                 self._cloning = CloningEpisodes(run, self._objects, describe(env))
-        elif (run.init or self._request.base is not None) and self._stored_policy is None:
+        elif (run.init or self._request.config is not None) and self._stored_policy is None:
             self._begin(self._first)  # a trained policy takes no random actions
 
     def _begin(self, first: FirstEpisodes) -> None:

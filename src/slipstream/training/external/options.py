@@ -40,13 +40,13 @@ OF_THE_PROGRAM = {
 FIXED = {"workers": 1, "exclusive": False, "waits": True}
 
 
-def read_external_request(settings: Json, base: Run | None) -> Request:
+def read_external_request(settings: Json, config: Run | None) -> Request:
     """Build the request of an agent.
 
     Raises:
         ConfigError: an option is unknown, or has no meaning for an external environment.
     """
-    request, usual = read_request(EXTERNAL, settings, base, preset=False), flatten_options(run_to_dict(Run()))
+    request, usual = read_request(EXTERNAL, settings, config, preset=False), flatten_options(run_to_dict(Run()))
     _require_learner(request.stated.get("algorithm", "ppo"))
     for why, names in OF_THE_PROGRAM.items():
         for option in names:

@@ -31,10 +31,10 @@ from slipstream.training.race.referee import Referee
 from slipstream.training.race.reserve import allot_verdict_seconds, can_hold_test, reserve_verdict_seconds
 from slipstream.training.race.sharing import remove_step_log
 from slipstream.training.race.state import BudgetState, count_slots, resolve_trial
-from slipstream.training.race.trainer import SPEED_IS_KNOWN, Trainer
+from slipstream.training.race.trainer import Trainer
 from slipstream.training.session.conclusion import add_verdict
 from slipstream.training.session.first_control import control_before_training, explain_lack_of_time, refuse_unfair_test
-from slipstream.training.session.result import Result, from_summary
+from slipstream.training.session.result import Result, StopCause, from_summary, get_stop_cause
 
 MIN_REST_SECONDS, MIN_REST_FRACTION = 5.0, 0.15  # of a budget, for which a single trial is continued
 
@@ -235,7 +235,7 @@ class TimeBudget:
             result = self.trainer.train(trial, cores, state.end_of_training, slices, self.show)
             self.referee.crown(trial, result.summary, [])
             self._reserve_verdict()
-            is_corrected = result.summary.get("ended") == SPEED_IS_KNOWN
+            is_corrected = get_stop_cause(result.summary) is StopCause.SPEED_IS_KNOWN
             least = 0.0 if is_corrected else max(MIN_REST_SECONDS, MIN_REST_FRACTION * ledger.seconds)
 
     def _conclude(self) -> Result:

@@ -83,7 +83,7 @@ def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects,
         again = replace(resolve_again(plan, options | {"time_budget": 0.0}).run, precision=trained.precision)
         plain = (
             complete_run(again) == trained
-            and request.base is None
+            and request.config is None
             and request.preset
             and not (objects.arguments or objects.clone)
         )
@@ -94,9 +94,8 @@ def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects,
         options["total_steps"] = min(steps, trained.total_steps)
     if objects.env is not None or objects.torso is not None or objects.controller or (objects.base and trained.base):
         options.pop("base", None)
-        keywords = [f"{name}={value!r}" for name, value in nest_options(options).items()] + ["torso=..."] * bool(
-            objects.torso
-        )
+        keywords = [f"{name}={value!r}" for name, value in nest_options(options).items()]
+        keywords += ["torso=..."] if objects.torso else []
         keywords += [f"init={name_controller(objects.controller)}"] if objects.controller else []
         keywords += [f"base={name_controller(trained.base)}"] if trained.base else []
         return f"ss.train({', '.join([request.env if objects.env else repr(request.env), *keywords])})"

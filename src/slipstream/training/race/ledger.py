@@ -17,6 +17,7 @@ from slipstream.errors import explain_read_errors
 from slipstream.evaluation.validation import ValidationSet
 from slipstream.planning.plan import Plan
 
+STORED_CONFIG = "base"  # the key of `Request.config` in a stored budget
 FILE = "budget.json"
 Returns = list[float | None]  # of the validation episodes in their order; None where the environment has raised
 STORED_KEYS = {  # of the fields whose keys in the file differ from their names
@@ -173,13 +174,17 @@ class Ledger:
     @classmethod
     def for_plan(cls, plan: Plan, seconds: float) -> Ledger:
         """Begin the ledger of a new budget."""
-        request = vars(plan.request) | {"base": plan.request.base and run_to_dict(plan.request.base)}
+        request = dict(vars(plan.request))
+        config = request.pop("config")
+        request[STORED_CONFIG] = config and run_to_dict(config)
         return cls(arguments.encode(request), arguments.encode(plan.facts and asdict(plan.facts)), seconds)
 
     def restore_inputs(self) -> tuple[Request, Facts | None]:
         """Return the resolver's inputs."""
         request, facts = arguments.decode(self.request), arguments.decode(self.facts)
-        restored = Request(**request | {"base": request["base"] and run_from_dict(request["base"])})
+        config = request[STORED_CONFIG]
+        others = {name: value for name, value in request.items() if name != STORED_CONFIG}
+        restored = Request(**others, config=config and run_from_dict(config))
         if not facts:
             return restored, None
         return restored, Facts.from_dict(facts)

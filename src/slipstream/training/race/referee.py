@@ -25,9 +25,7 @@ from slipstream.training.race.delivery import deliver
 from slipstream.training.race.ledger import BestCheckpoint, Returns, TrialRecord
 from slipstream.training.race.sharing import add_step_log
 from slipstream.training.race.state import BudgetState
-from slipstream.training.race.trainer import SPEED_IS_KNOWN
-from slipstream.training.session.result import Result
-from slipstream.training.trials.runner import ALL_STOP
+from slipstream.training.session.result import Result, get_stop_cause
 from slipstream.watch.digits import format_figure
 
 LONGER_TRAINING = 1.25  # times the best checkpoint's, from which a challenger is preferred
@@ -237,8 +235,8 @@ class Referee:
         seconds = trial.seconds or summary["seconds"]
         steps = summary["steps"] - self.state.plan.run.first_step
         whole = summary | {"seconds": seconds, "steps_per_second": steps / seconds}
-        if whole.get("ended") in (ALL_STOP, SPEED_IS_KNOWN):
-            del whole["ended"]
+        if get_stop_cause(whole) is not None:
+            del whole["ended"], whole["stop_cause"]
         return whole
 
     def _copy_files(self, number: int) -> None:
@@ -259,4 +257,5 @@ def _describe_validation(trial: TrialRecord, has_played: bool, is_best: bool) ->
         score = f"validation return {format_figure(trial.score)}"
     if has_played and trial.failed_episodes:
         score += f" ({trial.failed_episodes} of {trial.episodes} episodes failed)"
-    return f"{trial}: {score} after {trial.steps:,} steps{'; the best so far' * is_best}"
+    line = f"{trial}: {score} after {trial.steps:,} steps"
+    return f"{line}; the best so far" if is_best else line

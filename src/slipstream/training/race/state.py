@@ -28,13 +28,13 @@ from slipstream.training.trials import on_cluster
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.watch import terminal
 from slipstream.watch.digits import format_figure
+from slipstream.watch.warnings import LoggedWarning
 
 LEDGER_SECONDS, LEDGER_FRACTION = 1.0, 0.001  # of the budget; so much of its time a kill may leave uncounted
 PROGRESS_SECONDS, PROGRESS_FRACTION = 15.0, 0.01
 MAX_SHOWN_TRIALS = 4
 REDRAW_SECONDS = 0.5
 SEED_STRIDE = 1_000  # so that budgets with neighbouring seeds share none
-EXPECTED_WARNINGS = ("open episodes restart", "derived for a budget of")  # of a run that is continued in time slices
 SCALING_EXPONENT = 0.85  # speed ~ cores ** this, until it is measured
 
 
@@ -148,10 +148,10 @@ class BudgetState:
         with self.lock:
             self.view.say(f"{terminal.format_duration(self.now):>7}  {text}")
 
-    def _warn(self, name: str, text: str) -> None:
-        # Alarms are to be expected of candidates that do not suit.
-        if text.startswith("warning") and not any(expected in text for expected in EXPECTED_WARNINGS):
-            self.view.warn(text)
+    def _warn(self, name: str, warning: LoggedWarning) -> None:
+        # Alarms are to be expected of candidates that do not suit, and each time slice resumes its run.
+        if not (warning.is_alarm or warning.is_of_resume):
+            self.view.warn(warning.text)
 
     def _request_checkpoints(self) -> None:
         for trial in self.ledger.trials:
@@ -171,7 +171,7 @@ def count_slots(state: BudgetState) -> int:
     has_conflict = plan.facts is not None and plan.facts.conflict and not plan.facts.conflict_is_local
     if scarce or has_conflict or plan.run.backend == "thread" or plan.run.device != "cpu":
         return 1
-    chosen = "workers" in plan.request.stated or plan.request.base is not None
+    chosen = "workers" in plan.request.stated or plan.request.config is not None
     slots = plan.machine.cores // (plan.run.worker_count if chosen else 1)
     if plan.facts is not None and not plan.run.cluster:
         each = estimate_mib(resolve_again(plan, cores=1).run, plan.facts)

@@ -19,8 +19,7 @@ from slipstream.training.race.schedule import TimeSlice, round_steps
 from slipstream.training.race.sharing import add_step_log, share_steps
 from slipstream.training.race.speed_meter import SpeedMeter
 from slipstream.training.race.state import BudgetState, list_layout, resolve_trial, scale_speed, uses_node
-from slipstream.training.session.result import Result
-from slipstream.training.trials.runner import ALL_STOP
+from slipstream.training.session.result import Result, StopCause, get_stop_cause
 from slipstream.training.trials.trial import Trial
 
 LONG_RUN_SPEED_UP = 2  # of the options of a long run, which has fewer epochs
@@ -31,7 +30,6 @@ MIN_MEASURED_SECONDS, MEASURED_FRACTION = 2.0, 0.1  # of a time slice, before it
 MAX_MISS = 0.15  # of its steps, by which a schedule may miss the deadline
 MIN_CORRECTED_SECONDS = 10.0  # that must be left
 OPENING_SLOWNESS = 2  # times the opening of the examined simulator, which had the machine to itself
-SPEED_IS_KNOWN = "its speed is measured"
 INCOMPARABLE = (
     "cannot change within a time budget, whose trials must be validated in the same environment; give "
     "limits.max_seconds instead of time_budget, or let the environment raise its own level"
@@ -107,8 +105,8 @@ class Trainer:
             if may_correct and meter.seconds > max(MIN_MEASURED_SECONDS, MEASURED_FRACTION * seconds):
                 miss = abs(run.total_steps - steps - SAFETY * meter.speed * left)
                 if miss > MAX_MISS * (steps + meter.speed * left) and left > MIN_CORRECTED_SECONDS:
-                    return SPEED_IS_KNOWN
-            return SPEED_IS_KNOWN * (meter.seconds >= measured_seconds)
+                    return StopCause.SPEED_IS_KNOWN
+            return StopCause.SPEED_IS_KNOWN if meter.seconds >= measured_seconds else ""
 
         return replace(training, should_stop=should_stop)
 
@@ -125,7 +123,9 @@ class Trainer:
             if steps > first_step:
                 stepping_since = min(stepping_since, state.now)
             is_over = state.now >= max(end, stepping_since + half)
-            return training.should_stop(steps, mean_return) or SPEED_IS_KNOWN * is_over
+            if reason := training.should_stop(steps, mean_return):
+                return reason
+            return StopCause.SPEED_IS_KNOWN if is_over else ""
 
         return replace(training, should_stop=should_stop, deadline=state.begun + latest)
 
@@ -204,7 +204,7 @@ class Trainer:
         def record_progress(steps: int, mean_return: float) -> str:
             if state.ledger.is_race:
                 state.progress[trial.number] = steps, mean_return
-            return ALL_STOP * state.ledger.is_satisfied
+            return StopCause.ALL_TRIALS if state.ledger.is_satisfied else ""
 
         own = Callbacks(on_checkpoint=lambda *_: self.on_checkpoint(trial))
         if state.ledger.is_race or state.ledger.is_piloting:
@@ -245,7 +245,7 @@ class Trainer:
         )
         if is_impatient or (state.has_fixed_steps and result.steps >= run.total_steps):
             trial.done = True
-        is_asked = result.summary.get("ended", SPEED_IS_KNOWN) != SPEED_IS_KNOWN
+        is_asked = "ended" in result.summary and get_stop_cause(result.summary) is not StopCause.SPEED_IS_KNOWN
         is_asked &= not (result.summary.get("out_of_patience") or state.is_stopping)
         if is_asked or result.solved_at is not None:
             state.ledger.is_satisfied = True

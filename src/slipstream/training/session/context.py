@@ -174,12 +174,12 @@ class Context:
         self.view.say(text)
         self.log(level, text)
 
-    def warn(self, text: str) -> None:
+    def warn(self, text: str, **fields: object) -> None:
         """Log a warning and show it."""
-        self.log("warning", text)
+        self.log("warning", text, **fields)
         self.show_warnings()
 
     def show_warnings(self) -> None:
         """Show the warnings that any process has logged since the last call."""
-        for text in self.warnings.poll_lines():
-            self.view.warn(text)
+        for warning in self.warnings.poll():
+            self.view.warn(warning.text)

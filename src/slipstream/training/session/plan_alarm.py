@@ -32,7 +32,8 @@ class PlanAlarm(Service):
                 context.warn(
                     f"this configuration was derived for a budget of {planned:,} steps, and stays as it is for "
                     f"{run.total_steps:,}. A new run would choose its algorithm, batch, LSTM and exploration for that "
-                    "budget, and may learn more"
+                    "budget, and may learn more",
+                    of_resume=True,
                 )
 
     def poll(self) -> None:

@@ -7,6 +7,7 @@ import json
 import math
 import statistics
 from contextlib import suppress
+from enum import StrEnum
 from pathlib import Path
 
 from slipstream.assembly.builder import make_builder, make_policy_kind
@@ -16,6 +17,18 @@ from slipstream.config.values import Json
 from slipstream.evaluation.verdict import Verdict
 from slipstream.store.counters import Counter
 from slipstream.training.session.context import Context
+
+
+class StopCause(StrEnum):
+    """A reason for which Slipstream itself stops a trial. The value is for the user, and a summary has the name."""
+
+    ALL_TRIALS = "all trials stop"
+    SPEED_IS_KNOWN = "its speed is measured"
+
+
+def get_stop_cause(summary: Json) -> StopCause | None:
+    """Return why Slipstream has stopped a trial, if it has."""
+    return StopCause.__members__.get(summary.get("stop_cause", ""))
 
 
 @dataclasses.dataclass(frozen=True)
@@ -99,8 +112,10 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
         **context.meter.summarize_run(),
         **({"mean_return_of": episodes.get_agent_returns()} if episodes.agents else {}),
         **({} if episodes.success_rate is None else {"success_rate": episodes.success_rate}),
-        **({"ended": context.stop_reason} if context.stop_reason else {}),
+        **({"ended": str(context.stop_reason)} if context.stop_reason else {}),
     }
+    if isinstance(context.stop_reason, StopCause):
+        summary["stop_cause"] = context.stop_reason.name
     summary["step_seconds"] = context.step_seconds
     summary["mean_length"] = statistics.fmean(episodes.lengths or [0])
     summary["work_seconds"] = _sum_work_seconds(context)

@@ -41,13 +41,13 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
         ConfigError: the directory named is in use or cannot be made.
     """
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", drop_folder(run.env.split(":")[-1]))  # a file without its folder
-    base = (
+    stem = (
         Path(wanted)
         if wanted
         else Path("runs") / f"{name}-{shorten_name(run.algorithm)}-{time.strftime('%Y%m%d-%H%M%S')}"
     )
     for n in range(1, 1000):
-        path = base if n == 1 else base.with_name(f"{base.name}-{n}")
+        path = stem if n == 1 else stem.with_name(f"{stem.name}-{n}")
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.mkdir()
@@ -63,7 +63,7 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
                 return path
         except OSError as e:
             raise ConfigError(f"run: cannot make {path}: {e.strerror}") from None
-    raise ConfigError(f"run: no free name like {base}")
+    raise ConfigError(f"run: no free name like {stem}")
 
 
 def store_inputs(directory: Path, run: Run, objects: UserObjects) -> None:

@@ -12,16 +12,15 @@ from typing import Self, TypeVar
 
 from slipstream.config.values import Json
 from slipstream.errors import Interrupted
-from slipstream.training.session.result import Result
+from slipstream.training.session.result import Result, StopCause
 from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.training.trials import fresh_process, on_cluster
 from slipstream.training.trials.trial import Trial
-from slipstream.watch.warnings import Warnings
+from slipstream.watch.warnings import LoggedWarning, Warnings
 
 Item = TypeVar("Item")
 Outcome = TypeVar("Outcome")
 POLL_SECONDS = 0.1
-ALL_STOP = "all trials stop"
 
 
 class TrialRunner:
@@ -30,7 +29,7 @@ class TrialRunner:
     def __init__(
         self,
         jobs: int = 1,
-        warn: Callable[[str, str], None] = lambda trial, text: None,
+        warn: Callable[[str, LoggedWarning], None] = lambda trial, warning: None,
         save: Callable[[], None] = lambda: None,
     ) -> None:
         """`warn` gets each distinct warning of the trials once, with the trial's name. `save` is called on SIGUSR1."""
@@ -88,7 +87,9 @@ class TrialRunner:
         """
 
         def should_stop(steps: int, mean_return: float) -> str:
-            return trial.should_stop(steps, mean_return) or ALL_STOP * self.stopping.is_set()
+            if reason := trial.should_stop(steps, mean_return):
+                return reason
+            return StopCause.ALL_TRIALS if self.stopping.is_set() else ""
 
         stoppable, logged = (
             replace(trial, should_stop=should_stop),
@@ -97,8 +98,9 @@ class TrialRunner:
         try:
             return on_cluster.train_on_node(stoppable, gpus) if cluster else stoppable.train_here()
         finally:
-            for text in logged.poll_lines() if trial.show == "none" else ():
-                self.warn(trial.name, text)
+            if trial.show == "none":
+                for warning in logged.poll():
+                    self.warn(trial.name, warning)
 
     def train_one(self, trial: Trial) -> Result:
         """Train a single trial, from outside `map`; raises as `map`."""

@@ -18,7 +18,7 @@ import gymnasium as gym
 import numpy as np
 
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
-from slipstream.errors import ConfigError, nearest
+from slipstream.errors import ConfigError, format_count, nearest
 from slipstream.rollout import Array
 
 ORDERS = {  # planes of OpenSpiel's observation in our order, for player 0 and for player 1 to move
@@ -297,7 +297,7 @@ def list_refusals(kind: Any, players: int) -> list[str]:
     kinds = importlib.import_module("pyspiel").GameType
     reasons = {
         "has simultaneous moves": kind.dynamics != kinds.Dynamics.SEQUENTIAL,
-        f"has {players} player{'s' * (players != 1)}": players != 2,
+        f"has {format_count(players, 'player')}": players != 2,
         "is not zero-sum": kind.utility != kinds.Utility.ZERO_SUM,
         "has hidden information": kind.information == kinds.Information.IMPERFECT_INFORMATION,
         "samples its chance events internally": kind.chance_mode == kinds.ChanceMode.SAMPLED_STOCHASTIC,

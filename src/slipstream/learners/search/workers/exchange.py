@@ -78,9 +78,9 @@ class ResultRing:
 
     def __init__(self, store: Store, shape: BoardShape, worker: int) -> None:
         depth, size = store.layout.rollouts
-        base = store.rollouts + worker * (2 * CACHE_LINE + depth * size)
-        self.tally = Tally(store, worker, base, depth)
-        self.messages = np.frombuffer(store.memory, np.float64, depth * size // 8, base + 2 * CACHE_LINE)
+        origin = store.rollouts + worker * (2 * CACHE_LINE + depth * size)
+        self.tally = Tally(store, worker, origin, depth)
+        self.messages = np.frombuffer(store.memory, np.float64, depth * size // 8, origin + 2 * CACHE_LINE)
         self.messages = self.messages.reshape(depth, -1)[:, : shape.message_size]
         self.moments = slice(1 + MESSAGE_EPISODES * RESULT_FIELDS, None)
         self.inputs = shape.inputs

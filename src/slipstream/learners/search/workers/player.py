@@ -31,7 +31,7 @@ class PopulationPlayer:
     """An episode's result depends on its job alone, and not on the others in the batch."""
 
     def __init__(self, run: Run, objects: UserObjects, worker: int, weights: Array, moments: Array) -> None:
-        """`weights` and `moments` are the store's, of which a base and its normalization are used."""
+        """`weights` and `moments` are the store's, of which a frozen network and its normalization are used."""
         seed = derive_seeds(run, Role.ENVIRONMENT, worker, 0)
         seed_worker(run, objects, seed)
         self.env = make_environment(run, objects, run.copies, seed, training=True, first=worker * run.copies)
@@ -39,7 +39,7 @@ class PopulationPlayer:
         self.episodes = SeededEpisodes(require_copies(run, self.env))
         self.network = SmallKind(run).make_network(objects, describe(self.env))
         self.network.weights[:] = weights
-        self.network.update_base()
+        self.network.update_frozen()
         self.normalizer = make_normalizer(run, self.env)
         self.normalizer.use(moments)
         self.limit = run.algo.episode_steps
@@ -138,11 +138,11 @@ class PopulationPlayer:
         return self.loops[count]
 
     def _select_modes(self, outputs: Array) -> Array:
-        """Return the deterministic actions of a policy without a base."""
+        """Return the deterministic actions of a policy without a frozen network."""
         head = self.network.head
         if not head.choices:
             return outputs
-        params, _ = self.network.add_base(outputs, outputs, self.state)
+        params, _ = self.network.add_frozen(outputs, outputs, self.state)
         return compute_mode(head, params, self.episodes.mask)
 
     def _record_steps(self, rewards: list[float], ended: list[int], cut: list[int]) -> list[int]:
@@ -190,8 +190,8 @@ class PopulationPlayer:
         raw = network.compute_outputs(inputs, self.views[count])
         if network.feedback is not None:
             raw, state = self._add_feedback(raw, obs, state)
-        elif network.base is not None or network.head.choices:
-            params, state = network.add_base(raw, obs, state)
+        elif network.frozen is not None or network.head.choices:
+            params, state = network.add_frozen(raw, obs, state)
             raw = compute_mode(network.head, params, self.episodes.mask)
         if network.state_size:
             self.state[:count] = state

@@ -28,7 +28,7 @@ class SearchWorker:
     def __init__(self, context: WorkerContext, store: Store) -> None:
         self.context = context
         self.store = store
-        slot = store.current  # a base and its statistics are the same in every version
+        slot = store.current  # a frozen network and its statistics are the same in every version
         self.player = PopulationPlayer(context.run, context.objects, context.index, slot.weights, slot.moments)
         shape = BoardShape.from_run(context.run, describe(self.player.env))
         self.reader = JobReader(store, shape, context.index)
