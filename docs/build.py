@@ -16,11 +16,12 @@ from typing import Any
 
 import slipstream as ss
 from slipstream.cli import main as cli
-from slipstream.config.facts import DEAR_SECONDS, Access, Facts, Machine
+from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import SCHEDULES, run_from_dict
 from slipstream.config.reference import Option, group_options, list_options
 from slipstream.config.registry import find_algorithm, get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import read_request
+from slipstream.config.step_cost import NEGLIGIBLE_SECONDS
 from slipstream.config.values import ALIASES, get_option_types
 from slipstream.evaluation import fresh_episodes as fresh
 from slipstream.evaluation import trend
@@ -163,7 +164,7 @@ def tabulate_race() -> str:
         "cores of a trial": f"up to {schedule.MAX_USEFUL_CORES}",
         "the shortest time slice": f"{schedule.MIN_SLICE_SECONDS:.0f} s and {schedule.MIN_SLICE_STEPS:,} steps",
         "the same with slow steps": f"{schedule.MIN_FRUGAL_STEPS:,} steps or {schedule.MIN_FRUGAL_EPISODES} episodes",
-        "a slow step": f"from {1000 * DEAR_SECONDS:g} ms",
+        "a slow step": f"from {1000 * NEGLIGIBLE_SECONDS:g} ms",
         "advised for slow steps": f"{reach.ENOUGH_STEPS:,} steps and {reach.ENOUGH_EPISODES} episodes",
         "the least time of a refinement": f"{refinement.MIN_EPISODES} episodes",
         "the first of several brackets": f"at least {schedule.MIN_BRACKET_SECONDS:.0f} s",

@@ -86,7 +86,7 @@ class Table:
         algo = SimpleNamespace(rollout_steps=T, n_step=STEPS, gamma=GAMMA)
         run: Any = SimpleNamespace(
             stays_on_device=False,
-            has_slow_steps=False,
+            waits_or_is_expensive=False,
             replay=replay,
             algo=algo,
             total_steps=10**9,

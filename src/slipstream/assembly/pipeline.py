@@ -180,6 +180,6 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         log_prob=network.distribution.log_prob if isinstance(network, Compiled) else None,
     )
     is_local = run.split.inference != "server" and run.explore != "ucb"
-    if is_local and not run.has_slow_steps and CompiledSteps.covers(collector, network):
+    if is_local and not run.waits_or_is_expensive and CompiledSteps.covers(collector, network):
         collector.compiled = CompiledSteps(collector, cast(Compiled, network))
     return collector

@@ -8,9 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from slipstream.config.run import Run
+from slipstream.config.step_cost import CostClass, classify_step_cost
 
-EXPENSIVE_SECONDS = 5e-3  # of an average step
-DEAR_SECONDS = 1.5e-4  # from which a step costs several times what a policy gradient spends on it
 SLOW_OPENING_SECONDS = 0.25  # of a process's first environment, with its imports and its first step
 
 
@@ -221,9 +220,9 @@ class Facts:
         return self.two_players or self.turns
 
     @property
-    def has_dear_steps(self) -> bool:
-        """Whether the steps, rather than learning, limit the speed of a policy gradient."""
-        return self.step_seconds >= DEAR_SECONDS
+    def cost_class(self) -> CostClass:
+        """The class of the measured steps."""
+        return classify_step_cost(self.step_seconds)
 
     @property
     def episode_seconds(self) -> float:

@@ -502,9 +502,11 @@ class Run(Compatibility):
         return self.copies % max(1, self.group_size) == 0
 
     @property
-    def has_slow_steps(self) -> bool:
+    def waits_or_is_expensive(self) -> bool:
         """Whether the environment's steps wait off the CPU or are expensive."""
         return bool(self.waits) or self.step_cost == "expensive"
+
+    has_slow_steps = waits_or_is_expensive  # its released name
 
     @property
     def bonus(self) -> float:

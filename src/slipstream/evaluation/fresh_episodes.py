@@ -15,8 +15,8 @@ from functools import partial
 import numpy as np
 
 from slipstream.assembly.architecture import is_value_based
-from slipstream.config.facts import DEAR_SECONDS
 from slipstream.config.files import run_from_dict
+from slipstream.config.step_cost import CostClass, classify_step_cost
 from slipstream.errors import ConfigError
 from slipstream.evaluation import players
 from slipstream.evaluation.episodes import PlayedEpisode
@@ -112,7 +112,7 @@ def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota
     episodes = _count_affordable_episodes(finished, limits)
     if episodes < MIN_SAMPLED_EPISODES:
         quotas = {name: quota for name, quota in quotas.items() if name not in (SAMPLED, *finished.kept_policies)}
-    # Random actions may harm what is being fine-tuned, and dear episodes say more of the policy and of the rules.
+    # Random actions may harm what is being fine-tuned, and scarce episodes say more of the policy and of the rules.
     is_free = not (limits.episodes and finished.rules)
     if (limits.has_own_start or not run.has_start) and episodes >= MIN_BASELINE_EPISODES and is_free:
         few = min(wanted, BASELINE_EPISODES)
@@ -123,9 +123,9 @@ def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota
 
 
 def _count_affordable_episodes(finished: FinishedRun, limits: VerdictLimits) -> float:
-    """Count the episodes of all players that one process can play, if steps are dear; else there is no limit."""
+    """Count the episodes of all players that one process can play; negligible steps have no limit."""
     step_seconds = finished.summary.get("step_seconds", 0.0)
-    if step_seconds < DEAR_SECONDS or not finished.state["lengths"]:
+    if classify_step_cost(step_seconds) is CostClass.NEGLIGIBLE or not finished.state["lengths"]:
         return math.inf
     return float(limits.seconds / step_seconds / np.mean(finished.state["lengths"]))
 

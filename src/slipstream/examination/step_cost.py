@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass, field
 
-from slipstream.config.facts import EXPENSIVE_SECONDS
+from slipstream.config.step_cost import CostClass, classify_step_cost
 from slipstream.rollout import Array, Environment, Step
 from slipstream.system.resources import CPU_CLOCK_TICK, count_voluntary_switches
 
@@ -60,7 +60,7 @@ class StepCost:
     @property
     def expensive(self) -> bool | None:
         """Whether an average step is expensive; None likewise."""
-        return None if (seconds := self.seconds) is None else seconds >= EXPENSIVE_SECONDS
+        return None if (seconds := self.seconds) is None else classify_step_cost(seconds) is CostClass.EXPENSIVE
 
     @property
     def waits(self) -> bool | None:

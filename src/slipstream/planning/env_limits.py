@@ -8,6 +8,7 @@ from dataclasses import replace
 from slipstream.config.env_indices import count_open_envs
 from slipstream.config.facts import Facts
 from slipstream.config.run import MAX_LEARNERS, Run
+from slipstream.config.step_cost import CostClass
 from slipstream.planning.batch import BatchPlan
 from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.time_limits import get_time_limit
@@ -79,7 +80,7 @@ def _explain_excess(run: Run, division: BatchPlan, facts: Facts | None, free_mib
         if openings * run.copies * facts.copy_seconds > OPENING_FRACTION * get_time_limit(run):
             return f"each takes {facts.copy_seconds:.2g} s to open"
         wave = run.copies * facts.episode_seconds
-        if facts.has_dear_steps and not facts.waits and wave > WAVE_FRACTION * get_time_limit(run):
+        if facts.cost_class > CostClass.NEGLIGIBLE and not facts.waits and wave > WAVE_FRACTION * get_time_limit(run):
             return f"an episode in each takes {facts.episode_seconds:.2g} s"
         if facts.takes_index and run.copies > Run.copies and not find_learner(run.algorithm).has_rollouts:
             return "an env_index may name one of a few simulators"

@@ -108,7 +108,7 @@ class LearnerKind(ABC):
         if not isinstance(workers, int) or "workers" not in given or not workers:
             workers = max(cores, MIN_SIMULATORS) if run.waits else cores
             workers = 1 if run.exclusive else workers
-        copies = 1 if run.has_slow_steps and "copies" not in given else run.copies
+        copies = 1 if run.waits_or_is_expensive and "copies" not in given else run.copies
         return replace(run, workers=workers, copies=copies), []
 
     def raise_limits(self, run: Run, given: frozenset[str], agents: int) -> Run:

@@ -8,6 +8,7 @@ from pathlib import Path
 from slipstream.config.files import run_from_dict
 from slipstream.config.request import find_foreign_options, list_algorithms_with
 from slipstream.config.run import Run
+from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json, nest_options
 from slipstream.config.yaml_files import read_yaml
 from slipstream.errors import ConfigError, format_one_line
@@ -21,10 +22,10 @@ SECTIONS = {"categorical": "discrete", "multi": "discrete", "mixed": "any"}  # b
 MAX_WIDTH = 512
 
 
-def load_portfolio(has_dear_steps: bool = False) -> Json:
+def load_portfolio(frugal_first: bool = False) -> Json:
     """Load the sections of options of each candidate, in their order."""
     usual = dict(read_yaml(Path(__file__).with_suffix(".yaml")))
-    if not has_dear_steps:
+    if not frugal_first:
         return usual
     frugal = {"default": usual["default"]} | dict(read_yaml(Path(__file__).with_name("portfolio_frugal.yaml")))
     return frugal | {name: sections for name, sections in usual.items() if name not in frugal}
@@ -42,7 +43,7 @@ def list_candidates(
     """
     candidates: dict[str, Json] = {}
     runs: list[Run] = []
-    portfolio = load_portfolio(plan.facts is not None and plan.facts.has_dear_steps)
+    portfolio = load_portfolio(plan.facts is not None and plan.facts.cost_class > CostClass.NEGLIGIBLE)
     for feature in list_features(plan.run):
         portfolio = feature.adapt_portfolio(portfolio, plan.facts)
     for name, sections in _add_other_network(portfolio, plan).items():

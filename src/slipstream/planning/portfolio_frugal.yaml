@@ -1,4 +1,4 @@
-# The candidates that follow the default where steps are dear, before the others of portfolio.yaml.
+# The candidates that follow the default where steps are not negligible, before the others of portfolio.yaml.
 # They show their worth in a few thousand steps.
 LQR:
   continuous:

@@ -221,7 +221,7 @@ def _layer_options(blank: Plan, stated: Json) -> Plan:
     derived = _derive_plan(plan, plan.facts, options)
     if not find_learner(derived.run.algorithm).has_rollouts:
         return derived
-    if derived.run.has_slow_steps and plan.facts.step_seconds and math.isfinite(get_time_limit(derived.run)):
+    if derived.run.waits_or_is_expensive and plan.facts.step_seconds and math.isfinite(get_time_limit(derived.run)):
         return _fit_into_time(plan, derived, plan.facts, options)
     return derived
 

@@ -83,7 +83,9 @@ class Actor:
             context.row[Counter.OPEN_STEPS] += context.run.copies * self.env.agents
             return stopped()
 
-        whole = collect_rollouts(self.collectors, snap.version, count_step if context.run.has_slow_steps else stopped)
+        whole = collect_rollouts(
+            self.collectors, snap.version, count_step if context.run.waits_or_is_expensive else stopped
+        )
         context.row[Counter.OPEN_STEPS] = 0
         if not whole:
             return False

@@ -68,7 +68,9 @@ class Limiter:
         self.slack = 2 * round_ * self.per_insert / self.options.batch + 1
         self.slack += 2 * DEVICE_GROUP_UPDATES * run.stays_on_device  # actors see only published updates
         self.total_steps, self.updates_per_step = run.total_steps, self.per_insert / self.options.batch
-        lead_steps = 0 if run.has_slow_steps else min(MAX_LEAD_ROUNDS * round_, memory.cells // UPDATES_PER_PRESAMPLE)
+        lead_steps = (
+            0 if run.waits_or_is_expensive else min(MAX_LEAD_ROUNDS * round_, memory.cells // UPDATES_PER_PRESAMPLE)
+        )
         self.max_lead = min(MAX_LEAD_UPDATES, lead_steps * self.updates_per_step)
         self.unpublished = 0  # updates that this learner has enqueued on its device
         self.start, self.uncounted = self.options.start, run.first_step  # those steps are not in the buffer

@@ -11,6 +11,7 @@ from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.features import list_features
 from slipstream.config.files import load_config
 from slipstream.config.run import UserObjects
+from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
 from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
@@ -134,7 +135,7 @@ class TimeBudget:
         self.state.end_of_training = self.ledger.seconds - self.state.is_judged * reserve_verdict_seconds(self.state)
 
     def _decide_on_race(self) -> None:
-        """Plan by the costs of random play where steps are dear, and else by those of the first trial."""
+        """Plan by the costs of random play where steps are not negligible, and else by those of the first trial."""
         state = self.state
         ledger = self.ledger
         if ledger.is_race:  # a ledger of an earlier version lacks these figures
@@ -147,7 +148,7 @@ class TimeBudget:
         self._reserve_verdict()
         candidates = self._list_candidates()
         may_race = bool(ledger.speed) and self._is_worth_a_race(len(candidates))
-        if state.has_dear_steps and not ledger.trials and (ledger.episode_steps or not may_race):
+        if state.cost_class > CostClass.NEGLIGIBLE and not ledger.trials and (ledger.episode_steps or not may_race):
             ledger.is_race = may_race
         else:
             self._fly_pilot(candidates, may_race)

@@ -49,7 +49,7 @@ def estimate_costs(state: BudgetState) -> None:
         opening = plan.run.copies * facts.copy_seconds + (0.0 if plan.run.uses_pool else facts.open_seconds)
         ledger.overhead = Ledger.overhead + opening
     ledger.speed_cores = min(count_pilot_cores(state), plan.run.worker_count + len(plan.run.processes.hubs))
-    learning = 0.0 if plan.run.has_slow_steps else LEARNING_SECONDS + get_race_profile(plan.run).step_seconds
+    learning = 0.0 if plan.run.waits_or_is_expensive else LEARNING_SECONDS + get_race_profile(plan.run).step_seconds
     ledger.speed = estimate_speed(plan.run, ledger.step_seconds + learning, ledger.speed_cores)
 
 

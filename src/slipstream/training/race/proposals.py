@@ -7,6 +7,7 @@ from contextlib import suppress
 from itertools import combinations, islice
 
 from slipstream.config.run import Run
+from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.planning.learner_kind import get_race_profile
@@ -118,7 +119,7 @@ class Proposer:
         steps = plan.run.total_steps if self.state.has_fixed_steps else estimate_steps(trial)
         if self.state.has_fixed_steps and learner.step_seconds:  # it is short of time, not of steps
             return True
-        if self.state.has_dear_steps and learner.is_frugal:
+        if self.state.cost_class > CostClass.NEGLIGIBLE and learner.is_frugal:
             return True
         if steps < learner.least_steps and trial.name not in self.skipped:
             self.skipped.add(trial.name)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from functools import partial
 
+from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError, TooManyCopies
 from slipstream.planning.learner_kind import FRUGAL_STEP_SECONDS
@@ -31,7 +32,7 @@ def estimate_slice_seconds(state: BudgetState) -> float:
     """Estimate the shortest time slice that ranks the default configuration; with fixed steps, its whole run.
 
     Half of the usual steps must do where the first round would otherwise have room for only one wave of trials. Where
-    steps are dear, it may be as short as the first candidates need.
+    steps are not negligible, it may be as short as the first candidates need.
     """
     ledger = state.ledger
     cores = max(1, state.plan.machine.cores // ledger.slots)
@@ -42,10 +43,10 @@ def estimate_slice_seconds(state: BudgetState) -> float:
     least = schedule.MIN_SLICE_STEPS / 2 / speed + ledger.overhead
     left = state.end_of_training - state.now
     first_round = schedule.ROUND_FRACTIONS[0] * left
-    if state.has_dear_steps:
+    if state.cost_class > CostClass.NEGLIGIBLE:
         steps = max(schedule.MIN_FRUGAL_STEPS, schedule.MIN_FRUGAL_EPISODES * ledger.episode_steps)
         frugal = (steps + ledger.episode_steps) / speed + steps * FRUGAL_STEP_SECONDS + ledger.overhead
-        waves = math.ceil(schedule.DEAR_TRIALS / ledger.slots) + ROUNDING_ROOM
+        waves = math.ceil(schedule.FRUGAL_TRIALS / ledger.slots) + ROUNDING_ROOM
         usual = max(frugal, min(usual, first_round / waves))
     elif 2 * least <= first_round < 2 * usual:
         usual = first_round / 2.5

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+from slipstream.config.step_cost import CostClass
 from slipstream.planning.plan import Plan
 from slipstream.planning.time_limits import estimate_speed
 from slipstream.training.race.schedule import round_steps
@@ -22,7 +23,7 @@ def describe_reach(plan: Plan, seconds: float) -> str:
     steps = round_steps(max(1.0, seconds * speed))
     length = max(facts.length, facts.lockstep)
     enough = max(ENOUGH_STEPS, ENOUGH_EPISODES * length)
-    if steps >= enough and not facts.has_dear_steps:
+    if steps >= enough and facts.cost_class is CostClass.NEGLIGIBLE:
         return ""
     text = f"a step takes {1e3 * facts.step_seconds:.3g} ms, so this budget allows at most about {steps:,} steps"
     if facts.length:

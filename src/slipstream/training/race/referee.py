@@ -13,6 +13,7 @@ from statistics import fmean
 from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.environment import find_spare_index
 from slipstream.config.files import load_config
+from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
 from slipstream.errors import SlipstreamError, format_one_line
 from slipstream.evaluation.episodes import PlayedEpisode, list_returns
@@ -187,7 +188,7 @@ class Referee:
         self._tell_of_cut(episodes)
         if episodes and not any(episode.cut for episode in episodes):
             self.episode_seconds[finished.directory] = fmean(episode.seconds for episode in episodes)
-        if len(episodes) > 1 and is_one_episode(episodes) and self.state.has_dear_steps:
+        if len(episodes) > 1 and is_one_episode(episodes) and self.state.cost_class > CostClass.NEGLIGIBLE:
             self.is_one_episode = True
             self.ledger.validation = replace(self._get_episodes(), episodes=1)
         return [None if episode.error else episode.total for episode in episodes]

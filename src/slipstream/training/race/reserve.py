@@ -66,7 +66,7 @@ def _estimate_policy_seconds(state: BudgetState) -> float:
 def _reserve_many_episodes(state: BudgetState) -> float:
     budget = state.ledger.seconds
     facts = state.plan.facts
-    if state.plan.run.has_slow_steps:
+    if state.plan.run.waits_or_is_expensive:
         return MAX_FRACTION * budget
     if facts is None:
         return MIN_FRACTION * budget

@@ -16,7 +16,7 @@ BRACKET_GROWTH = 4
 MIN_BRACKET_SECONDS = 90.0  # of the first of several
 MIN_SLICE_SECONDS, MIN_SLICE_STEPS = 5.0, 50_000  # less does not rank the candidates
 MIN_FRUGAL_STEPS, MIN_FRUGAL_EPISODES = 4_000, 3  # the same for off-policy learners and short horizons
-DEAR_TRIALS = 6  # for which a slice is shortened where steps are dear
+FRUGAL_TRIALS = 6  # for which a slice is shortened where steps are not negligible
 USUAL_TRIALS = 8  # unless more can run at the same time
 MAX_USEFUL_CORES = 4  # of one trial; further cores gain more in further trials
 

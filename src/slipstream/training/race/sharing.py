@@ -1,4 +1,4 @@
-"""Lets the off-policy trials of a race learn from the steps of all trials and validations, where steps are dear."""
+"""Lets the off-policy trials of a race learn from the steps of all trials and validations."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pathlib import Path
 import numpy as np
 
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.step_cost import CostClass
 from slipstream.envs import registry
 from slipstream.experience.logs.step_log import StepLog, read_logged_steps
 from slipstream.experience.replay_buffer.shared_steps import write_shared_steps
@@ -27,7 +28,9 @@ def can_share_steps(state: BudgetState) -> bool:
     """Tell whether logged steps are worth their cost, and hold all that a transition needs."""
     facts = state.plan.facts
     run = state.plan.run
-    if facts is None or not (state.ledger.is_race and facts.has_dear_steps and facts.has_plain_actions):
+    if facts is None or not (
+        state.ledger.is_race and facts.cost_class > CostClass.NEGLIGIBLE and facts.has_plain_actions
+    ):
         return False
     is_plain = not (facts.images or facts.bytes or facts.masks or facts.goals or facts.offset or facts.tables.names)
     is_single = facts.agents == 1 and not (facts.game or facts.vector_size)

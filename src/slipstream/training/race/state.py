@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.evaluation.protocol.control import Control
@@ -83,9 +84,9 @@ class BudgetState:
         return find_race_profile(trial.learner, self.plan.run.algorithm)
 
     @property
-    def has_dear_steps(self) -> bool:
-        """See `Facts.has_dear_steps`."""
-        return self.plan.facts is not None and self.plan.facts.has_dear_steps
+    def cost_class(self) -> CostClass:
+        """The class of the measured steps; those of a preset are not measured."""
+        return CostClass.NEGLIGIBLE if self.plan.facts is None else self.plan.facts.cost_class
 
     @property
     def is_judged(self) -> bool:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from slipstream.config.files import load_config
 from slipstream.config.run import Run
+from slipstream.config.step_cost import CostClass
 from slipstream.planning.decisions import long_runs
 from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.time_limits import estimate_speed
@@ -67,7 +68,12 @@ class Trainer:
         training = self._prepare_training(trial, cores, end, slices, show)
         meter = SpeedMeter(training.run, first_step)
         training = self._add_stop_rules(training, meter, end, measured_seconds)
-        if state.ledger.is_race and state.has_dear_steps and not trial.steps and not state.has_fixed_steps:
+        if (
+            state.ledger.is_race
+            and state.cost_class > CostClass.NEGLIGIBLE
+            and not trial.steps
+            and not state.has_fixed_steps
+        ):
             training = self._wait_for_simulators(training, first_step, end)
         last_step = first_step + self.estimate_steps(trial, slices[:1])
         share_steps(state, trial.number, training.run, first_step, last_step)
@@ -137,9 +143,9 @@ class Trainer:
         return keeps_buffer and has_schedules and not (self.state.has_fixed_steps or run.exclusive or run.cluster)
 
     def _can_restart_episodes(self, run: Run, steps: int) -> bool:
-        """Dear steps are not repeated, if the time slice is long enough for new episodes to end."""
+        """Only negligible steps are repeated, if the time slice is long enough for new episodes to end."""
         length = self.state.ledger.episode_steps
-        return self.state.has_dear_steps and 0 < 2 * length * run.worker_count * run.copies <= steps
+        return self.state.cost_class > CostClass.NEGLIGIBLE and 0 < 2 * length * run.worker_count * run.copies <= steps
 
     def _note_costs(self, trial: TrialRecord, result: Result, meter: SpeedMeter, steps: int, wall: float) -> None:
         ledger = self.state.ledger
@@ -149,7 +155,7 @@ class Trainer:
             ledger.overhead = max(wall - result.seconds, wall - steps / trial.speed)
             if self.state.plan.run.keep_open:  # only the first time slice opens the environments
                 ledger.overhead = min(ledger.overhead, Ledger.overhead)
-        if not self.state.plan.run.time_limit and (ledger.is_piloting or self.state.has_dear_steps):
+        if not self.state.plan.run.time_limit and (ledger.is_piloting or self.state.cost_class > CostClass.NEGLIGIBLE):
             ledger.episode_steps = max(ledger.episode_steps, int(result.summary["mean_length"]))
         core_seconds = trial.cores * result.seconds
         ledger.busy_seconds += core_seconds

@@ -6,6 +6,7 @@ import math
 
 import numpy as np
 
+from slipstream.config.step_cost import CostClass
 from slipstream.evaluation.layout import MAX_COPIES, MAX_PROCESSES
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.validation import CHOICE_FRACTION, ValidationSet
@@ -14,7 +15,7 @@ from slipstream.training.race.state import BudgetState
 BRACKET_FRACTION, MIN_SECONDS, MAX_SECONDS = 0.008, 0.4, 30.0  # of one validation
 ENOUGH_EPISODES, MAX_EPISODES = 48, 512  # for the former a validation may take twice its time
 FEW_EPISODES, FEW_EPISODES_FRACTION = 4, 0.025  # of a bracket
-LONGEST_EPISODE_FRACTION = 0.04  # of a bracket, for a policy that outlasts random play where steps are dear
+LONGEST_EPISODE_FRACTION = 0.04  # of a bracket, for a policy that outlasts random play where steps are not negligible
 CALL_SECONDS = 1e-4  # of a step of all copies, beyond their own cost
 SLOWNESS = 3  # times the planned time, which a slower network or longer episodes may take
 START_SECONDS = 2.0  # of the workers, which may import torch
@@ -38,13 +39,13 @@ def size_validation_set(state: BudgetState, bracket_seconds: float) -> Validatio
     step_seconds = (1 + CHOICE_FRACTION) * (copies * ledger.step_seconds + CALL_SECONDS)
     steps = int(seconds / step_seconds)
     rounds = int(np.clip(steps / length, 1, MAX_EPISODES / copies / processes)) if length else 1
-    if length and state.has_dear_steps:  # a policy may suit one episode by chance
+    if length and state.cost_class > CostClass.NEGLIGIBLE:  # a policy may suit one episode by chance
         affordable = int(FEW_EPISODES_FRACTION * bracket_seconds / (length * copies * ledger.step_seconds))
         rounds = max(rounds, min(affordable, math.ceil(FEW_EPISODES / copies / processes)))
         seconds = max(seconds, rounds * length * step_seconds)
     max_steps = max(1, min(MAX_EPISODE_STEPS, max(2 * length, 2 * steps) if length else steps))
     limit = SLOWNESS * max(seconds, 2 * length * step_seconds) + START_SECONDS
-    if state.has_dear_steps:
+    if state.cost_class > CostClass.NEGLIGIBLE:
         longest = LONGEST_EPISODE_FRACTION * bracket_seconds
         max_steps = max(max_steps, min(MAX_EPISODE_STEPS, int(longest / step_seconds)))
         limit = max(limit, 2 * longest) + (state.plan.facts.open_seconds if state.plan.facts else 0.0)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 
-from slipstream.config.facts import EXPENSIVE_SECONDS
 from slipstream.config.run import EXTERNAL
+from slipstream.config.step_cost import EXPENSIVE_SECONDS
 from slipstream.training.session.context import Context, Service
 
 MAX_COST_RATIO = 4.0  # between the cost of a step in training and before it

@@ -60,7 +60,7 @@ class Reporting:
         for batch in entries:
             metrics = metrics | batch[-1]
         context.metrics = metrics
-        shown = {"steps": context.collected_steps} if context.run.has_slow_steps and not last else {}
+        shown = {"steps": context.collected_steps} if context.run.waits_or_is_expensive and not last else {}
         context.view.show(metrics | shown, last)
         if self.writer.accepts(metrics):
             self.writer.write(metrics, context.store)

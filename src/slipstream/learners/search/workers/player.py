@@ -61,7 +61,7 @@ class PopulationPlayer:
         self.compiled: CompiledSmallPolicy | None = None
         if kernels is not None and CompiledSmallPolicy.covers(self.network):
             self.compiled = CompiledSmallPolicy(kernels, self.network)
-        self.has_loop = self.compiled is not None and StepLoop.suits(self.env) and not run.has_slow_steps
+        self.has_loop = self.compiled is not None and StepLoop.suits(self.env) and not run.waits_or_is_expensive
         self.has_loop &= not (self.normalizer.obs or find_edited_update_path())
         self.loops: dict[int, tuple[StepLoop, Program, Array]] = {}  # by the number of open episodes
 

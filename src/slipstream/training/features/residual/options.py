@@ -8,6 +8,7 @@ from dataclasses import replace
 from slipstream.config.facts import BaseFacts, Facts, TableFacts
 from slipstream.config.options import Residual
 from slipstream.config.run import Run
+from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
 from slipstream.envs.residual.noise import NOISES_IN_SPAN
 from slipstream.envs.tables.layout import MAX_FURTHER_ACTIONS
@@ -140,7 +141,7 @@ def list_base_candidates(portfolio: Json, facts: Facts) -> Json:
     other = {"residual.noise": round(3 * noise if noise < 0.3 else noise / 3, 3)}
     name = "more noise" if other["residual.noise"] > noise else "less noise"
     scratch = {"residual.form": "none"}
-    if facts.has_dear_steps:
+    if facts.cost_class > CostClass.NEGLIGIBLE:
         learner = portfolio["off-policy"]
         leading = ["default", "LQR", "no horizon", "off-policy"]
         own = {

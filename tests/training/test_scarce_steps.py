@@ -1,4 +1,4 @@
-"""Where steps are dear, a budget says what it buys, shares its steps, and follows the clock."""
+"""Where steps are not negligible, a budget says what it buys, shares its steps, and follows the clock."""
 
 from __future__ import annotations
 
