@@ -77,6 +77,13 @@ class Step(NamedTuple):
     raw_returns: dict[int, float] | None = None
 
 
+class MetricSink(Protocol):
+    """Takes the metrics of a collector; `store/named_numbers.py` shares them with the parent."""
+
+    def add(self, name: str, total: float, count: float = 1, /) -> object:
+        """Add the sum of so many values."""
+
+
 class Environment(Protocol):
     """The batched interface over rows that every file of envs/ offers: `copies * agents` of them."""
 

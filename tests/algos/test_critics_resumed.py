@@ -12,7 +12,7 @@ from goal_envs import Reach
 
 import slipstream as ss
 from slipstream.compat.numpy_acting import make_numpy_forward
-from slipstream.nets.acting import make_torch_forward
+from slipstream.nets.torch_forward import make_torch_forward
 
 pytestmark = pytest.mark.trains
 

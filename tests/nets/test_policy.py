@@ -22,10 +22,11 @@ from slipstream.config.run import Net, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.errors import ConfigError
 from slipstream.nets import blas
-from slipstream.nets.acting import choose_forward, make_torch_forward
+from slipstream.nets.acting import choose_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.pieces import ALIGN
 from slipstream.nets.policy import Policy, flatten, initialize, locate_parameters
+from slipstream.nets.torch_forward import make_torch_forward
 
 CATEGORICAL = helpers.HEADS["categorical"]
 PATHS = {"kernels": helpers.kernel_forward, "numpy": make_numpy_forward, "torch": make_torch_forward}

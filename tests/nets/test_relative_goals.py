@@ -21,8 +21,8 @@ from slipstream.compat import critics_backprop, numpy_backprop
 from slipstream.compat.numpy_acting import make_numpy_forward
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
-from slipstream.nets.acting import make_torch_forward
 from slipstream.nets.policy import flatten
+from slipstream.nets.torch_forward import make_torch_forward
 
 SEEN = np.array([[0.5, 0.5, 0.1], [1.0, -0.25, 0.2]], np.float32)  # reached, wanted, the rest
 AS_WAYS = np.array([[0.0, 0.5, 0.1], [-2.5, -0.25, 0.2]], np.float32)

@@ -153,7 +153,7 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
     run, network, envs = context.run, policy.network, env.copies * env.agents
     act, value = policy.flat.make_acting_functions()
     if run.explore == "ucb" and not isinstance(network, TorchFree):  # the ensemble's members, too
-        from slipstream.nets.acting import make_torch_forward
+        from slipstream.nets.torch_forward import make_torch_forward
 
         act = make_torch_forward(network, whole=True)[0]
     key = (context.index, context.incarnation, *((number,) if number else ()))

@@ -8,11 +8,11 @@ from typing import Any, cast
 import numpy as np
 
 from slipstream.nets import blas
-from slipstream.nets.acting import make_torch_forward
 from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.cores import LSTM
 from slipstream.nets.policy import Policy
+from slipstream.nets.torch_forward import make_torch_forward
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array, Forward
 

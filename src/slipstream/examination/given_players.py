@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from slipstream.config.run import LocalValue, UserObjects
+from slipstream.config.user_objects import LocalValue, UserObjects
 from slipstream.envs.controller_copies import freeze_controller
 from slipstream.envs.controllers import (
     bind_controller,

@@ -17,10 +17,17 @@ from slipstream.envs.description import Description, describe
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.exploration.interface import ActionSelector
 from slipstream.nets import distributions
-from slipstream.rollout import Array, Environment, Forward, Rollout, Step, allocate_aligned, get_rollout_shapes
-from slipstream.store.counters import Counter
-from slipstream.store.named_numbers import NamedNumbers
-from slipstream.store.timing import Spans
+from slipstream.rollout import (
+    Array,
+    Environment,
+    Forward,
+    MetricSink,
+    Rollout,
+    Step,
+    allocate_aligned,
+    get_rollout_shapes,
+)
+from slipstream.store.counters import ROW, Counter
 from slipstream.twins import compiled_twin
 
 ENVIRONMENT, BEAT = int(Counter.T_ENVIRONMENT), int(Counter.BEAT)
@@ -33,6 +40,25 @@ class Accelerator(Protocol):
     def play(self, first: int) -> tuple[int, BegunStep | None]: ...
 
 
+class Timer(Protocol):
+    """Books the time of the environments; see `store/timing.py`."""
+
+    @property
+    def ring(self) -> object:
+        """Where it keeps each span for a trace, or None."""
+
+    def add(self, what: int, begun: float, /) -> object: ...
+
+
+class Discard:
+    """The `Timer` and the `MetricSink` of a collector that nobody watches."""
+
+    ring = None
+
+    def add(self, *values: object) -> None:
+        """Keep nothing."""
+
+
 class Collector:
     """Steps environments with a policy and fills one rollout, the same memory each time."""
 
@@ -43,30 +69,37 @@ class Collector:
         *,
         act: Forward,
         value: Forward,
-        selector: ActionSelector,
         rng: np.random.Generator,
-        state_size: int,
-        normalizer: Normalizer | Normalizers,
-        row: Array,
+        selector: ActionSelector | None = None,
+        state_size: int = 0,
+        normalizer: Normalizer | Normalizers | None = None,
+        row: Array | None = None,
         behaviour: bool = False,
         reward_scale: float = 1.0,
         raw: bool = False,
         forgets: bool = False,
-        spans: Spans | None = None,
-        numbers: NamedNumbers | None = None,
+        spans: Timer | None = None,
+        numbers: MetricSink | None = None,
         log_prob: Callable[[Array, Array, Array | None], Array] | None = None,
         warn: Callable[[str], None] = lambda text: None,
     ) -> None:
-        """`behaviour`: keep the actions' log-probabilities, for off-policy correction, by `log_prob` or in NumPy.
+        """By default it samples from the policy, normalizes nothing, and reports to nobody.
+
+        `behaviour`: keep the actions' log-probabilities, for off-policy correction, by `log_prob` or in NumPy.
 
         `raw`: normalize only the policy's input, and store raw observations. `forgets`: the statistics will change
         before learning, so bootstrap values are raw too. `numbers`: accumulates `info` metrics.
         """
         described = describe(env)
+        selector = selector or ActionSelector(partial(distributions.sample, env.head))
+        normalizer = normalizer or Normalizer(env.shape, obs=False, reward=False, gamma=1.0)
         self.reward_scale, self.reward_clip = reward_scale, described.reward_clip
         self.env, self.act, self.value, self.selector, self.rng = env, act, value, selector, rng
-        self.normalizer, self.counters, self.spans = normalizer, row, spans or Spans(row)
-        self.numbers, self.warn = numbers or NamedNumbers(), warn
+        self.normalizer = normalizer
+        self.counters = np.zeros(ROW) if row is None else row
+        self.spans: Timer = spans or Discard()
+        self.numbers: MetricSink = numbers or Discard()
+        self.warn = warn
         self.agent_ids = described.team.ids if described.team is not None else ()
         self.has_lost_reward = False
         self.last_infos: dict[tuple[int, int], Json] = {}  # by timestep and environment
@@ -111,6 +144,11 @@ class Collector:
         The rollout returned is overwritten by the next call.
         """
         return self.rollout if collect_rollouts([self], version, stopped) else None
+
+    def collect_rollout(self, version: int = 0) -> Rollout:
+        """As `collect`, without a way to stop."""
+        collect_rollouts([self], version, lambda: False)
+        return self.rollout
 
     def steps(self, version: int, overlap: bool = False) -> Iterator[None]:
         """Fill the rollout; yields at every step: while it continues in the environment if `overlap`."""

@@ -14,8 +14,7 @@ import numpy as np
 from slipstream.envs.core.spaces import Observations
 from slipstream.exploration.interface import ActionSelector, Exploration, Sample
 from slipstream.exploration.state_hash import BUCKETS, StateHash, Visits
-from slipstream.rollout import Array, Drawn, Rollout
-from slipstream.store.named_numbers import NamedNumbers
+from slipstream.rollout import Array, Drawn, MetricSink, Rollout
 
 DECAY_EPISODES = 20  # episodes above `Run.explore_until` that divide the bonus by e
 
@@ -98,7 +97,7 @@ class _Selector(ActionSelector):
         self.taken[t] = pairs[np.arange(len(pairs)), action]
         return action
 
-    def after_rollout(self, rollout: Rollout, obs: Array, metrics: NamedNumbers) -> Array:
+    def after_rollout(self, rollout: Rollout, obs: Array, metrics: MetricSink) -> Array:
         buckets = self.counts.buckets.hash_rollout(obs[:-1]) if self.taken is None else self.taken
         bonus, added = self.counts.visit(buckets, rollout.valid)
         if (until := self.counts.until) is not None:

@@ -7,8 +7,7 @@ from typing import Protocol
 
 import numpy as np
 
-from slipstream.rollout import Array, Drawn, Rollout
-from slipstream.store.named_numbers import NamedNumbers
+from slipstream.rollout import Array, Drawn, MetricSink, Rollout
 from slipstream.twins import compiled_twin
 
 Sample = Callable[[Array, np.random.Generator, Array | None], Array]
@@ -35,7 +34,7 @@ class ActionSelector:
         """The actions at timestep `t`; `obs` are the newest frames, not normalized."""
         return self.sample(params, rng, mask)
 
-    def after_rollout(self, rollout: Rollout, obs: Array, metrics: NamedNumbers) -> Array:
+    def after_rollout(self, rollout: Rollout, obs: Array, metrics: MetricSink) -> Array:
         """Add bonuses to a finished rollout; returns its addition to the shared state. `obs` is `[T + 1, B, ...]`."""
         return np.zeros(0)
 
@@ -72,7 +71,7 @@ class Exploration:
     def attach(self, predictor: Predictor) -> None:
         """Attach the network that the method trains. Only a method with `has_loss` is called."""
 
-    def before_update(self, experience: Rollout | Drawn, statistics: Array, metrics: NamedNumbers) -> dict[str, Array]:
+    def before_update(self, experience: Rollout | Drawn, statistics: Array, metrics: MetricSink) -> dict[str, Array]:
         """Add intrinsic rewards, update the end of `statistics`, and return the data of the loss, if `has_loss`."""
         return {}
 

@@ -13,8 +13,7 @@ from slipstream.exploration.interface import ActionSelector, Exploration, Predic
 from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.exploration.state_hash import StateHash, Visits
 from slipstream.returns import gae
-from slipstream.rollout import Array, Drawn, Rollout
-from slipstream.store.named_numbers import NamedNumbers
+from slipstream.rollout import Array, Drawn, MetricSink, Rollout
 
 GAMMA, LAMBDA = 0.99, 0.95  # of intrinsic rewards, which are not episodic
 SCALE = float(np.sqrt(1 - GAMMA**2))  # gives intrinsic returns a standard deviation of about 1
@@ -65,7 +64,7 @@ class RND(Exploration):
         mean, one = self.means if self.means[1] > 0 else (float(error.mean()) if error.size else 1.0, 1.0)
         return np.asarray(error * np.float32(float(self.bonus) * SCALE * one / max(mean, 1e-30)), np.float32)
 
-    def before_update(self, experience: Rollout | Drawn, statistics: Array, metrics: NamedNumbers) -> dict[str, Array]:
+    def before_update(self, experience: Rollout | Drawn, statistics: Array, metrics: MetricSink) -> dict[str, Array]:
         """See `Exploration.before_update`."""
         if isinstance(experience, Rollout):
             obs = experience.observations()
@@ -128,7 +127,7 @@ class _Selector(ActionSelector):
         self.buckets, self.size, self.marks_revisits = buckets, size, buckets is not None
         self.visits = Visits(envs, 0 if buckets is None else buckets.size)
 
-    def after_rollout(self, rollout: Rollout, obs: Array, metrics: NamedNumbers) -> Array:
+    def after_rollout(self, rollout: Rollout, obs: Array, metrics: MetricSink) -> Array:
         if self.buckets is not None:
             np.logical_not(
                 self.visits.mark_first_visits(self.buckets.hash_rollout(obs[1:]), rollout.starts[1:]), out=rollout.again

@@ -5,8 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from slipstream.exploration.interface import ActionSelector, Exploration, Sample
-from slipstream.rollout import Array, Rollout
-from slipstream.store.named_numbers import NamedNumbers
+from slipstream.rollout import Array, MetricSink, Rollout
 
 
 class UCB(Exploration):
@@ -34,7 +33,7 @@ class _Selector(ActionSelector):
         self.taken += len(params)
         return action
 
-    def after_rollout(self, rollout: Rollout, obs: Array, metrics: NamedNumbers) -> Array:
+    def after_rollout(self, rollout: Rollout, obs: Array, metrics: MetricSink) -> Array:
         metrics.add("exploration_bonus", self.bonus, self.taken)
         self.bonus, self.taken = 0.0, 0
         return np.zeros(0)

@@ -10,7 +10,6 @@ from collections.abc import Callable
 from typing import cast
 
 import numpy as np
-import torch
 
 from slipstream.nets import device
 from slipstream.nets.cores import LSTM
@@ -22,35 +21,11 @@ from slipstream.nets.kernels.parameters import Parameters
 from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.nets.pieces import Piece
 from slipstream.nets.policy import Policy
+from slipstream.nets.torch_forward import make_torch_forward
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Array, Forward
 
 Acting = Callable[[Policy], tuple[Forward, Forward]]
-
-
-def make_torch_forward(policy: Policy | MultiPolicy, whole: bool = False) -> tuple[Forward, Forward]:
-    """Make the functions for one step's parameters and values, which run the training network in inference mode.
-
-    `whole`: see `Policy.forward`.
-    """
-    more = {"whole": True} if whole else {}
-
-    def run(obs: Array, state: Array, starts: Array) -> tuple[Array, Array, Array]:
-        with torch.inference_mode():
-            (params, value), after = policy(
-                torch.from_numpy(obs)[None], torch.from_numpy(state), torch.from_numpy(starts)[None], **more
-            )
-        return params[0].numpy(), value[0].numpy(), after.numpy()
-
-    def act(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
-        params, _, after = run(obs, state, starts)
-        return params, after
-
-    def compute_value(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
-        _, v, after = run(obs, state, starts)
-        return v, after
-
-    return act, compute_value
 
 
 def make_compiled_forward(library: Library, weights: Array, policy: Policy) -> tuple[Forward, Forward]:

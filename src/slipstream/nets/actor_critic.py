@@ -14,7 +14,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from slipstream.config.contracts import Critics
-from slipstream.config.run import Net
+from slipstream.config.options import Net
 from slipstream.errors import ConfigError
 from slipstream.nets.activations import IN_TORCH
 from slipstream.nets.categorical_critics import CategoricalCritics, Layers, Statistics

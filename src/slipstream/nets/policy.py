@@ -15,7 +15,7 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor, nn
 
-from slipstream.config.run import Net
+from slipstream.config.options import Net
 from slipstream.errors import ConfigError, nearest
 from slipstream.nets.buffers import freeze_buffers
 from slipstream.nets.cores import LSTM, Attention

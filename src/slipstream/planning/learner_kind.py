@@ -22,7 +22,7 @@ from slipstream.planning.decisions.own_rule import OWN_RULE
 from slipstream.planning.decisions.record import Decision
 from slipstream.planning.decisions.steps import STEP_DECISIONS
 from slipstream.planning.gradient_options import refuse_gradient_option
-from slipstream.planning.plan import Plan
+from slipstream.planning.plan import Plan, list_values
 
 MIN_SIMULATORS = 8  # the fewest environments that are opened if they wait off the CPU
 FRUGAL_STEP_SECONDS = 3e-4  # of learning, for each step of a learner that needs few
@@ -127,9 +127,11 @@ class LearnerKind(ABC):
 
     def check_options(self, run: Run, changed: Json) -> None:
         """Raise ConfigError for options that it cannot follow; `changed` are those that are not defaults."""
+        usual = list_values(Run().as_new())
         for name, value in changed.items():
             refuse_gradient_option(name, value, run.algorithm)
-            if name in ("init", "base", "cluster", "update", "normalize_observations") or name.startswith("net."):
+            is_of_network = name.startswith("net.") and value != usual[name] and not self.trains_network
+            if is_of_network or name in ("init", "base", "cluster", "update", "normalize_observations"):
                 raise ConfigError(f"{name}: {value} is not supported by {run.algorithm!r}")
 
     def check_own_torso(self, run: Run) -> None:

@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple, Protocol
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.config.run import Rule
+from slipstream.config.options import Rule
 from slipstream.store import step_size
 from slipstream.store.clipping import clip_gradient, count_clipping
 from slipstream.store.contribution import Contribution

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.request import Request
-from slipstream.config.run import UserObjects
+from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json, nest_options
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, explain_read_errors

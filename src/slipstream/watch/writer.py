@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.config.run import Watch
+from slipstream.config.options import Watch
 from slipstream.config.values import Json
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Snapshot, Word

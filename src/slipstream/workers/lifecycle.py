@@ -126,6 +126,19 @@ def restore(member: Member, values: Json, arrays: dict[str, Array]) -> None:
     member.context.rollouts = values["rollouts"]
 
 
+def keep_working(member: Member, store: Store, directory: Path) -> bool:
+    """Send a heartbeat, pause if the parent asks, and tell whether the run goes on."""
+    row = store.row
+    if store.is_stopped() or store.current.steps >= member.context.run.total_steps:
+        row[Counter.ACTIVE] = 0
+        row[Counter.PHASE] = Phase.LEFT
+        return False
+    row[Counter.BEAT] += 1
+    if store.control[Word.PAUSE] > row[Counter.PAUSED]:
+        pause(member, store, directory)
+    return True
+
+
 def pause(member: Member, store: Store, directory: Path) -> None:
     """Wait at a rollout boundary, with nothing in flight, until the parent resumes training."""
     row, control, begun = store.row, store.control, perf_counter()

@@ -9,7 +9,7 @@ from slipstream.assembly.fine_tuning import sb3_zip
 from slipstream.assembly.policy_contents import collect_policy_contents
 from slipstream.config.files import run_from_dict
 from slipstream.config.request import START_FILE
-from slipstream.config.run import UserObjects
+from slipstream.config.user_objects import UserObjects
 from slipstream.errors import ConfigError
 from slipstream.nets import policy_file
 from slipstream.nets.pieces import Piece

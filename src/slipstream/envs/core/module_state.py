@@ -21,7 +21,7 @@ from typing import Any
 import cloudpickle
 import gymnasium as gym
 
-from slipstream.config.run import ModuleState
+from slipstream.config.user_objects import ModuleState
 from slipstream.envs.core.edited_modules import is_edited
 from slipstream.envs.core.fingerprint import list_layers
 from slipstream.envs.core.generators import GENERATORS

@@ -9,7 +9,7 @@ from itertools import pairwise
 import numpy as np
 
 from slipstream.config.contracts import Critics
-from slipstream.config.run import Net
+from slipstream.config.options import Net
 from slipstream.nets.distributions import Head
 from slipstream.nets.kernels.distributions import Distribution
 from slipstream.nets.kernels.layers import ACTIVATIONS, Layer, Layers, as_inputs, plan_of

@@ -9,7 +9,7 @@ from functools import partial
 
 import numpy as np
 
-from slipstream.config.run import Net
+from slipstream.config.options import Net
 from slipstream.nets.distributions import Head
 from slipstream.nets.kernels import lstm
 from slipstream.nets.kernels.distributions import Distribution

@@ -10,8 +10,8 @@ from pathlib import Path
 from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.features import list_features
 from slipstream.config.files import load_config
-from slipstream.config.run import UserObjects
 from slipstream.config.step_cost import CostClass
+from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word

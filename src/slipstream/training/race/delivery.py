@@ -11,8 +11,8 @@ from pathlib import Path
 
 from slipstream.config import arguments
 from slipstream.config.files import load_config
-from slipstream.config.run import UserObjects
 from slipstream.config.source_files import hide_folder
+from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json, nest_options
 from slipstream.envs.controllers import name_controller
 from slipstream.errors import ConfigError

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from slipstream.config.machine import count_usable_cores
-from slipstream.config.run import UserObjects
+from slipstream.config.user_objects import UserObjects
 from slipstream.errors import ConfigError
 from slipstream.evaluation.advice import suggest_test
 from slipstream.evaluation.finished_run import find_refusal

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from slipstream.assembly.builder import make_builder, make_policy_kind
 from slipstream.config.files import write_file
-from slipstream.config.run import UserObjects
+from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json
 from slipstream.evaluation.verdict import Verdict
 from slipstream.store.counters import Counter

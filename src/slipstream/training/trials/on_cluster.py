@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.config.files import write_file
-from slipstream.config.run import UserObjects
+from slipstream.config.user_objects import UserObjects
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.store.checkpoint import list_checkpoints
 from slipstream.training.cluster import connection

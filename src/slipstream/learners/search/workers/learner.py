@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from pathlib import Path
 from time import perf_counter
 from zlib import crc32
@@ -18,12 +17,11 @@ from slipstream.learners.search.parts import BoardShape, make_director
 from slipstream.learners.search.workers.dispatcher import Dispatcher
 from slipstream.learners.search.workers.exchange import JobBoard, ResultRing
 from slipstream.rollout import Array, Saved
-from slipstream.store import episode_ring
-from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
-from slipstream.store.layout import Header, Slot, Word
+from slipstream.store.layout import Slot
 from slipstream.store.parameters import Store
-from slipstream.workers.lifecycle import pause
+from slipstream.workers.bookkeeping import record_version, report_episode
+from slipstream.workers.lifecycle import keep_working
 
 BESIDE = (Purpose.TEST, Purpose.EXCITATION_AHEAD)  # the main batch
 IDLE_SECONDS = 0.01  # after which a worker gets an audit; the gap between two generations is usually shorter
@@ -137,28 +135,18 @@ class SearchLearner:
 
     def _record(self, slot: Slot, results: Results) -> None:
         """Record a batch by its identity; the field for a gradient's norm has the number of its episodes."""
-        context = self.context
-        steps = int(results.get_lengths().sum())
         mean, checksum = fingerprint_results(results)
-        nothing = np.zeros(0)
-        entry = Contribution(
-            gradient=nothing.astype(np.float32),
-            finite=True,
-            samples=steps,
-            tick=self.store.tick,
-            version=slot.version,
-            worker=context.index,
-            incarnation=context.incarnation,
+        record_version(
+            self.context,
+            self.store,
+            slot,
+            steps=int(results.get_lengths().sum()),
+            pulled=self.store.tick,
             rollout=results.batch.identity,
-            moments=nothing,
             loss=mean,
             norm=results.batch.episodes,
             fingerprint=checksum,
         )
-        slot.numbers[Header.VERSION] += 1
-        slot.numbers[Header.STEPS] += steps
-        self.store.record_update(slot, [entry])
-        context.row[Counter.UPDATES] += 1
 
     def _report(self, news: News) -> None:
         context = self.context
@@ -166,14 +154,8 @@ class SearchLearner:
             context.numbers.add(name, value)
         if news.line:
             context.log("info", news.line)
-        steps = self.store.current.steps
         for total, length in zip(news.returns.tolist(), news.lengths.tolist(), strict=True):
-            if math.isfinite(total):
-                head = int(context.row[Counter.EPISODE_HEAD])
-                numbers = total, length, steps, perf_counter(), 0, math.nan
-                episode_ring.write(self.store, context.index, head, numbers, b"")
-                context.row[Counter.EPISODE_HEAD] = head + 1
-                context.row[Counter.EPISODES] += 1
+            report_episode(context, self.store, total, length)
 
     def _warn_of_cuts(self) -> None:
         if not self.has_warned_of_cuts:
@@ -185,16 +167,11 @@ class SearchLearner:
 
 def direct_search(learner: SearchLearner, store: Store, directory: Path) -> None:
     """Direct the search until the run's steps are used up or the parent says stop."""
-    row = store.row
-    while not store.is_stopped() and store.current.steps < learner.context.run.total_steps:
-        row[Counter.BEAT] += 1
-        row[Counter.PHASE] = Phase.GRADIENT
-        if store.control[Word.PAUSE] > row[Counter.PAUSED]:
-            pause(learner, store, directory)
+    while keep_working(learner, store, directory):
+        store.row[Counter.PHASE] = Phase.GRADIENT
         has_arrived = learner.take_results()
         learner.hand_out_jobs()
         if not has_arrived:
             begun = perf_counter()
             store.bell.wait()
             store.spans.add(Counter.T_IDLE, begun)
-    row[Counter.PHASE] = Phase.LEFT

@@ -15,9 +15,8 @@ from slipstream.learners.search.workers.exchange import EpisodeJob, JobReader, R
 from slipstream.learners.search.workers.player import PopulationPlayer
 from slipstream.rollout import Array, Saved
 from slipstream.store.counters import Counter, Phase
-from slipstream.store.layout import Word, as_memoryview
 from slipstream.store.parameters import Store
-from slipstream.workers.lifecycle import pause
+from slipstream.workers.lifecycle import keep_working
 
 SLICE_SECONDS = 0.004  # of play between two looks at the board; a message costs the learner about 0.1 ms
 
@@ -80,13 +79,9 @@ class SearchWorker:
 def play_jobs(worker: SearchWorker, store: Store, directory: Path) -> None:
     """Play until the run's steps are used up or the parent says stop."""
     row = store.row
-    control = as_memoryview(store.control)
     row[Counter.ACTIVE] = 1
     store.bell.ring(store.layout.actors)
-    while not store.is_stopped() and store.current.steps < worker.context.run.total_steps:
-        row[Counter.BEAT] += 1
-        if control[Word.PAUSE] > row[Counter.PAUSED]:
-            pause(worker, store, directory)
+    while keep_working(worker, store, directory):
         worker.waiting += worker.reader.read_new()
         if worker.waiting or worker.player.jobs:
             worker.play_slice()
@@ -96,5 +91,3 @@ def play_jobs(worker: SearchWorker, store: Store, directory: Path) -> None:
             store.bell.wait()
             store.spans.add(Counter.T_WAIT, begun)
         worker.send_results()
-    row[Counter.ACTIVE] = 0
-    row[Counter.PHASE] = Phase.LEFT

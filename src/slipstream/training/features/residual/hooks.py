@@ -13,7 +13,7 @@ from slipstream.assembly.features import Feature, Setup
 from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.policy_kind import PolicyKind
 from slipstream.config.facts import Facts
-from slipstream.config.run import UserObjects
+from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.controllers import is_copyable, name_controller
 from slipstream.envs.description import describe

@@ -1,0 +1,63 @@
+"""How a learner without gradients reports its episodes, and records its updates."""
+
+from __future__ import annotations
+
+import math
+from time import perf_counter
+
+import numpy as np
+
+from slipstream.assembly.worker_context import WorkerContext
+from slipstream.store import episode_ring
+from slipstream.store.contribution import Contribution
+from slipstream.store.counters import Counter
+from slipstream.store.layout import Header, Slot
+from slipstream.store.parameters import Store
+
+
+def report_episode(context: WorkerContext, store: Store, total: float, length: int) -> None:
+    """Add an episode to the returns of training, unless its environment has failed."""
+    if not math.isfinite(total):
+        return
+    head = int(context.row[Counter.EPISODE_HEAD])
+    numbers = total, length, store.current.steps, perf_counter(), 0, math.nan
+    episode_ring.write(store, context.index, head, numbers, b"")
+    context.row[Counter.EPISODE_HEAD] = head + 1
+    context.row[Counter.EPISODES] += 1
+
+
+def record_version(
+    context: WorkerContext,
+    store: Store,
+    slot: Slot,
+    *,
+    steps: int,
+    pulled: int,
+    rollout: int,
+    loss: float = 0.0,
+    norm: float = 0.0,
+    fingerprint: int = 0,
+) -> None:
+    """Make the slot of `Store.update` a new version, after so many further steps with the weights of tick `pulled`.
+
+    The recording's entry has `pulled` and the later arguments under their names, which a replay compares.
+    """
+    nothing = np.zeros(0)
+    entry = Contribution(
+        gradient=nothing.astype(np.float32),
+        finite=True,
+        samples=steps,
+        tick=pulled,
+        version=slot.version,
+        worker=context.index,
+        incarnation=context.incarnation,
+        rollout=rollout,
+        moments=nothing,
+        loss=loss,
+        norm=norm,
+        fingerprint=fingerprint,
+    )
+    slot.numbers[Header.VERSION] += 1
+    slot.numbers[Header.STEPS] += steps
+    store.record_update(slot, [entry])
+    context.row[Counter.UPDATES] += 1
