@@ -81,6 +81,7 @@ nav:
       - guides/custom-networks.md
       - guides/modify-an-algorithm.md
       - guides/custom-algorithms.md
+      - guides/own-training-loop.md
   - Algorithms:
       - algorithms/index.md
       - algorithms/ppo.md
@@ -100,6 +101,7 @@ nav:
       - reference/options.md
       - Python API: reference/api.md
       - reference/defaults.md
+      - reference/decisions.md
       - reference/race.md
       - reference/fair-test.md
       - reference/statistics.md

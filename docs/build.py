@@ -26,6 +26,8 @@ from slipstream.config.values import ALIASES, get_option_types
 from slipstream.evaluation import fresh_episodes as fresh
 from slipstream.evaluation import trend
 from slipstream.evaluation.protocol import claims
+from slipstream.planning import catalogue
+from slipstream.planning.decisions.record import Decision, Formula
 from slipstream.planning.plan import list_values
 from slipstream.planning.resolver import resolve
 from slipstream.training.race import reach, refinement, reserve, schedule
@@ -164,7 +166,7 @@ def tabulate_race() -> str:
         "cores of a trial": f"up to {schedule.MAX_USEFUL_CORES}",
         "the shortest time slice": f"{schedule.MIN_SLICE_SECONDS:.0f} s and {schedule.MIN_SLICE_STEPS:,} steps",
         "the same with slow steps": f"{schedule.MIN_FRUGAL_STEPS:,} steps or {schedule.MIN_FRUGAL_EPISODES} episodes",
-        "a slow step": f"from {1000 * NEGLIGIBLE_SECONDS:g} ms",
+        "a step that is not negligible": f"from {1000 * NEGLIGIBLE_SECONDS:g} ms",
         "advised for slow steps": f"{reach.ENOUGH_STEPS:,} steps and {reach.ENOUGH_EPISODES} episodes",
         "the least time of a refinement": f"{refinement.MIN_EPISODES} episodes",
         "the first of several brackets": f"at least {schedule.MIN_BRACKET_SECONDS:.0f} s",
@@ -204,6 +206,44 @@ def tabulate_defaults() -> str:
     rows = [["option", *columns], ["---"] * (1 + len(columns))]
     rows += [[f"`{name}`", *(str(values[name]) for values in columns.values())] for name in names]
     return "".join(f"| {' | '.join(row)} |\n" for row in rows)
+
+
+def describe_setting(option: str, value: object) -> str:
+    """An option with the constant or the formula that a decision gives it."""
+    if isinstance(value, Formula):
+        return f"`{option}`: {value.text}"
+    return f"`{option}` {value if isinstance(value, str) else json.dumps(value)}"
+
+
+def title_decision(decision: Decision) -> str:
+    """The heading under which a decision stands."""
+    names = catalogue.list_algorithms_of(decision)
+    others = sorted(set(list_built_in_names("algorithm")) - set(names))
+    if not names:
+        return "The algorithm"
+    if not others:
+        return "All algorithms"
+    if len(others) < len(names):
+        return f"All but {', '.join(others)}"
+    return ", ".join(names)
+
+
+def tabulate_decisions() -> str:
+    """Every automatic decision that sets an option."""
+    tables: dict[str, list[list[str]]] = {}
+    for each in catalogue.list_decisions():
+        if each.sets:
+            when = "; ".join(condition.text for condition in each.when if condition.text) or "always"
+            sets = "<br>".join(describe_setting(*item) for item in each.sets.items())
+            tables.setdefault(title_decision(each), []).append([each.name, when, sets, each.reason, each.benchmark])
+    tables["By a search or a measurement"] = [
+        [each.name, each.when, ", ".join(f"`{name}`" for name in each.sets.split()), each.reason, each.benchmark]
+        for each in catalogue.list_procedures()
+    ]
+    head = [["decision", "when", "sets", "reason", "benchmark"], ["---"] * 5]
+    return "\n".join(
+        f"## {title}\n\n" + "".join(f"| {' | '.join(row)} |\n" for row in head + rows) for title, rows in tables.items()
+    )
 
 
 def tabulate_hyperparameters(algorithm: str) -> str:
@@ -271,6 +311,7 @@ def generated() -> dict[Path, str]:
         ("race", tabulate_race),
         ("statistics", tabulate_statistics),
         ("defaults", tabulate_defaults),
+        ("decisions", tabulate_decisions),
     ):
         page = DOCS / "reference" / f"{name}.md"
         pages[page] = replace_generated_part(page, tabulate())

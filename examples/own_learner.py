@@ -1,6 +1,6 @@
 """A kind of learner and a kind of policy of your own: asynchronous random search for a linear policy.
 
-    slipstream train CartPole-v1 --algo examples/own_learner.py --total-steps 100000
+Run it with: python examples/own_learner.py, or give it to any command as --algo examples/own_learner.py
 
 Each worker plays the weights w + noise d and w - noise d on one seed, and moves the newest weights towards the better.
 """
@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+import slipstream as ss
 from slipstream.assembly.builder import Builder
 from slipstream.assembly.environment import make_environment
 from slipstream.assembly.flat_network import FlatNetwork
@@ -196,3 +197,7 @@ class RandomSearch(LearnerKind):
 
 
 LEARNER = RandomSearch
+
+
+if __name__ == "__main__":
+    ss.train("CartPole-v1", algorithm=__file__, total_steps=60_000, run="runs/random-search")

@@ -1,6 +1,6 @@
 """The PPO of ppo_loop.py, asynchronous: actors collect while the learner learns, and pull from the parameter store.
 
-python examples/ppo_async_loop.py
+Run it with: python examples/ppo_async_loop.py
 """
 
 import multiprocessing

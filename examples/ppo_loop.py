@@ -1,6 +1,6 @@
 """PPO in one process, with Slipstream's collector and loss, your networks and `torch.optim`.
 
-python examples/ppo_loop.py
+Run it with: python examples/ppo_loop.py
 """
 
 from collections import deque

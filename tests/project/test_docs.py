@@ -30,7 +30,7 @@ from slipstream.cli import main as cli
 from slipstream.config.contracts import Algorithm
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Hierarchy, Limits, Net, Replay, Residual, Rule, Split, Watch
-from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
+from slipstream.config.registry import find_algorithm, get_hyperparameter_class, list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.values import ALIASES
 from slipstream.config.yaml_files import read_yaml
@@ -312,7 +312,7 @@ def fits(text: str, pattern: str) -> bool:
 def test_hyperparameters_that_every_algorithm_needs_are_named() -> None:
     text = (ROOT / "docs/guides/custom-algorithms.md").read_text()
     sentence = text.split("Every algorithm with a loss needs these hyperparameters: ")[1].split(".")[0]
-    assert tuple(re.findall(r"`(\w+)`", sentence)) == Algorithm.REQUIRED
+    assert tuple(re.findall(r"`(\w+)`", sentence)) == find_algorithm("ppo").learner.hyperparameters
 
 
 # -- what is named -----------------------------------------------------------------------------------

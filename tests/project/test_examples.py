@@ -48,7 +48,7 @@ def summary(run: Path) -> dict[str, Any]:
 def test_every_example_is_run_by_a_test() -> None:
     here = Path(__file__).read_text() + (Path(__file__).parents[1] / "exporting/test_export.py").read_text()
     names = sorted(f.name for f in EXAMPLES.glob("*.py"))
-    assert len(names) == 8
+    assert len(names) == 11
     for name in names:
         assert f'"{name}"' in here, name
         module = (EXAMPLES / name).read_text()
@@ -243,3 +243,19 @@ def compare(ours: torch.nn.Module, theirs: torch.nn.Module) -> None:
         np.testing.assert_allclose(p.detach().numpy(), q.detach().numpy(), rtol=0, atol=1e-5)
         moved = max(moved, float((q - begun).detach().abs().max()))
     assert moved > 0.02
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("name", ["ppo_loop.py", "ppo_async_loop.py"])
+def test_a_loop_of_ones_own_learns(name: str, tmp_path: Path) -> None:
+    assert len((EXAMPLES / name).read_text().splitlines()) <= 80
+    printed = script(name, tmp_path)
+    assert max(map(int, re.findall(r"mean return (\d+)", printed))) > 200
+    if "async" in name:
+        assert max(map(int, re.findall(r"policy lag (\d+)", printed))) > 0
+
+
+@pytest.mark.trains
+def test_own_learner(tmp_path: Path) -> None:
+    script("own_learner.py", tmp_path)
+    assert summary(tmp_path / "runs" / "random-search")["mean_return"] > 60  # random play has 22

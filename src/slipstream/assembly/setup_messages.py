@@ -6,6 +6,7 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.assembly import compute_path
+from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.features import Setup
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
@@ -51,11 +52,17 @@ def list_environment_warnings(run: Run, objects: UserObjects, env: Environment) 
     return warnings
 
 
+def describe_computation(run: Run, path: Library | str) -> str:
+    """Say what computes the policy."""
+    computed_by = make_policy_kind(run).traits.computed_by
+    return f"computed by {computed_by}" if computed_by else compute_path.describe_compute_path(path)
+
+
 def describe_unusual_compute_path(run: Run, path: Library | str) -> list[str]:
     """Say what computes the run, if code has been edited or the machine has no kernels."""
     lines = []
     if compute_path.is_modified(run):
-        lines.append(compute_path.describe_compute_path(path))
+        lines.append(describe_computation(run, path))
     elif run.kernels and compute_path.get_kernels(run) is None:
         lines.append(f"this run is slower than it could be: {compute_path.describe_compute_path(path)}")
     if isinstance(path, Library) and (file := find_edited_update_path()):

@@ -141,7 +141,7 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         moment_sizes=get_moment_sizes(run, env),
         kernels=compute_path.get_kernels(run) is not None,
         compiled=isinstance(path, Library),
-        path=compute_path.describe_compute_path(path),
+        path=setup_messages.describe_computation(run, path),
         init=setup.start,
         messages=[
             *setup_messages.describe_scaling(run, described),
@@ -156,8 +156,6 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         unused=list_unused_options(built),
         initial_checksum=crc32(setup.weights.tobytes()),
     )
-    if computed_by := make_policy_kind(run).traits.computed_by:
-        parts.path = f"computed by {computed_by}"
     if run.device != "cpu":
         parts.path += f"; torch learns on {run.device}"
     if isinstance(env, agents.Agents):
