@@ -165,9 +165,11 @@ def tabulate_race() -> str:
         "trials of a bracket, unless more can run at once": f"up to {schedule.USUAL_TRIALS}",
         "cores of a trial": f"up to {schedule.MAX_USEFUL_CORES}",
         "the shortest time slice": f"{schedule.MIN_SLICE_SECONDS:.0f} s and {schedule.MIN_SLICE_STEPS:,} steps",
-        "the same with slow steps": f"{schedule.MIN_FRUGAL_STEPS:,} steps or {schedule.MIN_FRUGAL_EPISODES} episodes",
-        "a step that is not negligible": f"from {1000 * NEGLIGIBLE_SECONDS:g} ms",
-        "advised for slow steps": f"{reach.ENOUGH_STEPS:,} steps and {reach.ENOUGH_EPISODES} episodes",
+        "the same unless steps are negligible": (
+            f"{schedule.MIN_FRUGAL_STEPS:,} steps or {schedule.MIN_FRUGAL_EPISODES} episodes"
+        ),
+        "a negligible step": f"below {1000 * NEGLIGIBLE_SECONDS:g} ms",
+        "advised unless steps are negligible": f"{reach.ENOUGH_STEPS:,} steps and {reach.ENOUGH_EPISODES} episodes",
         "the least time of a refinement": f"{refinement.MIN_EPISODES} episodes",
         "the first of several brackets": f"at least {schedule.MIN_BRACKET_SECONDS:.0f} s",
         "each further one": f"{schedule.BRACKET_GROWTH} times as long",
@@ -215,17 +217,24 @@ def describe_setting(option: str, value: object) -> str:
     return f"`{option}` {value if isinstance(value, str) else json.dumps(value)}"
 
 
-def title_decision(decision: Decision) -> str:
-    """The heading under which a decision stands."""
+def place_decision(decision: Decision) -> tuple[str, str]:
+    """The heading under which a decision stands, and its algorithms unless they are all those of the heading."""
     names = catalogue.list_algorithms_of(decision)
-    others = sorted(set(list_built_in_names("algorithm")) - set(names))
-    if not names:
-        return "The algorithm"
+    everyone = list_built_in_names("algorithm")
+    groups = {
+        "The algorithm": [],
+        "PPO and APPO": ["ppo", "appo"],
+        "Short rollouts": ["a3c", "impala", "nstep_q"],
+        "With a replay buffer": [name for name in everyone if find_algorithm(name).REPLAY],
+        "Without a loss": [name for name in everyone if not find_algorithm(name).has_loss],
+        "With a loss": [name for name in everyone if find_algorithm(name).has_loss],
+        "All algorithms": everyone,
+    }
+    title = next(title for title, members in groups.items() if set(names) <= set(members))
+    others = [name for name in groups[title] if name not in names]
     if not others:
-        return "All algorithms"
-    if len(others) < len(names):
-        return f"All but {', '.join(others)}"
-    return ", ".join(names)
+        return title, ""
+    return title, f"not {', '.join(others)}" if 2 * len(others) < len(names) else ", ".join(names)
 
 
 def tabulate_decisions() -> str:
@@ -233,9 +242,10 @@ def tabulate_decisions() -> str:
     tables: dict[str, list[list[str]]] = {}
     for each in catalogue.list_decisions():
         if each.sets:
-            when = "; ".join(condition.text for condition in each.when if condition.text) or "always"
+            title, algorithms = place_decision(each)
+            when = "; ".join(filter(None, [algorithms, *(condition.text for condition in each.when)])) or "always"
             sets = "<br>".join(describe_setting(*item) for item in each.sets.items())
-            tables.setdefault(title_decision(each), []).append([each.name, when, sets, each.reason, each.benchmark])
+            tables.setdefault(title, []).append([each.name, when, sets, each.reason, each.benchmark])
     tables["By a search or a measurement"] = [
         [each.name, each.when, ", ".join(f"`{name}`" for name in each.sets.split()), each.reason, each.benchmark]
         for each in catalogue.list_procedures()

@@ -56,7 +56,6 @@ def test_every_mark_names_a_file() -> None:
         ("def loss(", "@wrapped\ndef loss(", True),
         ("from slipstream.returns", "from mine", True),
         ("epochs: int = option(4", "epochs: int = option(5", False),
-        ('options["algo.entropy"] = 0.05', 'options["algo.entropy"] = 0.06', False),
         ("return hyper.magnet_tau if", "return 2 * hyper.magnet_tau if", True),
         ("the loss of one minibatch", "Other words", False),
         ("    ratio = ", "\n    # a comment\n    ratio = ", False),

@@ -37,7 +37,7 @@ def test_it_trains_resumes_replays_and_exports(tmp_path: Path) -> None:
     assert set(expected) == {0, 1}
     assert policy.act(observations).tolist() == expected
     for format in ("numpy", "c") if shutil.which("cc") else ("numpy",):
-        act = open_export(Path(ss.export(result, format).file), format, policy)()
+        act = open_export(Path(ss.export(result, format, out=tmp_path / format / "policy").file), format, policy)()
         assert [int(np.ravel(act(obs, None))[0]) for obs in observations] == expected
     assert policy.as_module()(observations).tolist() == expected
     with pytest.raises(ss.ConfigError, match="only own_learner can build this policy"):

@@ -144,7 +144,7 @@ def offered_in(section: str) -> Any:
 
 
 def test_all_released_commits_are_listed() -> None:
-    assert set(RELEASED) >= {"b0a9f86", "13d0cc3", "4956add", "08393bc", "92be953e", "031af882"}
+    assert set(RELEASED) >= {"b0a9f86", "13d0cc3", "4956add", "08393bc", "92be953e", "031af882", "9f22c60e"}
 
 
 @offered_in("api")

@@ -9,8 +9,8 @@ from torch import Tensor, nn
 
 from slipstream.envs.columns import split_leaves
 from slipstream.errors import ArgumentError, unknown
-from slipstream.policies.policy import Policy
 from slipstream.policies.standalone import Standalone
+from slipstream.policies.subjects import TrainedPolicy
 
 OUTPUTS = ("action", "probabilities", "q_values", "value", "parameters")
 
@@ -18,7 +18,7 @@ OUTPUTS = ("action", "probabilities", "q_values", "value", "parameters")
 class PolicyModule(nn.Module):
     """A frozen copy of a policy, from a batch of raw observations to one output. It is differentiable in its input."""
 
-    def __init__(self, policy: Policy, output: str) -> None:
+    def __init__(self, policy: TrainedPolicy, output: str) -> None:
         """Raises ConfigError if the policy has no such output."""
         super().__init__()
         if output not in OUTPUTS:

@@ -33,8 +33,7 @@ from slipstream.nets.distributions import MASKED
 from slipstream.nets.heads import q_values
 from slipstream.nets.tables import Tables
 from slipstream.nets.torsos.module import TorsoModule
-from slipstream.policies.policy import Policy
-from slipstream.policies.subjects import Subject, list_subjects
+from slipstream.policies.subjects import Subject, TrainedPolicy, list_subjects
 from slipstream.rollout import Array
 
 
@@ -153,7 +152,7 @@ class Standalone(nn.Module):
     low: Tensor
     high: Tensor
 
-    def __init__(self, policy: Policy, masks: bool, subject: Subject | None = None, value: bool = True) -> None:
+    def __init__(self, policy: TrainedPolicy, masks: bool, subject: Subject | None = None, value: bool = True) -> None:
         """`masks`: whether the environment has action masks. `subject`: of a team; `value`: it is an output."""
         super().__init__()
         subject = subject or list_subjects(policy)[0]
@@ -276,7 +275,7 @@ def get_action_affine(space: Space) -> dict[str, Array]:
     return {"middle": middle.astype(kind), "stretch": stretch.astype(kind), "low": low, "high": high}
 
 
-def explain_lack_of_module(policy: Policy) -> str:
+def explain_lack_of_module(policy: TrainedPolicy) -> str:
     """Say why no module of tensors acts as the policy does; the text is empty if one does."""
     described = policy.description
     if policy.usage.follows_base:

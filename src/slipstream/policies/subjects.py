@@ -5,18 +5,40 @@ from __future__ import annotations
 import copy
 import math
 from dataclasses import dataclass, field
-from typing import Any
+from pathlib import Path
+from typing import Any, Protocol
 
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.assembly.policy_kind import PolicyKind
 from slipstream.assembly.tables import locate_raw_tables
+from slipstream.config.run import Run
 from slipstream.envs.core.spaces import Actions, Observations, make_observation_encoder
+from slipstream.envs.description import Description
 from slipstream.nets.distributions import Head
 from slipstream.nets.multi_policy import MultiPolicy
+from slipstream.nets.policy_file import Usage
 from slipstream.nets.tables import Tables
-from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
+
+
+class TrainedPolicy(Protocol):
+    """What a standalone module is made from; see `Policy`, whose `as_module` makes one."""
+
+    run: Run
+    kind: PolicyKind
+    description: Description
+    usage: Usage
+    checkpoint: Path
+    compiled: bool
+    env: Any  # these three have other classes for a team
+    normalizer: Any
+
+    @property
+    def network(self) -> Any: ...
+    @property
+    def value_unit(self) -> float: ...
 
 
 @dataclass(frozen=True)
@@ -45,7 +67,7 @@ class Subject:
     tables: Tables | None = None
 
 
-def list_subjects(policy: Policy) -> list[Subject]:
+def list_subjects(policy: TrainedPolicy) -> list[Subject]:
     """List one export subject for each network of a policy."""
     env, normalizer = policy.env, policy.normalizer
     if policy.description.team is None:
@@ -65,7 +87,7 @@ def list_subjects(policy: Policy) -> list[Subject]:
     return [_make_team_subject(policy, g) for g in range(len(env.parts))]
 
 
-def _make_team_subject(policy: Policy, g: int) -> Subject:
+def _make_team_subject(policy: TrainedPolicy, g: int) -> Subject:
     env, team, part = policy.env, policy.network, policy.env.parts[g]
     agents = {i: env.names[i] for i in np.flatnonzero(env.network == g).tolist()}
     first, several = next(iter(agents)), isinstance(team, MultiPolicy)

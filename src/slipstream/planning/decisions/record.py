@@ -70,7 +70,7 @@ class Decision:
     Attributes:
         when: all of these must hold.
         sets: a constant or a `Formula` for each option. A formula sees the options before it.
-        benchmark: the module of `benchmarks/` that measures runs with it; empty if none does.
+        benchmark: the module of `benchmarks/` in which a change of it is to be measured; empty if there is none.
         note: a line that the user should read at the start of training; it sees the decision's own options.
         algorithms: it is only for these; by default for all whose kind of learner lists it.
     """

@@ -14,10 +14,10 @@ from slipstream.envs.core.spaces import Space, is_text, nest_values
 from slipstream.envs.description import Description
 from slipstream.errors import ArgumentError, ConfigError
 from slipstream.experience.streams import Report
+from slipstream.policies.as_controller import PolicyTeacher
 from slipstream.policies.corrected import find_base
 from slipstream.policies.policy import Policy
 from slipstream.training.external.episode import AgentEpisode, Play
-from slipstream.training.features.cloning.policy_teacher import PolicyTeacher
 
 
 class CorrectedController:

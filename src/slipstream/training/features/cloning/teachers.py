@@ -26,9 +26,9 @@ from slipstream.evaluation.players import ControllerPlayer
 from slipstream.experience.logs.observation_check import check_observations
 from slipstream.experience.logs.steps import is_table, read_steps
 from slipstream.experience.replay_buffer import demonstrations
+from slipstream.policies.as_controller import PolicyTeacher
 from slipstream.policies.loading import load
 from slipstream.rollout import Array
-from slipstream.training.features.cloning.policy_teacher import PolicyTeacher
 
 if TYPE_CHECKING:
     from slipstream.training.features.cloning.dagger import Dagger
