@@ -147,7 +147,7 @@ def evaluate(
     if seed is not None:
         scenarios = replace(scenarios, seed=run_from_dict({"seed": seed}, ours.run).seed)
     if home is not None and max_episode_steps == MAX_EPISODE_STEPS:
-        max_episode_steps = read_horizon(home, ours.run)
+        max_episode_steps = read_horizon(home, ours.run.time_limit)
     theirs = None if against is None else _enter_opponent(against, ours, deterministic, torso)
     file = None if save is None else Path(save)
     if file is not None:

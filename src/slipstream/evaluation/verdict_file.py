@@ -7,7 +7,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from slipstream.config.files import write_file
-from slipstream.config.run import Run
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS, Scenarios
 from slipstream.evaluation.verdict import Verdict
 from slipstream.store import checkpoint
@@ -32,7 +31,7 @@ def read_scenarios(directory: Path, seed: int) -> Scenarios:
     return Scenarios(seed)
 
 
-def read_horizon(directory: Path, run: Run) -> int:
+def read_horizon(directory: Path, time_limit: int) -> int:
     """Return the steps after which the run's episodes are cut: its `time_limit`, if the verdict has seen none end."""
-    is_endless = run.time_limit and read_json(directory / checkpoint.VERDICT_FILE).get("cut_at") == run.time_limit
-    return run.time_limit if is_endless else MAX_EPISODE_STEPS
+    is_endless = time_limit and read_json(directory / checkpoint.VERDICT_FILE).get("cut_at") == time_limit
+    return time_limit if is_endless else MAX_EPISODE_STEPS

@@ -167,7 +167,7 @@ def check_env(
         outcome.config = run_to_dict(run)
         for text in plan.warnings:
             if isinstance(text, MemoryShortage):
-                outcome.problems.append(Problem("warning", *text.rsplit("; ", 1)))
+                outcome.problems.append(Problem("warning", text.problem, text.REMEDY))
         outcome.reasons = [*plan.describe(), f"processes: {run.processes.topology}"]
         if not outcome.measured:
             outcome.reasons.append("the checks by random play were left out, as residual.limit or noise is given")

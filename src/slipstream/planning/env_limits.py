@@ -23,6 +23,16 @@ USABLE_FRACTION = 0.8  # of the free memory; the rest is for the learner, the pa
 class MemoryShortage(str):
     """The warning that a run's environments do not fit into the memory."""
 
+    REMEDY = "give fewer workers or copies"
+    problem = ""
+
+    @classmethod
+    def from_problem(cls, problem: str) -> MemoryShortage:
+        """Word it with its remedy."""
+        warning = cls(f"{problem}; {cls.REMEDY}")
+        warning.problem = problem
+        return warning
+
 
 def estimate_mib(run: Run, facts: Facts) -> float:
     """Estimate the memory of a run's workers with their environments."""
@@ -54,7 +64,7 @@ def fit_environments(
     if facts is None or not (size := _explain_shortage(run, facts, free_mib)):
         return run, notes, []  # `check_run` refuses more than `max_envs`
     needed = f"{run.workers} x {run.copies} environments need about {estimate_mib(run, facts):,.0f} MiB"
-    return run, notes, [MemoryShortage(f"{needed}: {size}; give fewer workers or copies")]
+    return run, notes, [MemoryShortage.from_problem(f"{needed}: {size}")]
 
 
 def _drop_hindsight(division: BatchPlan) -> BatchPlan:

@@ -1,4 +1,4 @@
-"""A trained policy as the teacher of a clone, where the new run's network cannot take its weights."""
+"""A trained policy with the interface of a controller: the teacher of a clone, or what `serve` asks for each client."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
 
 
-class PolicyTeacher:
+class PolicyAsController:
     """A controller. Its copies, one for each episode, share the policy and have their own hidden states."""
 
     def __init__(self, policy: Policy, deterministic: bool | None = None) -> None:
@@ -17,8 +17,8 @@ class PolicyTeacher:
         self.state: Array | None = None
         self.corrected_episode: CorrectedEpisode | None = None
 
-    def __deepcopy__(self, memo: dict[int, object]) -> PolicyTeacher:
-        return PolicyTeacher(self.policy, self.deterministic)
+    def __deepcopy__(self, memo: dict[int, object]) -> PolicyAsController:
+        return PolicyAsController(self.policy, self.deterministic)
 
     def __call__(
         self, obs: object, action_mask: Array | None = None, info: Json | None = None, env: object = None

@@ -14,7 +14,7 @@ from slipstream.envs.core.spaces import Space, is_text, nest_values
 from slipstream.envs.description import Description
 from slipstream.errors import ArgumentError, ConfigError
 from slipstream.experience.streams import Report
-from slipstream.policies.as_controller import PolicyTeacher
+from slipstream.policies.as_controller import PolicyAsController
 from slipstream.policies.corrected import find_base
 from slipstream.policies.policy import Policy
 from slipstream.training.external.episode import AgentEpisode, Play
@@ -47,7 +47,7 @@ class _CorrectedPlay:
 
     def __init__(self, controller: CorrectedController, first: Report) -> None:
         self.space = controller.description.observation_space
-        self.act = PolicyTeacher(controller.policy, controller.deterministic)
+        self.act = PolicyAsController(controller.policy, controller.deterministic)
         self.advance(first)
 
     def advance(self, m: Report) -> None:
