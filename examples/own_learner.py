@@ -25,7 +25,7 @@ from slipstream.planning.learner_kind import LearnerKind, RaceProfile
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Snapshot, compute_checksum
 from slipstream.store.replay_result import Differs, Replay
-from slipstream.workers.bookkeeping import record_version, report_episode
+from slipstream.workers.bookkeeping import record_version, report_episode, report_failures
 from slipstream.workers.lifecycle import keep_working
 
 PRESETS = {"*": {"copies": 1}}
@@ -120,7 +120,7 @@ class Explorer:
 
 
 class Worker(Explorer):
-    """Its only state is `context.rollouts`, which a checkpoint has anyway."""
+    """It needs no state: after a restart, its new incarnation gives it new keys."""
 
     def __init__(self, context, store):
         super().__init__(context.run, context.objects, context.index)
@@ -147,6 +147,7 @@ def work(worker, store, directory):
             record_version(context, store, slot, steps=steps, pulled=pulled.tick, rollout=context.rollouts, loss=total)
         context.rollouts += 1
         context.row[Counter.STEPS] += steps
+        report_failures(context, worker.env)
         for rewards in played:
             report_episode(context, store, sum(rewards), len(rewards))
 
@@ -170,7 +171,8 @@ class RandomSearchBuilder(Builder):
                     key = [int(entry[name]) for name in ("worker", "incarnation", "rollout")]
                     change, played = explorer.compute_update(versions[entry["pulled"]], key)
                     versions.append(versions[-1] + change)
-                    is_same_return = np.float32(sum(map(sum, played))) == np.float32(entry["loss"])
+                    total = sum(map(sum, played))  # NaN after an error
+                    is_same_return = np.array_equal(np.float32(total), np.float32(entry["loss"]), equal_nan=True)
                     if not is_same_return or entry["checksum"] not in (0, compute_checksum(versions[-1])):
                         raise Differs(f"the replay differs at update {entry['version']}")
         return Replay(

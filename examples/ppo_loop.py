@@ -17,6 +17,7 @@ ENV = "CartPole-v1"
 TOTAL_STEPS = 40_000
 # `decoupled=False` clips against the policy that has acted, which matters once there is policy lag.
 HYPER = ppo.Hyperparameters(rollout_steps=64, epochs=8, minibatches=2, gamma=0.98, gae_lambda=0.8, decoupled=False)
+HYPER.check()
 
 
 def make_mlp(inputs, outputs):

@@ -6,7 +6,9 @@ The losses are those of `slipstream.algos`, and `store/shared_weights.py` shares
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, cast
+from weakref import WeakKeyDictionary, ref
 
 import gymnasium as gym
 import numpy as np
@@ -15,10 +17,11 @@ from torch import Tensor, nn
 
 from slipstream.config.ranges import AT_LEAST_ONE
 from slipstream.envs.core.sync_vector import Copies
-from slipstream.errors import ArgumentError, abbreviate_value
+from slipstream.errors import ArgumentError, RunFailed, abbreviate_value
 from slipstream.experience.collector import Collector
 from slipstream.nets.distributions import Head
 from slipstream.nets.torch_forward import make_torch_forward
+from slipstream.rollout import Array, Environment, Forward, Rollout
 
 
 def make_envs(make_env: Callable[[], gym.Env[Any, Any]], copies: int, seed: int = 0) -> Copies:
@@ -29,7 +32,11 @@ def make_envs(make_env: Callable[[], gym.Env[Any, Any]], copies: int, seed: int 
     if not callable(make_env):
         raise ArgumentError(f"make_env: {abbreviate_value(make_env)} is not a function that makes an environment")
     AT_LEAST_ONE.check("copies", copies)
-    return Copies(make_env, copies, np.random.SeedSequence(seed), failures=0)
+    envs = Copies(make_env, copies, np.random.SeedSequence(seed), failures=0)
+    if len({id(env.unwrapped if isinstance(env, gym.Env) else env) for env in envs.envs}) < copies:
+        envs.close()
+        raise ArgumentError("make_env: it returns the same environment again; it must construct a new one in each call")
+    return envs
 
 
 class FeedForwardPolicy(nn.Module):
@@ -52,8 +59,8 @@ class FeedForwardPolicy(nn.Module):
     ) -> tuple[tuple[Tensor, Tensor], Tensor]:
         """Map `[T, B, *shape]` to the distribution parameters `[T, B, P]` and the values `[T, B]`."""
         flat = obs.flatten(0, 1).float()
-        outputs = self.actor(flat)
-        values = self.critic(flat)
+        outputs = self.actor(flat.clone())  # an operation in place must not change the rollout
+        values = self.critic(flat.clone())
         if outputs.shape != (len(flat), self.head.outputs) or values.numel() != len(flat):
             raise ArgumentError(
                 f"the actor gives {list(outputs.shape)} and the critic {list(values.shape)}; they must give "
@@ -67,7 +74,37 @@ class FeedForwardPolicy(nn.Module):
         return [slice(None)]
 
 
-def make_collector(envs: Copies, policy: nn.Module, steps: int, seed: int = 0) -> Collector:
+class LoopCollector(Collector):
+    """`train` drops the gradient of a rollout with a NaN. A user's loop has no such guard, so this raises."""
+
+    def collect_rollout(self, version: int = 0) -> Rollout:
+        """Fill the rollout, which the next call overwrites; `version` is stored in it."""
+        if _COLLECTORS[self.env]() is not self:
+            raise ArgumentError("a later collector has reset these environments; give each collector its own")
+        self.collect(version, lambda: False)
+        if not np.isfinite(self.rollout.reward[self.rollout.valid]).all():
+            raise RunFailed("the environment has given a reward that is not finite")
+        _require_finite_observations(self.rollout.obs[-1])
+        return self.rollout
+
+
+_COLLECTORS: WeakKeyDictionary[Environment, ref[LoopCollector]] = WeakKeyDictionary()  # the last of each
+
+
+def _require_finite_observations(obs: Array) -> None:
+    if not np.isfinite(obs).all():
+        raise RunFailed("the environment has given an observation that is not finite")
+
+
+def _act_if_finite(act: Forward, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
+    _require_finite_observations(obs)
+    parameters, after = act(obs, state, starts)
+    if np.isnan(parameters).any():
+        raise RunFailed("the policy gives NaN; its weights may have diverged")
+    return parameters, after
+
+
+def make_collector(envs: Copies, policy: nn.Module, steps: int, seed: int = 0) -> LoopCollector:
     """Make a collector whose `collect_rollout()` plays `steps` steps in each environment with the current weights.
 
     `policy` is a `FeedForwardPolicy`, a `slipstream.nets.policy.Policy`, or any module with their interface.
@@ -76,4 +113,7 @@ def make_collector(envs: Copies, policy: nn.Module, steps: int, seed: int = 0) -
     act, value = make_torch_forward(policy)
     rng = np.random.default_rng(seed)
     state_size = cast(int, policy.state_size)
-    return Collector(envs, steps, act=act, value=value, rng=rng, state_size=state_size, behaviour=True)
+    checked = partial(_act_if_finite, act)
+    collector = LoopCollector(envs, steps, act=checked, value=value, rng=rng, state_size=state_size, behaviour=True)
+    _COLLECTORS[envs] = ref(collector)
+    return collector

@@ -9,12 +9,15 @@ from typing import Any
 import numpy as np
 import pytest
 from exported import open_export
+from gymnasium.envs.classic_control import CartPoleEnv
 from plans import plan_for
 
 import slipstream as ss
 from slipstream.config.facts import Facts
+from slipstream.config.process_layout import ProcessLayout, Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.planning.completion import complete_run
+from slipstream.store import recording
 from slipstream.store.layout import compute_checksum
 from slipstream.training.race.ledger import read_ledger
 
@@ -70,3 +73,37 @@ def test_a_wrong_learner_is_named(value: str, message: str, tmp_path: Path) -> N
     (tmp_path / "mine.py").write_text(EXAMPLE.read_text().replace("LEARNER = RandomSearch", f"LEARNER = {value}"))
     with pytest.raises(ss.ConfigError, match=f"LEARNER.*{message}"):
         find_algorithm(str(tmp_path / "mine.py"))
+
+
+class Flaky(CartPoleEnv):
+    def step(self, action: Any) -> Any:
+        if self.np_random.random() < 0.005:
+            raise RuntimeError("the solver has failed")
+        return super().step(action)
+
+
+def train_variant(old: str, new: str, place: Path) -> ss.Result:
+    assert old in EXAMPLE.read_text()
+    (place / "mine.py").write_text(EXAMPLE.read_text().replace(old, new))
+    options = OPTIONS | {"algorithm": str(place / "mine.py"), "workers": 1, "verdict": False, "backend": "thread"}
+    return ss.train(Flaky, total_steps=500, run=place / "run", **options)
+
+
+@pytest.mark.trains
+def test_a_workers_state_and_its_failures_are_kept(tmp_path: Path) -> None:
+    first = train_variant("return {}, {}", "return {'mine': 1}, {}", tmp_path)
+    assert first.summary["environment_failures"] > 0
+    result = ss.resume(first, total_steps=first.steps + 1, show="none")
+    assert recording.read(result.directory / "schedule.bin")["rollout"].tolist() == list(range(result.updates))
+    assert ss.replay(result).identical
+
+
+@pytest.mark.trains
+def test_weights_with_a_nan_are_not_published(tmp_path: Path) -> None:
+    with pytest.raises(ss.RunFailed, match="update 1 has made weights NaN"):
+        train_variant("slot.weights += change", "slot.weights += np.nan", tmp_path)
+
+
+def test_a_layout_of_actors_needs_its_learner() -> None:
+    with pytest.raises(ss.ConfigError, match="hub_kinds"):
+        ProcessLayout(Topology.QUEUE)

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import gc
 import multiprocessing
+import pickle
 import time
 
+import psutil
 import pytest
 import torch
 from torch import nn
@@ -58,3 +61,34 @@ def test_another_module_publishes_nothing() -> None:
         assert weights.pull(module) == 1
     with pytest.raises(ValueError, match="closed"):
         weights.pull(module)
+
+
+def test_tensors_are_matched_by_name() -> None:
+    first, second = (nn.ModuleDict({name: nn.Linear(2, 2) for name in order}) for order in ("ab", "ba"))
+    first.register_buffer("scale", torch.ones(1), persistent=False)
+    second.register_buffer("scale", torch.zeros(1), persistent=False)
+    with SharedWeights(first) as weights:
+        weights.pull(second)
+    assert torch.equal(first["a"].weight, second["a"].weight)
+    assert second.scale == 1
+
+
+def test_a_handle_outlives_neither_its_store_nor_its_use() -> None:
+    module = make_module()
+    with SharedWeights(module) as weights:
+        sent = pickle.dumps(weights)
+        before = psutil.Process().num_fds()
+        for _ in range(20):
+            pickle.loads(sent).pull(module)
+        gc.collect()
+        assert psutil.Process().num_fds() <= before
+    with SharedWeights(module), pytest.raises(ValueError, match="closed"):
+        pickle.loads(sent).pull(module)
+
+
+def test_publishing_within_an_update_is_refused() -> None:
+    module = make_module()
+    with SharedWeights(module) as weights:
+        with pytest.raises(ValueError, match="holds the lock"), weights.update(module):
+            weights.publish(module)
+        assert weights.publish(module) == 1

@@ -63,6 +63,11 @@ class Builder(ABC):
         """Execute a recording again; raise `Differs` at the first difference."""
         raise ConfigError(f"{recorded.directory}: {self.run.algorithm} has no deterministic replay")
 
+    @property
+    def can_replay(self) -> bool:
+        """Whether it has a `replay` of its own."""
+        return type(self).replay is not Builder.replay
+
     def inspect(self, recorded: RecordedRun, inspection: Inspection) -> Replay:
         """Replay up to a worker's last gradient, and show that."""
         raise ConfigError(f"worker: {self.run.algorithm} has no gradient to look at; until_update stops its replay")

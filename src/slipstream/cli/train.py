@@ -95,7 +95,8 @@ def print_result(result: Any, as_json: bool, verdict_shown: bool = True, in_term
     if "policy" in s:
         print(f"policy: {s['policy']}")
     d = s["run"]
-    again = f"  slipstream replay {quote_shell_word(d)}\n" if (Path(d) / "schedule.bin").exists() else ""
+    can_replay = s.get("can_replay", True) and (Path(d) / "schedule.bin").exists()
+    again = f"  slipstream replay {quote_shell_word(d)}\n" if can_replay else ""
     use = "serve" if s["env"] == EXTERNAL else "eval"
     print(
         f"\nrun: {d}\nnext:\n  slipstream {use} {quote_shell_word(d)}\n{again}  tensorboard --logdir "

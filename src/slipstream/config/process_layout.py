@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
+from slipstream.errors import ConfigError
+
 DEVICE_GROUP_UPDATES = 32  # the most updates from a replay buffer that a device makes between published versions
 
 
@@ -32,6 +34,10 @@ class ProcessLayout:
     topology: Topology
     hub_kinds: tuple[str, ...] = ()
     joint_batch: bool = False
+
+    def __post_init__(self) -> None:
+        if self.has_learner != ("learner" in self.hub_kinds):
+            raise ConfigError(f"algorithm: the layout of {self.topology} cannot have the hub_kinds {self.hub_kinds}")
 
     @property
     def has_learner(self) -> bool:

@@ -145,11 +145,6 @@ class Collector:
         """
         return self.rollout if collect_rollouts([self], version, stopped) else None
 
-    def collect_rollout(self, version: int = 0) -> Rollout:
-        """As `collect`, without a way to stop."""
-        collect_rollouts([self], version, lambda: False)
-        return self.rollout
-
     def steps(self, version: int, overlap: bool = False) -> Iterator[None]:
         """Fill the rollout; yields at every step: while it continues in the environment if `overlap`."""
         r, norm = self.rollout, self.normalizer

@@ -8,6 +8,8 @@ from time import perf_counter
 import numpy as np
 
 from slipstream.assembly.worker_context import WorkerContext
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.errors import RunFailed
 from slipstream.store import episode_ring
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter
@@ -16,14 +18,23 @@ from slipstream.store.parameters import Store
 
 
 def report_episode(context: WorkerContext, store: Store, total: float, length: int) -> None:
-    """Add an episode to the returns of training, unless its environment has failed."""
+    """Add an episode to the returns of training, or warn that it has none."""
     if not math.isfinite(total):
+        context.log("warning", f"an episode has the return {total}, and is left out of the returns of training")
         return
     head = int(context.row[Counter.EPISODE_HEAD])
     numbers = total, length, store.current.steps, perf_counter(), 0, math.nan
     episode_ring.write(store, context.index, head, numbers, b"")
     context.row[Counter.EPISODE_HEAD] = head + 1
     context.row[Counter.EPISODES] += 1
+
+
+def report_failures(context: WorkerContext, env: Copies) -> None:
+    """Count and log the environments that have raised, and were replaced, since the last call."""
+    for failure in env.failures:
+        context.row[Counter.ENV_FAILURES] += 1
+        context.log("warning", f"environment failed: {failure}")
+    env.failures = []
 
 
 def record_version(
@@ -41,7 +52,12 @@ def record_version(
     """Make the slot of `Store.update` a new version, after so many further steps with the weights of tick `pulled`.
 
     The recording's entry has `pulled` and the later arguments under their names, which a replay compares.
+
+    Raises:
+        RunFailed: the weights have a NaN, so they are not published.
     """
+    if np.isnan(slot.weights).any():
+        raise RunFailed(f"update {slot.version + 1} has made weights NaN; the run keeps the version before it")
     nothing = np.zeros(0)
     entry = Contribution(
         gradient=nothing.astype(np.float32),

@@ -130,6 +130,8 @@ def keep_working(member: Member, store: Store, directory: Path) -> bool:
     """Send a heartbeat, pause if the parent asks, and tell whether the run goes on."""
     row = store.row
     if store.is_stopped() or store.current.steps >= member.context.run.total_steps:
+        if not store.is_stopped() and any(member.save()):  # before a stop, the parent has asked for it by a pause
+            write_state(member, directory)
         row[Counter.ACTIVE] = 0
         row[Counter.PHASE] = Phase.LEFT
         return False

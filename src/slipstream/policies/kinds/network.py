@@ -64,7 +64,7 @@ class NetworkKind(PolicyKind):
 
     def find_equivalent_algorithm(self) -> Json:
         run = self.run
-        algo: Json = {"gamma": run.algo.gamma}
+        algo: Json = {"gamma": run.algo.gamma} if "gamma" in vars(run.algo) else {}
         if (critics := describe_critics(run)) is not None:
             if critics.support:
                 shape = {"critic_hidden": list(critics.hidden or run.net.hidden), "atoms": critics.quantiles}

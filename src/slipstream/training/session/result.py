@@ -119,7 +119,10 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
     summary["step_seconds"] = context.step_seconds
     summary["mean_length"] = statistics.fmean(episodes.lengths or [0])
     summary["work_seconds"] = _sum_work_seconds(context)
-    summary |= make_builder(run).summarize()
+    builder = make_builder(run)
+    summary |= builder.summarize()
+    if not builder.can_replay:
+        summary["can_replay"] = False
     for service in context.services:
         summary |= service.summary()
     with suppress(OSError):

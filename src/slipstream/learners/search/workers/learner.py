@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from pathlib import Path
 from time import perf_counter
 from zlib import crc32
@@ -155,7 +156,8 @@ class SearchLearner:
         if news.line:
             context.log("info", news.line)
         for total, length in zip(news.returns.tolist(), news.lengths.tolist(), strict=True):
-            report_episode(context, self.store, total, length)
+            if math.isfinite(total):  # a worker has reported the others
+                report_episode(context, self.store, total, length)
 
     def _warn_of_cuts(self) -> None:
         if not self.has_warned_of_cuts:

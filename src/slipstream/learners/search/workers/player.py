@@ -231,9 +231,3 @@ class PopulationPlayer:
         self.measurements[row] = self.measurements[last]
         del self.jobs[last], self.measurements[last]
         return episode
-
-    def take_failures(self) -> list[str]:
-        """Return the tracebacks of the environments since the last call."""
-        copies = self.episodes.copies
-        failures, copies.failures = copies.failures, []
-        return failures

@@ -16,6 +16,7 @@ from slipstream.learners.search.workers.player import PopulationPlayer
 from slipstream.rollout import Array, Saved
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.parameters import Store
+from slipstream.workers.bookkeeping import report_failures
 from slipstream.workers.lifecycle import keep_working
 
 SLICE_SECONDS = 0.004  # of play between two looks at the board; a message costs the learner about 0.1 ms
@@ -62,9 +63,7 @@ class SearchWorker:
         row[Counter.STEPS] += steps
         row[Counter.ROLLOUTS] += 1
         self.context.spans.add(Counter.T_COLLECT, begun, 0, steps)
-        for failure in player.take_failures():
-            row[Counter.ENV_FAILURES] += 1
-            self.context.log("warning", f"environment failed: {failure}")
+        report_failures(self.context, player.episodes.copies)
 
     def send_results(self) -> None:
         """Send finished episodes as far as the ring has room."""
