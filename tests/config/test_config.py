@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import fnmatch
+import os
 import types
 import typing
 from pathlib import Path
@@ -22,7 +23,7 @@ from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.options import Limits, Net, Watch
 from slipstream.config.presets import find_preset, find_preset_for_options
 from slipstream.config.reference import read_field_docs
-from slipstream.config.registry import find_rule, get_hyperparameter_class, list_built_in_names
+from slipstream.config.registry import find_rule, get_hyperparameter_class, import_file, list_built_in_names
 from slipstream.config.request import expand_aliases
 from slipstream.config.run import Run
 from slipstream.config.values import nest_options
@@ -514,3 +515,12 @@ def test_keys_that_cannot_be_are_rejected_with_their_line(text: str, cause: str,
     (tmp_path / "run.yaml").write_text(f"env: CartPole-v1\n{text}\n")
     with pytest.raises(ConfigError, match=f"line 2.*{cause}"):
         read_yaml(tmp_path / "run.yaml")
+
+
+def test_a_file_that_is_edited_within_a_second_is_read_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.dont_write_bytecode", False)
+    monkeypatch.syspath_prepend(tmp_path)
+    for gain in (55, 60):
+        (tmp_path / "tuned.py").write_text(f"gain = {gain}")
+        os.utime(tmp_path / "tuned.py", (0, 1e9 + gain / 100))
+        assert import_file("base", str(tmp_path / "tuned.py")).gain == gain

@@ -223,13 +223,13 @@ def import_file(option: str, path: str) -> ModuleType:
     name = f"{Path(path).stem}_{blake2b(path.encode(), digest_size=4).hexdigest()}"
     spec = importlib.util.spec_from_file_location(name, path)
     assert spec is not None
-    assert spec.loader is not None
     module = importlib.util.module_from_spec(spec)
     if (beside := str(Path(path).parent)) not in sys.path:
         sys.path.append(beside)
     sys.modules[name] = module  # dataclasses look their types up there
     try:
-        spec.loader.exec_module(module)
+        # Cached bytecode would hide an edit that keeps the size and comes within a second, as a tuning script's does.
+        exec(compile(Path(path).read_bytes(), path, "exec", dont_inherit=True), vars(module))
     except Exception as e:
         del sys.modules[name]
         raise ConfigError(f"{option}: {path} cannot be imported: {type(e).__name__}: {e}") from e
