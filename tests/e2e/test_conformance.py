@@ -280,7 +280,7 @@ OPERATIONS: dict[str, Callable[[Trained, Path], None]] = {
     "replay": check_replay,
     "report": check_report,
 }
-# Each of these traces a network or starts another run. `make evidence` has all of their cells.
+# Each of these traces a network or starts another run or a server. `make evidence` has all of their cells.
 COSTLY = [
     "export onnx",
     "export torch.export",
@@ -288,6 +288,7 @@ COSTLY = [
     "init",
     "init with another algorithm",
     "Agent(init=)",
+    "serve",
 ]
 
 
@@ -307,7 +308,7 @@ def trained(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-@pytest.mark.rotating("operation", COSTLY, every=3)
+@pytest.mark.rotating("operation", COSTLY, every=5)
 @pytest.mark.trains
 def test_cell(trained: Trained, operation: str, tmp_path: Path, record_property: Callable) -> None:
     is_refused = any(operation in REFUSALS[trait] and applies(trained.policy) for trait, applies in TRAITS.items())

@@ -41,8 +41,9 @@ def test_each_derived_option_names_a_decision_that_declares_it() -> None:
 
 
 @pytest.mark.heavy
+@pytest.mark.exhaustive(keep=3)
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
-def test_a_copy_of_a_released_algorithm_derives_what_the_decisions_do(algorithm: str, tmp_path: Path) -> None:
+def test_a_copy_of_an_earlier_algorithm_derives_what_the_decisions_do(algorithm: str, tmp_path: Path) -> None:
     """The copy has its rules as code, so it is an oracle for as long as no default changes."""
     shown = subprocess.run(
         ["git", "show", f"9f22c60e:src/slipstream/algos/{algorithm}.py"], cwd=ROOT, capture_output=True

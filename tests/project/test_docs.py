@@ -26,6 +26,7 @@ import numpy as np
 import pytest
 
 import slipstream as ss
+from slipstream.assembly.builder import make_builder
 from slipstream.cli import main as cli
 from slipstream.config.contracts import Algorithm
 from slipstream.config.files import run_from_dict
@@ -54,6 +55,7 @@ WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "modify-an-algorithm.
 WORKED_EXAMPLES += ("published-simulator.md",)  # `benchmarks.learning.published` trains it, in another environment
 STEPS = 1200
 LATER = {
+    "controller.json",
     "demonstrations.npz",
     "init.safetensors",
     "lower.safetensors",
@@ -439,6 +441,7 @@ def test_metrics_are_those_of_the_code(tmp_path: Path, old: Path) -> None:
     written = set(meter.poll()) | set(
         re.findall(r'\bm\["(\w+)"\]', (PACKAGE / "training/session/reporting.py").read_text())
     )
+    written |= set(make_builder(run_from_dict({"algorithm": "a3c"})).measure(store, 0))
     usage, processes = ResourceUsage(1), {os.getppid(): 0}
     usage.measure_memory(processes)
     usage.poll(processes)

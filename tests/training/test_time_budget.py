@@ -17,6 +17,7 @@ from plants import Logged, Match, name_sign
 import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.config.files import load_config
+from slipstream.config.step_cost import CostClass
 from slipstream.evaluation import scheduler
 from slipstream.examination import probe
 from slipstream.planning.portfolio import load_portfolio
@@ -24,6 +25,7 @@ from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, parse_duratio
 from slipstream.training.race import budget, reserve, schedule
 from slipstream.training.race import referee as best_checkpoint
 from slipstream.training.race.delivery import deliver
+from slipstream.training.race.ledger import read_ledger
 from slipstream.training.race.trainer import Trainer
 from slipstream.training.trials.runner import TrialRunner
 
@@ -52,7 +54,9 @@ def test_a_budget_that_is_killed_in_its_third_trial_is_resumed(tmp_path: Path) -
     trials, best = summary["attempts"], run / "attempts" / str(summary["best_attempt"])
     names = [trial["name"] for trial in trials]
     applicable = ["default", "long horizon", "short horizon", "less noise"]
-    assert names == [name for name in load_portfolio() if name in applicable or name.startswith("shared seeds")]
+    _, facts = read_ledger(run).restore_inputs()  # on a busy machine even these steps are not negligible
+    portfolio = load_portfolio(facts.cost_class > CostClass.NEGLIGIBLE)
+    assert names == [name for name in portfolio if name in applicable or name.startswith("shared seeds")]
     assert all(trial["steps"] >= 5_000 for trial in trials)
     winner = trials[summary["best_attempt"] - 1]
     assert all(winner["score"] >= trial["score"] - trial["margin"] for trial in trials)

@@ -109,7 +109,7 @@ def test_a_fine_tuned_regulator_keeps_its_model(cart: ss.Result, tmp_path: Path)
 
 @pytest.mark.trains
 def test_with_a_controller_the_model_says_that_it_is_the_closed_loop(tmp_path: Path) -> None:
-    run = ss.train(Cart, base=push_gently, run=tmp_path, **OPTIONS)
+    run = ss.train(Cart, base=push_gently, total_steps=20_000, run=tmp_path, **OPTIONS)
     assert run.verdict.beats_base
     with pytest.warns(UserWarning, match="closed loop with the controller push_gently, not of the plant"):
         model = ss.linear_model(run)
@@ -119,7 +119,7 @@ def test_with_a_controller_the_model_says_that_it_is_the_closed_loop(tmp_path: P
 
 @pytest.mark.trains
 def test_the_projection_of_many_sensors_gives_the_policys_actions(tmp_path: Path) -> None:
-    run = ss.train(Mirrored, verdict=False, run=tmp_path, **OPTIONS)
+    run = ss.train(Mirrored, total_steps=20_000, verdict=False, run=tmp_path, **OPTIONS)
     model, policy, env = ss.linear_model(run), ss.load(run), Mirrored()
     assert model.projection.shape == (model.outputs, len(model.features)) == (model.outputs, 60)
     obs, _ = env.reset(seed=0)

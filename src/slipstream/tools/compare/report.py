@@ -80,14 +80,14 @@ def build_tables(c: GridResult) -> list[Table]:
 
 def _format_spread(s: Statistic | None, shape: Callable[[float], str]) -> tuple[str, str, str]:
     """Median, interquartile mean and interval, each with its mark where it is a lower bound."""
+
+    def mark(value: float, is_open: bool) -> str:
+        return f"> {shape(value)}" if is_open else shape(value)
+
     if s is None:
         return "-", "-", "-"
     ends = "-"
     if s.low is not None and s.high is not None:
-
-        def mark(value: float, is_open: bool) -> str:
-            return f"> {shape(value)}" if is_open else shape(value)
-
         ends = f"{mark(s.low, s.open_low)} to {mark(s.high, s.open_high)}"
     return mark(s.median, s.open_median), mark(s.iqm, s.open_iqm), ends
 

@@ -155,7 +155,9 @@ class TimeBudget:
         if ledger.is_race or ledger.trials:
             skipped: list[str] = []
             self._list_candidates(lambda name, why: skipped.append(f"{name} is skipped: {why}"))
-            notes = [*(note.strip() for note in self.plan.notes), *skipped * ledger.is_race]
+            notes = [note.strip() for note in self.plan.notes]
+            if ledger.is_race:
+                notes += skipped
             state.view.say("\n  ".join([self.plan.describe()[0], *notes]))
 
     def _find_any_trial(self) -> Path:

@@ -65,7 +65,8 @@ def _train_for_desk(
         if time.monotonic() < last + REPORT_SECONDS:
             return ""
         last = time.monotonic()
-        return str(ray.get(desk.say.remote(steps, mean_return)))
+        reason: str = ray.get(desk.say.remote(steps, mean_return))  # a `StopCause` keeps its type
+        return reason
 
     waited = ray.get(desk.begin.remote())
     if waited is None:
