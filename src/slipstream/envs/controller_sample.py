@@ -41,7 +41,9 @@ def take_sample(
     actions = np.array([flatten_value(decoder.space, action) for _, action in steps], np.float64)
     count = int(np.clip(REPLAY_SECONDS / max(action_seconds, 1e-9), MIN_SITUATIONS, MAX_SITUATIONS))
     first = min(count, first_episode, len(steps), FIRST_SITUATIONS)
-    for size in dict.fromkeys((count, first, 1)) if first else ():
+    if not first:
+        return ControllerSample("", fingerprint)
+    for size in dict.fromkeys((count, first, 1)):
         with suppress(ConfigError, arguments.Unstorable, RecursionError):  # it may refuse situations out of order
             chosen = _choose_steps(actions, min(first, size), size)
             packed = _pack_steps(

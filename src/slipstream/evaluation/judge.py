@@ -250,7 +250,9 @@ def summarize_fresh_episodes(
 
 def _list_seeds(own: Estimate) -> tuple[int, ...]:
     seeds = [episode.seed for episode in own.episodes if not episode.error]
-    return tuple(seed for seed in seeds if seed is not None) if all(each.is_repeatable for each in own.episodes) else ()
+    if not all(each.is_repeatable for each in own.episodes):
+        return ()
+    return tuple(seed for seed in seeds if seed is not None)
 
 
 def _find_distant_training_mean(

@@ -63,7 +63,9 @@ class PolicyModule(nn.Module):
         if parameters.isnan().any():
             raise ArgumentError("observation: has a number that is not finite")
         chosen = self._select_output(parameters, value, action)
-        return chosen if state is None else (chosen, after[0] if after else state)
+        if state is None:
+            return chosen
+        return chosen, after[0] if after else state
 
     def _select_output(self, parameters: Tensor, value: Tensor, action: Tensor) -> Tensor:
         if self.output == "probabilities":

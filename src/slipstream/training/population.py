@@ -62,7 +62,10 @@ class Population:
     def __init__(
         self, run: Run, objects: UserObjects, directory: Path, show: str, callbacks: Callbacks, resumed: bool = False
     ) -> None:
-        self.template, self.objects, self.directory, self.callbacks = run, objects, directory, callbacks
+        self.template = run
+        self.objects = objects
+        self.directory = directory
+        self.callbacks = callbacks
         title = f"{run.env}  a population of {run.population}"
         place = terminal.open_notebook_display() if show == "auto" else None
         self.view = terminal.make_view("plain" if show == "auto" else show, title, run.total_steps, place)

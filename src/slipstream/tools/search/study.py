@@ -103,7 +103,10 @@ class Study:
         gpus: float = 0.0,
     ) -> None:
         """`gpus`: the fraction of a GPU that a trial asks of the cluster."""
-        self.study, self.template, self.ranges, self.metric = study, template, ranges, metric
+        self.study = study
+        self.template = template
+        self.ranges = ranges
+        self.metric = metric
         self.directory, self.tell, self.cluster = directory, tell, cluster
         self.claims, self.gpus, self.runner = Claims(directory), gpus, TrialRunner(warn=self._warn)
 
