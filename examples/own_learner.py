@@ -21,7 +21,8 @@ from slipstream.errors import ConfigError
 from slipstream.nets.distributions import compute_mode
 from slipstream.nets.numpy_network import NumpyNetwork
 from slipstream.nets.pieces import lay_out_parameters
-from slipstream.planning.learner_kind import LearnerKind, RaceProfile
+from slipstream.planning.learner_kind import LearnerKind
+from slipstream.planning.race_profile import RaceProfile
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Snapshot, compute_checksum
 from slipstream.store.replay_result import Differs, Replay

@@ -19,7 +19,7 @@ from slipstream.config.registry import find_algorithm
 from slipstream.planning.completion import complete_run
 from slipstream.store import recording
 from slipstream.store.layout import compute_checksum
-from slipstream.training.race.ledger import read_ledger
+from slipstream.training.race.ledger_file import read_ledger
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "own_learner.py"
 OPTIONS: dict[str, Any] = {"algorithm": str(EXAMPLE), "show": "none"}

@@ -26,7 +26,8 @@ from slipstream.planning.completion import complete_run
 from slipstream.planning.portfolio import list_candidates
 from slipstream.planning.resolver import resolve_again
 from slipstream.tools.report.write import report
-from slipstream.training.race import budget, standings
+from slipstream.training.race import budget
+from slipstream.training.race.scheduling import standings
 
 HIDDEN_STATE = Facts("gaussian", features=3, dimensions=2, hidden="the history predicts the reward")
 

@@ -97,7 +97,7 @@ def test_every_trial_of_a_budget_keeps_to_it(
 
     monkeypatch.setattr(budget, "list_candidates", lambda *_: dict(list(candidates.items())[:3]))
     monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 2.0)
-    monkeypatch.setattr("slipstream.training.race.proposals.Proposer._gets_enough_steps", lambda *_: True)
+    monkeypatch.setattr("slipstream.training.race.scheduling.proposals.Proposer._fits", lambda *_: True)
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
     run = ss.train(
         Audited, base=open_too_far, residual={option: value}, time_budget="10m", total_steps=600, show="none"

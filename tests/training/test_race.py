@@ -1,19 +1,17 @@
-"""The race of a time budget: its schedule, its choices, and the episodes on which it makes them."""
+"""The race of a time budget with real trials, and the episodes on which it validates them."""
 
 from __future__ import annotations
 
+import io
 import json
-import math
 import os
 import shlex
 import shutil
 import signal
-import sys
 import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import gymnasium as gym
 import numpy as np
@@ -29,188 +27,60 @@ from slipstream.evaluation.validation import Validation, ValidationSet
 from slipstream.examination.planning import make_plan, make_request
 from slipstream.tools.report.race import make_race_chart
 from slipstream.training.callbacks import Callbacks
-from slipstream.training.race import budget, race, refinement, schedule, standings, state
-from slipstream.training.race.ledger import Ledger, TrialRecord, read_ledger
-from slipstream.training.race.referee import Referee
-from slipstream.training.race.validation_set import SLOWNESS, START_SECONDS
+from slipstream.training.race import budget
+from slipstream.training.race.event_log import repeat_decisions
+from slipstream.training.race.ledger_file import begin_ledger, read_ledger
+from slipstream.training.race.scheduling import standings, timetable
+from slipstream.training.race.scheduling.ledger import TrialRecord
+from slipstream.training.race.scheduling.messages import TimeSlice, Train
+from slipstream.training.race.scheduling.scheduler import Scheduler
+from slipstream.training.race.setting import describe_setting
+from slipstream.training.race.state import BudgetState
+from slipstream.watch.terminal import Plain
 
 TWO = {"default": {}, "other": {"algo.gamma": 0.9}}
-RACES_ON_ANY_CPU = (
-    "import sys; from slipstream.cli import main as cli; from slipstream.training.race import schedule; "
-    "schedule.MIN_SLICE_STEPS = 500; sys.exit(cli.run(sys.argv[1:]))"
-)
 QUICK = {"time_budget": 600, "total_steps": 600, "algorithm": "ppo", "show": "none"}
 
 
-def make_trial(number: int, returns: list[float | None], learner: str = "a", gain: float = 0.0) -> TrialRecord:
-    trial = TrialRecord(number, str(number), {}, 1, learner=learner, returns=returns)
-    standings.score_trial(trial, len(returns))
-    trial.history = [[1.0, trial.score - gain], [2.0, trial.score]]
-    return trial
+def make_state(directory: Path, **options: Any) -> BudgetState:
+    facts = Facts("gaussian", features=4, dimensions=1, step_seconds=2e-5, length=200, bounded=True)
+    request, objects = make_request(Match, None, {"time_budget": 120} | options)
+    plan = make_plan(request, objects, examine=lambda *_: facts)
+    ledger = replace(begin_ledger(plan, 120), is_race=True, speed_cores=1, overhead=0.0)
+    return BudgetState(plan, objects, directory, ledger, "none")
 
 
-LUCK = np.random.default_rng(0).normal(0, 100, 40)
+def test_the_schedules_of_a_run_span_all_slices_of_its_order(tmp_path: Path) -> None:
+    state = make_state(tmp_path)
+    state.ledger.trials.append(TrialRecord(1, "PPO", {}, 1, learner="policy gradient", speed=1_000.0))
+    trainer = budget.Trainer(state, Callbacks(), print)
+    order = Train(1, 1, 10.0, [TimeSlice(1, 10.0), TimeSlice(1, 90.0)])
+    trainer.fix_options(order)
+    training = trainer.prepare_training(order)
+    assert training.run.total_steps == 97_000
+    assert training.deadline == state.begun + 10
 
 
-def add_luck(mean: float, seed: int = 1) -> list[float | None]:
-    noise = np.random.default_rng(seed).normal(0, 1, len(LUCK))
-    return (LUCK + noise - noise.mean() + mean).tolist()
+@pytest.mark.parametrize(
+    ("options", "names"),
+    [
+        ({}, {"PPO", "LQR", "CMA-ES", "SAC", "PPO, γ 0.9", "PPO, LSTM"}),
+        ({"algorithm": "sac"}, {"SAC", "SAC, γ 0.999"}),
+    ],
+)
+def test_candidates_are_named_by_their_algorithms(options: dict[str, Any], names: set[str], tmp_path: Path) -> None:
+    state = make_state(tmp_path, **options)
+    found = [each.name for each in describe_setting(state, budget.list_candidates(state.plan, "gaussian")).candidates]
+    assert names <= set(found)
+    assert len(set(found)) == len(found)
+    assert "SAC, LSTM" not in found  # it would fail
 
 
-def test_the_best_checkpoint_is_replaced_by_a_paired_test() -> None:
-    best_checkpoint = add_luck(0.0, seed=2)
-    assert standings.beats_best_checkpoint(add_luck(1.0), best_checkpoint, is_preferred=False)
-    assert not standings.beats_best_checkpoint(add_luck(0.05), best_checkpoint, is_preferred=False)
-    assert standings.beats_best_checkpoint(add_luck(-0.05), best_checkpoint, is_preferred=True)
-    assert not standings.beats_best_checkpoint(add_luck(-1.0), best_checkpoint, is_preferred=True)
-    assert not standings.beats_best_checkpoint([None] * 20 + add_luck(50.0)[20:], best_checkpoint, is_preferred=True)
-    assert not standings.beats_best_checkpoint([], best_checkpoint, is_preferred=True)
-
-
-def test_another_kind_of_learner_stays_until_it_is_clearly_worse() -> None:
-    trials = [
-        make_trial(1, add_luck(3.0)),
-        make_trial(2, add_luck(2.0, 2)),
-        make_trial(3, add_luck(0.0, 3), "b"),
-    ]
-    assert [each.number for each in standings.choose_survivors(trials, 2, is_early=True)] == [1, 3]
-    assert [each.number for each in standings.choose_survivors(trials, 2)] == [1, 2]
-    trials[2] = make_trial(3, add_luck(1.9, 3), "b")
-    assert [each.number for each in standings.choose_survivors(trials, 2)] == [1, 3]
-
-
-@pytest.mark.parametrize(("gain", "last_survivors"), [(0.0, [1]), (5.0, [1, 2])])
-def test_a_survivor_that_is_catching_up_is_not_dropped(gain: float, last_survivors: list[int]) -> None:
-    survivors = [make_trial(1, add_luck(3.0)), make_trial(2, add_luck(0.0, 2), gain=gain)]
-    assert [each.number for each in standings.choose_last_survivors(survivors, 1)] == last_survivors
-
-
-class Simulation:
-    """A race of the real schedule and choices, whose clock, runs and validations are arithmetic.
-
-    Each lane has a clock of its own. A time slice takes `OVERHEAD` seconds in which its cores do nothing.
-    """
-
-    OVERHEAD = 0.3
-    EPISODE_STEPS = 200
-
-    def __init__(self, cores: int, seconds: float, improves: bool, directory: Path, patch: pytest.MonkeyPatch) -> None:
-        self.time = self.busy = 0.0
-        self.improves = improves
-        facts = Facts("gaussian", features=4, dimensions=1, step_seconds=2e-5, length=200)
-        request, objects = make_request(Match, None, {"time_budget": seconds})
-        plan = make_plan(request, objects, examine=lambda *_: facts)
-        plan = replace(plan, machine=replace(plan.machine, cores=cores))
-        self.ledger = Ledger.for_plan(plan, seconds)
-        vars(self.ledger).update(
-            slots=cores, speed=4e4, speed_cores=2, step_seconds=2e-5, episode_steps=self.EPISODE_STEPS, is_race=True
-        )
-        patch.setattr(state.BudgetState, "now", property(lambda _: self.time))
-        patch.setattr(state.BudgetState, "save", lambda _: None)
-        patch.setattr(refinement.source, "read", lambda _: Mock())
-        self.state = state.BudgetState(plan, objects, directory, self.ledger, "plain")
-        self.state.runner.map = self.run_slots
-        trainer = budget.Trainer(self.state, Callbacks(), lambda _: None)
-        trainer.train = self.train
-        race.Race(self.state, trainer, self, budget.list_candidates(plan, "gaussian")).run()
-
-    def run_slots(self, work: Any, items: Any, on_poll: Any) -> None:
-        begun, ends = self.time, []
-        for item in items:
-            self.time = begun
-            work(item)
-            ends.append(self.time)
-        self.time = max(ends)
-
-    def train(self, trial: TrialRecord, cores: int, end: float, slices: object) -> None:
-        self.busy += cores * (end - self.time - self.OVERHEAD)
-        trial.core_seconds += cores * (end - self.time)
-        self.time = end
-
-    def validate(self, trial: TrialRecord, result: None) -> None:
-        trial.validation_seconds = (self.ledger.validation.seconds - START_SECONDS) / SLOWNESS
-        self.time += trial.validation_seconds
-        self.busy += trial.validation_seconds
-        level = math.log(trial.core_seconds) - trial.number % 5 if self.improves else 0.0
-        trial.returns = (LUCK + level).tolist()
-        standings.score_trial(trial, len(LUCK))
-        trial.history.append([self.time, trial.score])
-        if standings.beats_best_checkpoint(trial.returns, self.ledger.best_checkpoint.returns, is_preferred=False):
-            self.ledger.best = trial.number
-            self.ledger.best_checkpoint.returns = trial.returns
-
-    def validate_best_checkpoint_again(self) -> None:
-        pass
-
-
-@pytest.mark.heavy
-@pytest.mark.parametrize(("cores", "seconds"), [(1, 120), (2, 120), (3, 600), (8, 120), (64, 120), (64, 8 * 3600)])
-def test_a_simulated_race_keeps_its_cores_busy(
-    cores: int, seconds: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    simulation = Simulation(cores, seconds, True, tmp_path, monkeypatch)
-    trials = simulation.ledger.trials
-    end = simulation.state.end_of_training  # the rest is the verdict's
-    assert end >= 0.96 * seconds
-    assert end - schedule.MIN_SLICE_SECONDS < simulation.time <= end + 1
-    assert simulation.busy >= 0.9 * cores * end
-    assert len({trial.name for trial in trials}) == len(trials) >= max(cores, 6)
-    assert len({trial.learner for trial in trials}) >= 3
-    is_large = cores == 64 or seconds > 120
-    assert any("net.hidden" in trial.options and "units" in trial.name for trial in trials) == is_large
-    assert any("seed" in trial.options for trial in trials if not trial.parent) == is_large
-    validations = sorted(time for trial in trials for time, _ in trial.history)
-    assert np.diff(validations).max() <= max(30, 0.08 * seconds)
-
-
-class EarlySimulation(Simulation):
-    """Each schedule ends seconds before its time slice, and a further slice would take longer than that to start."""
-
-    def train(self, trial: TrialRecord, cores: int, end: float, slices: object) -> None:
-        self.ledger.overhead = 6.0 * trial.last
-        super().train(trial, cores, end - 7.0 * trial.last, slices)
-
-
-@pytest.mark.heavy
-def test_a_dropped_trial_gets_no_time_that_is_too_short_for_a_survivor(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(refinement, "is_worth_a_round", lambda *_: False)
-    trials = EarlySimulation(2, 120, True, tmp_path, monkeypatch).ledger.trials
-    dropped = [trial.history[-1][0] for trial in trials if not trial.last]
-    assert max(dropped) < min(trial.history[-1][0] for trial in trials if trial.last)
-
-
-@pytest.mark.heavy
-def test_a_later_bracket_combines_the_best_candidates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    trials = {trial.name: trial for trial in Simulation(2, 600, True, tmp_path, monkeypatch).ledger.trials}
-    (combined,) = [name for name in trials if " and " in name and ", " not in name]
-    first, second = (trials[name].options for name in combined.split(" and "))
-    assert trials[combined].options == first | second
-    assert len(first | second) == len(first) + len(second)
-
-
-@pytest.mark.heavy
-@pytest.mark.parametrize(("episode_steps", "is_refined"), [(200, True), (20_000, False)])
-def test_a_bracket_ends_with_refinements_if_they_get_enough_episodes(
-    episode_steps: int, is_refined: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(Simulation, "EPISODE_STEPS", episode_steps)
-    ledger = Simulation(2, 120, True, tmp_path, monkeypatch).ledger
-    refinements = [trial for trial in ledger.trials if trial.parent]
-    assert bool(refinements) == is_refined
-    for trial in refinements:
-        parent = ledger.trials[trial.parent - 1]
-        assert parent.learner == "policy gradient"
-        assert parent.history[-1][0] <= 0.81 * 120 < trial.history[0][0]
-
-
-@pytest.mark.heavy
-def test_a_race_that_improves_nothing_ends_early(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert Simulation(2, 8 * 3600, False, tmp_path, monkeypatch).time < 2 * 3600
-    assert "the budget ends early" in capsys.readouterr().out
+def test_a_name_is_printed_to_a_log_file_of_windows() -> None:
+    file = io.BytesIO()
+    view = Plain(io.TextIOWrapper(file, "cp1252", newline=""), 0)
+    view.say("PPO, γ 0.9")
+    assert file.getvalue() == b"PPO, gamma 0.9\n"
 
 
 class Weather(gym.Env):
@@ -253,28 +123,11 @@ def test_trials_play_the_same_whole_episodes_of_the_training_data(tmp_path: Path
     result = ss.train(Weather, run=tmp_path, **QUICK | held_out | {"show": "plain"})
     first, second = (trial["score"] for trial in result.summary["attempts"])
     assert 1_000 < first == second < 1_100
+    assert all(logged == repeated for logged, repeated in repeat_decisions(tmp_path))
     assert "validation return at" in capsys.readouterr().out
     chart = make_race_chart(json.loads((tmp_path / "budget.json").read_text()))
-    assert {series["name"] for series in chart["series"][:2]} == {"1: default", "2: other"}
+    assert {series["name"] for series in chart["series"][:2]} == {"1: PPO", "2: PPO, other"}
     assert 1_000 < chart["series"][-1]["y"][0] < 1_100
-
-
-@pytest.mark.trains
-@pytest.mark.usefixtures("two_candidates")
-def test_a_validation_without_an_episode_leaves_a_trial_its_score(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    def validate_again_too_late(self: Referee, *others: Any, validate: Any = Referee.validate) -> None:
-        validate(self, *others)
-        self._make_stop_rule = lambda: lambda: True
-        validate(self, *others)
-        del self._make_stop_rule
-
-    monkeypatch.setattr(Referee, "validate", validate_again_too_late)
-    result = ss.train(Weather, workers=os.cpu_count(), run=tmp_path, **QUICK | {"show": "plain"})
-    assert capsys.readouterr().out.count(": no episode after") == 2
-    first, second = (trial["score"] for trial in result.summary["attempts"])
-    assert 1_000 < first == second < 1_100
 
 
 @pytest.mark.trains
@@ -341,9 +194,9 @@ def test_a_second_bracket_continues_the_leader_beside_its_variants(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(budget, "list_candidates", lambda *_: TWO)
-    monkeypatch.setattr(schedule, "MIN_SLICE_STEPS", 500)
-    monkeypatch.setattr(schedule, "MIN_SLICE_SECONDS", 2.0)
-    monkeypatch.setattr(schedule, "MIN_BRACKET_SECONDS", 10.0)
+    monkeypatch.setattr(timetable, "MIN_SLICE_SECONDS", 2.0)
+    monkeypatch.setattr(timetable, "MIN_BRACKET_SECONDS", 10.0)
+    monkeypatch.setattr(timetable, "MIN_BRACKET_STEPS", 500)
     result = ss.train(Match, time_budget=85, run=tmp_path, show="none")
     trials = result.summary["attempts"]
     wider = next(trial for trial in trials if trial["name"].endswith("128 units"))
@@ -357,15 +210,15 @@ def test_a_second_bracket_continues_the_leader_beside_its_variants(
 @pytest.mark.slow
 @pytest.mark.quiet
 @pytest.mark.guarantee
-def test_a_race_that_is_killed_in_its_last_round_is_resumed(tmp_path: Path) -> None:
-    def is_in_last_round() -> bool:
+def test_a_race_that_is_killed_near_its_end_is_resumed(tmp_path: Path) -> None:
+    def is_near_its_end() -> bool:
         ledger = read_ledger(run)
-        return bool(ledger and ledger.bracket and ledger.bracket.round == 3)
+        return bool(ledger and ledger.bracket and ledger.used > 48)
 
     run = tmp_path / "run"
     options = ["--time-budget", 70, "--against", "plants:name_sign", "--run", run]
-    process = start("train", "plants:Match", *options, program=[sys.executable, "-c", RACES_ON_ANY_CPU])
-    until(is_in_last_round, 90)
+    process = start("train", "plants:Match", *options)
+    until(is_near_its_end, 90)
     os.killpg(process.pid, signal.SIGKILL)
     finish(process)
     before = read_ledger(run)
@@ -375,7 +228,8 @@ def test_a_race_that_is_killed_in_its_last_round_is_resumed(tmp_path: Path) -> N
     assert after.finished
     assert len(after.trials) == len(before.trials)
     grown = [new.number for old, new in zip(before.trials, after.trials, strict=True) if new.steps > old.steps]
-    assert grown == sorted(before.bracket.survivors)
+    assert set(grown) & set(before.bracket.survivors)
+    assert all(logged == repeated for logged, repeated in repeat_decisions(run))
     assert result.verdict.mean > 9
     assert after.rules == {f"the controller {name_sign.__name__}": 10}
     assert result.summary["race_seconds"] == 70
@@ -390,20 +244,17 @@ def test_a_refinement_is_resumed_elsewhere_and_delivered_as_an_ordinary_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupt_refinement(
-        self: budget.Trainer, trial: TrialRecord, *others: Any, train: Any = budget.Trainer.train, **options: Any
+        self: budget.Trainer, order: Train, *others: Any, train: Any = budget.Trainer.train, **options: Any
     ) -> Any:
-        if trial.parent and self.state.directory.name == "first":
+        if self.state.ledger.trials[order.trial - 1].parent and self.state.directory.name == "first":
             raise KeyboardInterrupt
-        return train(self, trial, *others, **options)
+        return train(self, order, *others, **options)
 
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"default": {}, "search": {"algorithm": "cmaes"}})
-    monkeypatch.setattr(schedule, "MIN_SLICE_STEPS", 500)
-    monkeypatch.setattr(schedule, "MIN_SLICE_SECONDS", 2.0)
-    monkeypatch.setattr(refinement, "MIN_EPISODES", 1)
-    monkeypatch.setattr("slipstream.training.race.proposals.Proposer._gets_enough_steps", lambda *_: True)
-    monkeypatch.setattr(
-        standings, "choose_last_survivors", lambda survivors, _: [each for each in survivors if each.number == 1]
-    )
+    monkeypatch.setattr(timetable, "MIN_SLICE_SECONDS", 2.0)
+    monkeypatch.setattr(timetable, "MIN_REFINEMENT_EPISODES", 1)
+    monkeypatch.setattr("slipstream.training.race.scheduling.proposals.Proposer._fits", lambda *_: True)
+    monkeypatch.setattr(Scheduler, "_list_finalists", lambda self, _: self.ledger.trials[2:] + self.ledger.trials[:1])
     monkeypatch.setattr(standings, "beats_best_checkpoint", lambda *_: True)
     monkeypatch.setattr(budget.Trainer, "train", interrupt_refinement)
     with pytest.raises(KeyboardInterrupt):

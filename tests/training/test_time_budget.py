@@ -17,15 +17,13 @@ from plants import Logged, Match, name_sign
 import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.config.files import load_config
-from slipstream.config.step_cost import CostClass
 from slipstream.evaluation import scheduler
 from slipstream.examination import probe
-from slipstream.planning.portfolio import load_portfolio
 from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
-from slipstream.training.race import budget, reserve, schedule
-from slipstream.training.race import referee as best_checkpoint
+from slipstream.training.race import budget, keeper, reserve
 from slipstream.training.race.delivery import deliver
-from slipstream.training.race.ledger import read_ledger
+from slipstream.training.race.event_log import repeat_decisions
+from slipstream.training.race.scheduling import timetable
 from slipstream.training.race.trainer import Trainer
 from slipstream.training.trials.runner import TrialRunner
 
@@ -53,10 +51,7 @@ def test_a_budget_that_is_killed_in_its_third_trial_is_resumed(tmp_path: Path) -
     summary = ss.resume(run, show="none").summary
     trials, best = summary["attempts"], run / "attempts" / str(summary["best_attempt"])
     names = [trial["name"] for trial in trials]
-    applicable = ["default", "long horizon", "short horizon", "less noise"]
-    _, facts = read_ledger(run).restore_inputs()  # on a busy machine even these steps are not negligible
-    portfolio = load_portfolio(facts.cost_class > CostClass.NEGLIGIBLE)
-    assert names == [name for name in portfolio if name in applicable or name.startswith("shared seeds")]
+    assert sorted(names) == ["PPO", "PPO, shared seeds", "PPO, γ 0.9", "PPO, γ 0.999"]
     assert all(trial["steps"] >= 5_000 for trial in trials)
     winner = trials[summary["best_attempt"] - 1]
     assert all(winner["score"] >= trial["score"] - trial["margin"] for trial in trials)
@@ -90,15 +85,17 @@ def started_launcher(tmp_path: Path) -> None:
 @pytest.mark.quiet
 @pytest.mark.usefixtures("started_launcher")
 def test_the_best_trial_is_continued_for_the_rest_of_the_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(schedule, "MIN_SLICE_STEPS", 500)
-    monkeypatch.setattr(schedule, "MIN_SLICE_SECONDS", 1.0)
+    monkeypatch.setattr(timetable, "MIN_SLICE_SECONDS", 1.0)
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"frozen": {"algo.learning_rate": 1e-12}, "default": {}})
     begun, result = time.monotonic(), ss.train(Match, time_budget=20, run=tmp_path / "run", show="none")
     assert 13 < time.monotonic() - begun < 20 + MIN_TOLERANCE_SECONDS
     frozen, default = result.summary["attempts"][:2]
-    assert (frozen["name"], frozen["last"], default["name"], default["last"]) == ("frozen", False, "default", True)
-    assert len(default["history"]) > len(frozen["history"])
-    assert len(json.loads((tmp_path / "run/attempts/2/parts.json").read_text())) == len(default["history"])
+    assert (frozen["name"], default["name"], default["last"]) == ("PPO, frozen", "PPO", True)
+    assert result.summary["best_attempt"] == 2
+    assert len(json.loads((tmp_path / "run/attempts/2/parts.json").read_text())) >= len(default["history"]) > 1
+    decisions = list(repeat_decisions(result.directory))
+    assert {logged["kind"] for logged, _ in decisions if logged} == {"Train", "Validate", "Deliver", "Finish"}
+    assert all(logged == repeated for logged, repeated in decisions)
     assert result.verdict.mean > 8
 
 
@@ -123,7 +120,7 @@ def test_a_slow_simulator_keeps_its_steps_and_its_deadline(
 
     monkeypatch.setattr(probe, "measure_facts", examine)
     # The deadline is to end the run. One that completes its schedule first has no use for the unfinished rollouts.
-    monkeypatch.setattr("slipstream.training.race.trainer.SAFETY", 2.0)
+    monkeypatch.setattr("slipstream.training.race.scheduling.timetable.SAFETY", 2.0)
     options = {"env_kwargs": {"folder": str(tmp_path), "wait": 0.05}, "algorithm": "ppo", "verdict": False, **limit}
     begun, result = time.monotonic(), ss.train(Logged, run=tmp_path / "run", show="none", **options)
     assert time.monotonic() - begun < 8 + MIN_TOLERANCE_SECONDS
@@ -172,7 +169,7 @@ def test_an_open_file_leaves_one_whole_trial(
 def test_a_budget_whose_policy_cannot_be_delivered_returns_its_trial(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(best_checkpoint, "deliver", lambda *_: ["checkpoints"])
+    monkeypatch.setattr(keeper, "deliver", lambda *_: ["checkpoints"])
     result = ss.train(Match, time_budget=60, total_steps=500, verdict=False, run=tmp_path, show="none")
     assert result.directory == tmp_path / "attempts" / "1"
     assert ss.load(result).steps == result.steps

@@ -160,9 +160,10 @@ def _list_wrappers(run: Run, objects: UserObjects, training: bool) -> dict[str, 
         wrappers["seed_globals"] = GlobalSeeds
     if training and run.divergence_limit:
         wrappers["divergence_limit"] = partial(DivergenceLimit, limit=run.divergence_limit)
+    wrappers |= objects.wrappers  # they see the actions that are executed, not the corrections
     for feature in list_features(run) if training else ():
         wrappers |= feature.list_training_wrappers(objects)
-    return wrappers | objects.wrappers
+    return wrappers
 
 
 def list_single_environments(env: Environment) -> list[object]:

@@ -84,10 +84,7 @@ class PolicyKind(ABC):
     @property
     def title(self) -> str:
         """The name of its algorithm, as people write it."""
-        name = shorten_name(self.run.algorithm)
-        if name == "a3c" and self.run.update == "sync":
-            return "A2C"
-        return TITLES.get(name, name.upper() if name == self.run.algorithm else name)
+        return name_algorithm(self.run.algorithm, self.run.update)
 
     @abstractmethod
     def describe(self, env: Description | None, own_torso: bool = False, parent: PolicyKind | None = None) -> str:
@@ -122,3 +119,11 @@ class PolicyKind(ABC):
     def explain_deployment(self, env: Description) -> str:
         """Say what a program must do besides calling the export."""
         return ""
+
+
+def name_algorithm(algorithm: str, update: str) -> str:
+    """Name an algorithm under an update rule, as people write it."""
+    name = shorten_name(algorithm)
+    if name == "a3c" and update == "sync":
+        return "A2C"
+    return TITLES.get(name, name.upper() if name == algorithm else name)

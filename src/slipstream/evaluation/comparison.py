@@ -14,11 +14,10 @@ from slipstream.evaluation.estimate import Estimate, describe_interval, keep_fin
 from slipstream.examination.seeding import Order
 from slipstream.rollout import Array
 from slipstream.watch.digits import format_figure
-from slipstream.watch.intervals import Interval, estimate_mean, subtract_means
+from slipstream.watch.intervals import ROUNDING, Interval, estimate_mean, subtract_means
 
 Outcome = Literal["better", "worse", "not distinguishable"]
 Pair = tuple[PlayedEpisode, PlayedEpisode]
-ROUNDING = 1e-6  # of a return: rewards are float32, so sums of the same rewards differ in their last digits
 MIN_REGRESSION_PAIRS = 8
 MIN_SEPARATED_EPISODES = 4  # of each player; chance separates so many once in 70 times
 MIN_SIGN_PAIRS = 6  # chance loses so many in a row once in 64 times

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum
 from typing import cast
 
@@ -23,6 +23,7 @@ from slipstream.planning.decisions.record import Decision
 from slipstream.planning.decisions.steps import STEP_DECISIONS
 from slipstream.planning.gradient_options import refuse_gradient_option
 from slipstream.planning.plan import Plan, list_values
+from slipstream.planning.race_profile import RaceProfile
 
 MIN_SIMULATORS = 8  # the fewest environments that are opened if they wait off the CPU
 FRUGAL_STEP_SECONDS = 3e-4  # of learning, for each step of a learner that needs few
@@ -35,30 +36,6 @@ class ExplorationNoise(Enum):
     POLICY = "the policy samples its actions"
     ACTIONS = "noise of up to `algo.noise` is added to deterministic actions"
     WEIGHTS = "the weights of a deterministic policy are perturbed"
-
-
-@dataclass(frozen=True)
-class RaceProfile:
-    """What a time budget must know of a learner. Its ledger stores the name.
-
-    Attributes:
-        step_seconds: about what it adds to a step, beyond a policy gradient with a small MLP.
-        least_steps: fewer teach it too little for a place in a race.
-        is_frugal: no other learner needs fewer steps.
-        takes_further_cores: a trial can continue with another number of workers.
-        has_schedules: its learning depends on `total_steps`, so a deadline must not end it long before that.
-        can_be_refined: an evolution strategy may fine-tune its policy.
-        has_faster_long_runs: the options that are derived for more steps also make each step faster.
-    """
-
-    name: str
-    step_seconds: float = 0.0
-    least_steps: int = 0
-    is_frugal: bool = False
-    takes_further_cores: bool = True
-    has_schedules: bool = True
-    can_be_refined: bool = False
-    has_faster_long_runs: bool = False
 
 
 class LearnerKind(ABC):

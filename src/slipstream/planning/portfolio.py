@@ -20,6 +20,7 @@ from slipstream.planning.resolver import resolve_again
 
 SECTIONS = {"categorical": "discrete", "multi": "discrete", "mixed": "any"}  # by the kind of the policy's head
 MAX_WIDTH = 512
+NAMED_BY_ALGORITHM = ("LQR", "evolution strategy", "off-policy")
 
 
 def load_portfolio(frugal_first: bool = False) -> Json:
@@ -81,14 +82,28 @@ def translate_intent(intent: Json, plan: Plan) -> Json:
     return {option: value for option, value in intent.items() if option not in left_out}
 
 
-def widen_network(plan: Plan, run: Run) -> Json:
-    """Return the option that doubles the width of a run's MLP; it is empty where that cannot be done."""
-    hidden = [2 * width for width in run.net.hidden]
+def label_candidate(plan: Plan, key: str, options: Json) -> str:
+    """Say what sets a candidate apart, beyond its algorithm."""
+    if key.endswith(" horizon") and "algo.gamma" in options:
+        return f"γ {options['algo.gamma']:g}"
+    has_own_algorithm = options.get("algorithm", plan.run.algorithm) != plan.run.algorithm
+    if key == "default" or (has_own_algorithm and key in NAMED_BY_ALGORITHM):
+        return ""
+    return key.removeprefix("off-policy with ")
+
+
+def list_wider_networks(plan: Plan, run: Run) -> list[list[int]]:
+    """List the hidden layers that double the width of a run's MLP again and again, where that can be done."""
     has_images = plan.facts is None or plan.facts.images
     has_mlp = find_learner(run.algorithm).trains_network and not (has_images or plan.access.own_torso)
     if not has_mlp or "net.hidden" in plan.request.fixed:
-        return {}
-    return {"net.hidden": hidden} if 0 < max(hidden, default=0) <= MAX_WIDTH else {}
+        return []
+    networks = []
+    hidden = list(run.net.hidden)
+    while 0 < 2 * max(hidden, default=0) <= MAX_WIDTH:
+        hidden = [2 * width for width in hidden]
+        networks.append(hidden)
+    return networks
 
 
 def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
@@ -110,6 +125,8 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
     if "algorithm" in intent:
         is_corrected = bool(plan.run.base) and intent.get("residual.form", plan.run.residual.form) != "none"
         find_learner(intent["algorithm"]).check_candidate(plan, actions, is_corrected)
+    if defining == "net.core" and plan.run.traits.critics:
+        raise ConfigError(f"the critics of {plan.run.algorithm} are feed-forward")
     if defining == "algo.group_size":
         require_seeded_episodes(facts)
 

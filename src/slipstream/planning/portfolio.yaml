@@ -50,24 +50,3 @@ short horizon:
     algo.trace_lambda: 0.8
   discrete:
     algo.entropy: 0.01
-shared seeds with a long horizon:
-  any:
-    algo.group_size: 4
-    algo.gamma: 0.997
-  continuous:
-    correlated_noise: 0.0
-less noise:
-  discrete:
-    algo.learning_rate: 0.001
-    algo.entropy: 0.005
-  continuous:
-    net.log_std: -1.2
-    correlated_noise: 0.0
-LSTM with a short horizon:
-  any:
-    net.core: lstm
-    algo.gamma: 0.9
-    algo.gae_lambda: 0.5
-    algo.trace_lambda: 0.5
-  discrete:
-    algo.entropy: 0.01

@@ -47,7 +47,14 @@ from slipstream.store.run_lock import hold_directory
 from slipstream.training import requeue
 from slipstream.training.population import Population
 from slipstream.training.race.budget import TimeBudget
-from slipstream.training.race.ledger import Ledger, read_ledger
+from slipstream.training.race.ledger_file import (
+    begin_ledger,
+    can_use_more_time,
+    read_ledger,
+    restore_inputs,
+    write_ledger,
+)
+from slipstream.training.race.scheduling.ledger import Ledger
 from slipstream.training.segments import Segments, apply_overrides, choose_fastest_workers, join_cluster
 from slipstream.training.session.conclusion import TIME_FRACTION
 from slipstream.training.session.first_control import control_before_training, describe_single_test, refuse_unfair_test
@@ -179,7 +186,7 @@ def _open_budget(plan: Plan, objects: UserObjects, directory: Path, segments: Se
     common = resolve_again(plan)
     for feature in list_features(plan.run):
         common = feature.share_among_trials(common)
-    ledger = replace(Ledger.for_plan(common, seconds), used=time.monotonic() - segments.begun)
+    ledger = replace(begin_ledger(common, seconds), used=time.monotonic() - segments.begun)
     ledger.add_work("examination", ledger.used)
     return TimeBudget(common, objects, directory, ledger, segments.show, segments.callbacks)
 
@@ -226,7 +233,7 @@ def reopen_run(
     asks_for_time = set(settings) == {"time_budget"} and parse_duration(settings["time_budget"])
     if ledger is not None and (not ledger.finished or (asks_for_time and _can_go_on(directory, ledger))):
         objects = replace(load_user_objects(run, env, torso), against=given.against)
-        objects = _restore_base(base, objects, ledger.restore_inputs()[0].stated.get("base", ""))
+        objects = _restore_base(base, objects, restore_inputs(ledger)[0].stated.get("base", ""))
         _check_stored_base(directory, objects)
         return Pending(_reopen_budget(directory, ledger, objects, settings, segments))
 
@@ -282,7 +289,7 @@ def _can_go_on(directory: Path, ledger: Ledger) -> bool:
     is_best_checkpoint = bool(stored) and checkpoint.get_sort_key(stored[-1])[0] == ledger.best_checkpoint.summary.get(
         "steps"
     )
-    return is_best_checkpoint and ledger.can_use_more_time()
+    return is_best_checkpoint and can_use_more_time(ledger)
 
 
 def _raise_budget(directory: Path, ledger: Ledger, seconds: float) -> None:
@@ -294,7 +301,7 @@ def _raise_budget(directory: Path, ledger: Ledger, seconds: float) -> None:
     with hold_directory(directory):
         ledger.seconds = seconds
         ledger.clear_ending()
-        ledger.write(directory)
+        write_ledger(ledger, directory)
 
 
 def _require_run_directory(path: Path) -> None:
@@ -356,7 +363,7 @@ def _reopen_budget(
     directory: Path, ledger: Ledger, objects: UserObjects, settings: Json, segments: Segments
 ) -> TimeBudget:
     """Continue a time budget for the time that it has left, or for a new `time_budget`."""
-    request, facts = ledger.restore_inputs()
+    request, facts = restore_inputs(ledger)
     if seconds := parse_duration(settings.pop("time_budget", 0)):
         ledger.seconds = ledger.used + seconds
         ledger.clear_ending()

@@ -5,12 +5,16 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 import numpy as np
 
-from slipstream.rollout import Array
 from slipstream.watch.iqm import compute_iqm
 
+if TYPE_CHECKING:
+    from slipstream.rollout import Array
+
+ROUNDING = 1e-6  # of a return: rewards are float32, so sums of the same rewards differ in their last digits
 TAIL = 0.025  # the probability on each side of an interval
 STUDENT_T = (12.706, 4.303, 3.182, 2.776, 2.571)  # the 97.5 % quantiles for 1 to 5 degrees of freedom
 MIN_CONSTANT_SAMPLES = 3  # fewer equal values do not show that there is no variance

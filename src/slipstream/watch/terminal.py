@@ -99,7 +99,7 @@ class Plain:
 
     def say(self, text: str) -> None:
         """Print a line."""
-        print(text, file=self.stream, flush=True)
+        print(fit_to_stream(text, self.stream), file=self.stream, flush=True)
 
     def warn(self, text: str) -> None:
         """Print a warning."""
@@ -194,11 +194,12 @@ class Board(Plain):
         from rich.text import Text
 
         self.live.start()
-        self.live.update(Text(text, no_wrap=True), refresh=True)
+        self.live.update(Text(fit_to_stream(text, self.stream), no_wrap=True), refresh=True)
 
     def say(self, text: str) -> None:
         """Print a line above the text. A command gets no line breaks, so that it can be copied."""
         has_command = "slipstream " in text or "ss.train(" in text
+        text = fit_to_stream(text, self.stream)
         self.console.print(text, highlight=False, markup=False, emoji=False, soft_wrap=has_command)
 
     def close(self) -> None:
@@ -285,3 +286,13 @@ def make_view(mode: str, title: str, total_steps: int, handle: Any = None) -> Vi
     if is_interactive(mode):
         return Live(stream, title, total_steps)
     return Plain(stream, total_steps)
+
+
+def fit_to_stream(text: str, stream: TextIO) -> str:
+    """Replace the letters that a stream cannot encode, as a log file on Windows cannot encode Greek ones."""
+    encoding = getattr(stream, "encoding", None) or "utf-8"
+    try:
+        text.encode(encoding)
+    except UnicodeEncodeError:
+        return text.replace("γ", "gamma").encode(encoding, "replace").decode(encoding)
+    return text

@@ -288,7 +288,7 @@ def test_a_slow_worker_gets_only_tests_and_a_dead_ones_episodes_are_played_again
 @pytest.mark.slow
 def test_a_time_budget_searches_with_all_its_time(tmp_path: Path) -> None:
     run = ss.train(Oven, algorithm="cmaes", time_budget=12, run=tmp_path / "run", show="none")
-    assert [attempt["name"] for attempt in run.summary["attempts"]] == ["default"]
+    assert [attempt["name"] for attempt in run.summary["attempts"]] == ["CMA-ES"]
     assert ss.load(run).run.algorithm == "cmaes"
 
 

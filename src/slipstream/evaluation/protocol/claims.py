@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from slipstream.evaluation.comparison import ONE_EPISODE, ROUNDING, Comparison, Difference, Outcome, measure_difference
+from slipstream.evaluation.comparison import ONE_EPISODE, Comparison, Difference, Outcome, measure_difference
 from slipstream.evaluation.estimate import Estimate
 from slipstream.evaluation.protocol.staging import Staging
+from slipstream.watch.intervals import ROUNDING
 
 MIN_EPISODES = 3  # of a player that is called better
 MIN_EQUAL_EPISODES = 6  # that show an environment to have only one; a choice of two gives so many once in 32 times

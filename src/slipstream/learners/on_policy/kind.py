@@ -11,7 +11,8 @@ from slipstream.errors import ConfigError
 from slipstream.learners.gradients.options import HYPERPARAMETERS, list_decisions, list_hubs
 from slipstream.planning.decisions.ppo import PPO_DECISIONS
 from slipstream.planning.decisions.short_rollouts import SHORT_ROLLOUT_DECISIONS
-from slipstream.planning.learner_kind import ExplorationNoise, LearnerKind, RaceProfile
+from slipstream.planning.learner_kind import ExplorationNoise, LearnerKind
+from slipstream.planning.race_profile import RaceProfile
 
 POLICY_GRADIENT = RaceProfile("policy gradient", can_be_refined=True, has_faster_long_runs=True)
 RECURRENT = RaceProfile("recurrent", step_seconds=1e-4, least_steps=50_000)

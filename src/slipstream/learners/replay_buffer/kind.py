@@ -12,8 +12,9 @@ from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.learners.gradients.options import HYPERPARAMETERS, list_decisions, list_hubs
 from slipstream.planning.decisions.off_policy import OFF_POLICY_DECISIONS
-from slipstream.planning.learner_kind import FRUGAL_STEP_SECONDS, ExplorationNoise, LearnerKind, RaceProfile
+from slipstream.planning.learner_kind import FRUGAL_STEP_SECONDS, ExplorationNoise, LearnerKind
 from slipstream.planning.plan import Plan
+from slipstream.planning.race_profile import RaceProfile
 
 
 class Kind(LearnerKind):
@@ -25,7 +26,14 @@ class Kind(LearnerKind):
     has_rollouts = True
     trains_network = True
     race_profiles = (
-        RaceProfile("off-policy", FRUGAL_STEP_SECONDS, least_steps=20_000, is_frugal=True, takes_further_cores=False),
+        RaceProfile(
+            "off-policy",
+            FRUGAL_STEP_SECONDS,
+            least_steps=20_000,
+            is_frugal=True,
+            judged_steps=4_000,
+            takes_further_cores=False,
+        ),
     )
 
     def __init__(self, algorithm: Algorithm) -> None:

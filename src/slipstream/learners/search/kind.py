@@ -13,8 +13,9 @@ from slipstream.errors import ConfigError
 from slipstream.learners.search.decisions import EVOLUTION_DECISIONS, IDENTIFICATION_DECISIONS
 from slipstream.nets.small.feedback import MAX_ACTIONS, MAX_FEATURES
 from slipstream.planning.gradient_options import refuse_gradient_option
-from slipstream.planning.learner_kind import ExplorationNoise, LearnerKind, RaceProfile, require_seeded_episodes
+from slipstream.planning.learner_kind import ExplorationNoise, LearnerKind, require_seeded_episodes
 from slipstream.planning.plan import Plan
+from slipstream.planning.race_profile import RaceProfile
 
 USUAL_LAGS = 8
 ONLY_FOR_A_NETWORK = ("net.log_std", "net.row_hidden", "net.critic", "net.orthogonal", "net.relative_goals")
@@ -32,13 +33,15 @@ class Kind(LearnerKind):
         self.identifies = algorithm.design_feedback is not None
         if self.identifies:
             self.hyperparameters = ("gamma", "noise", "rivals", "episode_steps")
-            self.race_profiles = (RaceProfile("model-based", has_schedules=False, can_be_refined=True),)
+            self.race_profiles = (
+                RaceProfile("model-based", judged_steps=3_000, has_schedules=False, can_be_refined=True),
+            )
             self.decisions = IDENTIFICATION_DECISIONS
             self.noise = ExplorationNoise.ACTIONS
             self.failure = "LQR has failed here: the plant may be far from linear, or its cost from quadratic"
         else:
             self.hyperparameters = ("population", "step_size", "max_episodes", "episode_steps")
-            self.race_profiles = (RaceProfile("search", least_steps=150_000, has_schedules=False),)
+            self.race_profiles = (RaceProfile("search", least_steps=150_000, judged_steps=20_000, has_schedules=False),)
             self.decisions = EVOLUTION_DECISIONS
             self.takes_tables = True
 

@@ -1,1 +1,1 @@
-"""`time_budget`: successive halving. A bracket has rounds, and the best trials of each round continue in the next."""
+"""`time_budget`: a race of trials. `scheduling` decides, and the modules beside it carry that out."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from copy import deepcopy
 from dataclasses import replace
 from pathlib import Path
 
@@ -24,12 +25,18 @@ from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.training.callbacks import Callbacks
-from slipstream.training.race import pilot, race, refinement, schedule
+from slipstream.training.race import pilot, refinement
 from slipstream.training.race.delivery import LOGS, format_command
-from slipstream.training.race.ledger import Ledger, TrialRecord
+from slipstream.training.race.keeper import Keeper
+from slipstream.training.race.ledger_file import can_use_more_time
 from slipstream.training.race.reach import describe_reach
-from slipstream.training.race.referee import Referee
 from slipstream.training.race.reserve import allot_verdict_seconds, can_hold_test, reserve_verdict_seconds
+from slipstream.training.race.runner import RaceRunner
+from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
+from slipstream.training.race.scheduling.messages import TimeSlice, Train
+from slipstream.training.race.scheduling.proposals import Proposer
+from slipstream.training.race.scheduling.timetable import Strategy, Timetable
+from slipstream.training.race.setting import describe_setting, name_candidate
 from slipstream.training.race.sharing import remove_step_log
 from slipstream.training.race.state import BudgetState, count_slots, resolve_trial
 from slipstream.training.race.trainer import Trainer
@@ -52,8 +59,8 @@ class TimeBudget:
         self.show = show
         self.state = BudgetState(plan, objects, directory, ledger, show)
         self._reserve_verdict()
-        self.referee = Referee(self.state)
-        self.trainer = Trainer(self.state, callbacks, self.referee.deliver_unvalidated)
+        self.keeper = Keeper(self.state)
+        self.trainer = Trainer(self.state, callbacks, self.keeper.deliver_unvalidated)
         self.actions = plan.facts.actions if plan.facts else ""
 
     @property
@@ -112,7 +119,7 @@ class TimeBudget:
         state = self.state
         ledger = self.ledger
         state.save()
-        self.referee.complete_delivery()
+        self.keeper.complete_delivery()
         if list_features(self.plan.run):
             state.runner.call(self._prepare_features, state.poll)
         if not ledger.trials or ledger.is_piloting or (ledger.is_race and not (ledger.step_seconds and self.actions)):
@@ -120,7 +127,7 @@ class TimeBudget:
         if not ledger.is_race:
             state.runner.call(self._train_single_trial, state.poll)
             return
-        contest = race.Race(state, self.trainer, self.referee, self._list_candidates())
+        contest = RaceRunner(state, self.trainer, self.keeper, describe_setting(state, self._list_candidates()))
         contest.run()
         if not ledger.best:
             raise contest.first_error or RunFailed("time_budget: no trial has had the time to begin")
@@ -147,7 +154,7 @@ class TimeBudget:
         pilot.estimate_costs(state)
         self._reserve_verdict()
         candidates = self._list_candidates()
-        may_race = bool(ledger.speed) and self._is_worth_a_race(len(candidates))
+        may_race = bool(ledger.speed) and self._is_worth_a_race(candidates)
         if state.cost_class > CostClass.NEGLIGIBLE and not ledger.trials and (ledger.episode_steps or not may_race):
             ledger.is_race = may_race
         else:
@@ -170,20 +177,22 @@ class TimeBudget:
         ledger = self.ledger
         ledger.is_piloting = True
         trial = self._get_first_trial(*next(iter(candidates.items()), ("default", {})))
-        slices = [schedule.TimeSlice(self.plan.machine.cores, state.end_of_training - state.now)]
+        slices = [TimeSlice(self.plan.machine.cores, state.end_of_training - state.now)]
         if may_race and not state.has_fixed_steps:
-            slices = race.list_slices_of_winner(state, candidates)
+            proposer = self._make_rehearsal(candidates)
+            slices = proposer.list_slices_of_winner(proposer.timetable.plan_bracket(state.now), trial)
         result = pilot.fly_pilot(state, self.trainer, trial, slices)
         if state.runner.stopping.is_set():
             return
+        is_done = trial.done
+        trial.done = False  # in a race it has yet to be validated
         self._describe_race(FinishedRun(result.directory, self.objects, result.summary))
-        ledger.is_race = not ledger.is_satisfied and self._is_worth_a_race(len(self._list_candidates()))
+        ledger.is_race = not ledger.is_satisfied and self._is_worth_a_race(self._list_candidates())
         ledger.is_piloting = False
         self._reserve_verdict()
-        if ledger.is_race:
-            trial.done = False  # it has yet to be validated
-        else:
-            self.referee.crown(trial, result.summary, [])
+        if not ledger.is_race:
+            trial.done = is_done
+            self.keeper.keep(trial, result.summary)
 
     def _describe_race(self, finished: FinishedRun) -> None:
         """Take the kind of the actions and the length of an episode from a trial. A game has no race."""
@@ -192,14 +201,15 @@ class TimeBudget:
         self.actions = env.head.kind if env is not None and not (env.two_players or env.turns) else ""
         ledger.speed_cores = ledger.speed_cores or self.plan.machine.cores
         ledger.step_seconds = ledger.step_seconds or ledger.speed_cores / max(ledger.speed, 1.0)
-        if self.actions and self.state.is_judged and (ledger.is_race or self._is_worth_a_race(schedule.USUAL_TRIALS)):
+        if self.actions and self.state.is_judged and (ledger.is_race or self._is_worth_a_race(self._list_candidates())):
             ledger.episode_steps = pilot.measure_episode_steps(self.state, finished)
 
-    def _get_first_trial(self, name: str = "default", options: Json | None = None) -> TrialRecord:
+    def _get_first_trial(self, key: str = "default", options: Json | None = None) -> TrialRecord:
         ledger = self.ledger
         if not ledger.trials:
             learner = get_race_profile(self.plan.run).name
             cores = ledger.speed_cores or self.plan.machine.cores
+            name = name_candidate(self.plan, key, options or {})
             ledger.trials.append(TrialRecord(1, name, dict(options or {}), cores, learner=learner, speed=ledger.speed))
         return ledger.trials[0]
 
@@ -209,18 +219,16 @@ class TimeBudget:
             return {}
         return list_candidates(self.plan, self.actions, on_skip)
 
-    def _is_worth_a_race(self, candidates: int) -> bool:
-        """Tell whether two trials would get enough time. One candidate races its variants in a large budget."""
-        state = self.state
+    def _make_rehearsal(self, candidates: dict[str, Json]) -> Proposer:
+        """Make a proposer whose trials stay out of the real ledger."""
+        return Proposer(Timetable(deepcopy(self.ledger), describe_setting(self.state, candidates), Strategy()))
+
+    def _is_worth_a_race(self, candidates: dict[str, Json]) -> bool:
+        """Tell whether two candidates would get enough time. One races its variants in a large budget."""
         if not (candidates and self.ledger.speed):
             return False
-        left = state.end_of_training - state.now
-        seconds = left
-        if not state.has_fixed_steps:
-            seconds = schedule.choose_bracket_seconds(left, race.estimate_slice_seconds(state), 0.0)
-            if seconds < left or self.plan.machine.cores > schedule.MAX_USEFUL_CORES:
-                candidates = schedule.USUAL_TRIALS
-        return candidates > 1 and race.count_places(state, seconds, candidates)[0] > 1
+        proposer = self._make_rehearsal(candidates)
+        return proposer.is_worth_a_race(self.state.now)
 
     def _train_single_trial(self) -> None:
         """Train the default configuration on all cores, in time slices that correct its schedules by its speed."""
@@ -234,9 +242,9 @@ class TimeBudget:
             left = state.end_of_training - state.now
             if ledger.best and left <= least:
                 return
-            slices = [schedule.TimeSlice(cores, max(left, ledger.overhead))]
-            result = self.trainer.train(trial, cores, state.end_of_training, slices, self.show)
-            self.referee.crown(trial, result.summary, [])
+            slices = [TimeSlice(cores, max(left, ledger.overhead))]
+            result = self.trainer.train_alone(Train(trial.number, cores, state.end_of_training, slices), self.show)
+            self.keeper.keep(trial, result.summary)
             self._reserve_verdict()
             is_corrected = get_stop_cause(result.summary) is StopCause.SPEED_IS_KNOWN
             least = 0.0 if is_corrected else max(MIN_REST_SECONDS, MIN_REST_FRACTION * ledger.seconds)
@@ -245,14 +253,14 @@ class TimeBudget:
         """Judge the best checkpoint on other episodes than those that have chosen it."""
         state = self.state
         ledger = self.ledger
-        self.referee.complete_delivery()
+        self.keeper.complete_delivery()
         best = ledger.trials[ledger.best - 1]
-        home = self.directory if set(self.referee.undelivered) <= set(LOGS) else state.locate(best.number)
+        home = self.directory if set(self.keeper.undelivered) <= set(LOGS) else state.locate(best.number)
         command = self._format_command(best, home, ledger.best_checkpoint.summary["steps"])
         summary = ledger.best_checkpoint.summary | {"run": str(home), "best_attempt": best.number, "command": command}
         summary["attempts"] = [_summarize_trial(each) for each in ledger.trials if each.steps or each.failure]
         summary["busy_fraction"] = ledger.busy_seconds / (state.now * self.plan.machine.cores)
-        if ledger.is_race and home == self.directory and ledger.can_use_more_time():
+        if ledger.is_race and home == self.directory and can_use_more_time(ledger):
             summary["race_seconds"] = round(ledger.seconds)
         summary |= self._sum_up_trials()
         summary["work_seconds"] = self._account_for_time()

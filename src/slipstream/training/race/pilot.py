@@ -11,8 +11,8 @@ from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.validation import Validation, ValidationSet
 from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.time_limits import estimate_speed
-from slipstream.training.race.ledger import Ledger, TrialRecord
-from slipstream.training.race.schedule import TimeSlice
+from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
+from slipstream.training.race.scheduling.messages import TimeSlice, Train
 from slipstream.training.race.state import BudgetState, count_node_cores
 from slipstream.training.race.trainer import Trainer
 from slipstream.training.race.validation_set import CALL_SECONDS, START_SECONDS
@@ -64,7 +64,13 @@ def fly_pilot(state: BudgetState, trainer: Trainer, trial: TrialRecord, slices: 
     shortest = MIN_CLUSTER_PILOT_SECONDS if state.plan.run.cluster else MIN_PILOT_SECONDS
     seconds = max(shortest, min(MAX_PILOT_SECONDS, PILOT_FRACTION * ledger.seconds))
     end = min(state.end_of_training, state.now + MAX_PILOT_FRACTION * ledger.seconds + seconds)
-    result = trainer.train(trial, cores, end, slices, measured_seconds=seconds)
+    begun = state.now
+    result = trainer.train_alone(Train(trial.number, cores, end, slices), measured_seconds=seconds)
+    if trial.speed:
+        stepping = result.seconds * min(1.0, result.steps_per_second / trial.speed)
+        ledger.overhead = state.now - begun - stepping
+        if state.plan.run.keep_open:  # only the first time slice opens the environments
+            ledger.overhead = min(ledger.overhead, Ledger.overhead)
     finished = FinishedRun(result.directory, state.objects, result.summary)
     ledger.speed_cores = min(cores, finished.run.worker_count + len(finished.run.processes.hubs))
     ledger.speed = trial.speed or ledger.speed

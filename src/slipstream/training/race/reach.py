@@ -7,7 +7,7 @@ import math
 from slipstream.config.step_cost import CostClass
 from slipstream.planning.plan import Plan
 from slipstream.planning.time_limits import estimate_speed
-from slipstream.training.race.schedule import round_steps
+from slipstream.training.race.scheduling.timetable import round_steps
 
 # A rule of thumb for reaching a tuned controller from scratch. An easy problem needs a fifth of it.
 ENOUGH_STEPS, ENOUGH_EPISODES = 200_000, 200

@@ -22,14 +22,18 @@ START_SECONDS = 2.0  # for its workers to start and to stop
 MIN_SECONDS = 1.0  # however late the training has ended
 
 
-def reserve_verdict_seconds(state: BudgetState) -> float:
-    """Return the time for many episodes if they are cheap, and for some whole ones in any case."""
+def reserve_verdict_seconds(state: BudgetState, policy_seconds: float = 0.0) -> float:
+    """Return the time for many episodes if they are cheap, and for some whole ones in any case.
+
+    `policy_seconds` are those of one episode, once a validation has measured them.
+    """
+    policy_seconds = policy_seconds or _estimate_policy_seconds(state)
     rest = max(0.0, state.ledger.seconds - state.used_before)
     usual = min(_reserve_many_episodes(state), MAX_FRACTION_OF_REST * rest)
     if state.control is not None:
-        return _reserve_test(state, state.control, usual, rest) if can_hold_test(state) else 0.0
+        return _reserve_test(state, state.control, usual, rest, policy_seconds) if can_hold_test(state) else 0.0
     run = state.plan.run
-    episode = SAFETY * _estimate_policy_seconds(state)
+    episode = SAFETY * policy_seconds
     if episode > MAX_WHOLE_FRACTION * rest:  # training would have nothing left
         return usual
     processes = run.worker_count if run.waits else state.plan.machine.cores
@@ -46,19 +50,17 @@ def can_hold_test(state: BudgetState) -> bool:
     return measure_duration(state.plan, control).estimate_seconds(MIN_EPISODES) <= MAX_TEST_FRACTION * rest
 
 
-def _reserve_test(state: BudgetState, control: Control, usual: float, rest: float) -> float:
+def _reserve_test(state: BudgetState, control: Control, usual: float, rest: float, policy_seconds: float) -> float:
     if control.has_no_end:
         return max(usual, MAX_FRACTION * rest)
-    duration = measure_duration(state.plan, control, _estimate_policy_seconds(state))
+    duration = measure_duration(state.plan, control, policy_seconds)
     wanted = min(max(usual, duration.estimate_seconds(POLICY_EPISODES)), TEST_FRACTION * rest - control.seconds)
     least = min(duration.estimate_seconds(MIN_EPISODES), MAX_TEST_FRACTION * rest)
     return max(wanted, least)
 
 
 def _estimate_policy_seconds(state: BudgetState) -> float:
-    """Until a validation has measured it, a correction takes at least as long as its controller."""
-    if state.policy_seconds:
-        return state.policy_seconds
+    """A correction takes at least as long as its controller."""
     seconds = state.ledger.episode_steps * state.ledger.step_seconds
     return seconds if state.control is None else max(seconds, state.control.episode_seconds)
 

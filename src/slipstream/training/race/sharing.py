@@ -10,6 +10,7 @@ from pathlib import Path
 
 import numpy as np
 
+from slipstream.assembly.features import list_features
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.step_cost import CostClass
 from slipstream.envs import registry
@@ -36,7 +37,7 @@ def can_share_steps(state: BudgetState) -> bool:
     is_single = facts.agents == 1 and not (facts.game or facts.vector_size)
     is_wrappable = registry.find_family(state.objects.env or run.env).wraps
     is_off_policy = facts.actions == "categorical" or (facts.actions == "gaussian" and facts.bounded)
-    return is_plain and is_single and is_wrappable and is_off_policy and not (run.cluster or run.max_rows or run.base)
+    return is_plain and is_single and is_wrappable and is_off_policy and not (run.cluster or run.max_rows)
 
 
 def add_step_log(state: BudgetState, source: int = 0) -> UserObjects:
@@ -52,6 +53,8 @@ def add_step_log(state: BudgetState, source: int = 0) -> UserObjects:
 def share_steps(state: BudgetState, number: int, run: Run, first_step: int, last_step: int) -> None:
     """Give a trial the steps of the others for its time slice between these steps, if it can learn from them."""
     if not (can_share_steps(state) and run.has_replay and run.chain is None):
+        return
+    if any(feature.changes_spaces() for feature in list_features(run)):  # the log has the environment's own
         return
     assert state.plan.facts is not None
     arrays = read_logged_steps(_locate_log(state), number, state.plan.facts.features, MAX_BYTES)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 import sys
 import threading
@@ -18,13 +19,15 @@ from slipstream.evaluation.protocol.control import Control
 from slipstream.examination.precision import decide_precision
 from slipstream.planning.completion import complete_run
 from slipstream.planning.env_limits import USABLE_FRACTION, estimate_mib
-from slipstream.planning.learner_kind import RaceProfile, find_race_profile
+from slipstream.planning.learner_kind import find_race_profile
 from slipstream.planning.plan import OptionSource, Origin, Plan, list_values
+from slipstream.planning.race_profile import RaceProfile
 from slipstream.planning.resolver import LAYOUT_OPTIONS, resolve_again
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
-from slipstream.training.race.ledger import Ledger, TrialRecord
-from slipstream.training.race.live_table import format_live_table
+from slipstream.training.race.ledger_file import write_ledger
+from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
+from slipstream.training.race.tables import format_live_table
 from slipstream.training.trials import on_cluster
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.watch import terminal
@@ -35,8 +38,6 @@ LEDGER_SECONDS, LEDGER_FRACTION = 1.0, 0.001  # of the budget; so much of its ti
 PROGRESS_SECONDS, PROGRESS_FRACTION = 15.0, 0.01
 MAX_SHOWN_TRIALS = 4
 REDRAW_SECONDS = 0.5
-SEED_STRIDE = 1_000  # so that budgets with neighbouring seeds share none
-SCALING_EXPONENT = 0.85  # speed ~ cores ** this, until it is measured
 
 
 class BudgetState:
@@ -45,10 +46,9 @@ class BudgetState:
     Attributes:
         used_before: the time that was spent when this call began to race.
         end_of_training: the rest of the budget is the verdict's.
-        lock: guards the best checkpoint and the standings.
+        lock: guards the ledger's file, the delivery and the terminal.
         progress: the steps and the training return of each running trial, by its number.
         control: the control experiment of the user's own players, on the test data.
-        policy_seconds: of one episode of the best checkpoint, once a validation has measured it.
         board: shows the trials in a terminal; a log gets lines instead.
     """
 
@@ -65,7 +65,6 @@ class BudgetState:
         self.runner = TrialRunner(max(ledger.slots, plan.machine.cores), self._warn, self._request_checkpoints)
         self.lock = threading.RLock()
         self.control: Control | None = None
-        self.policy_seconds = 0.0
         self.progress: dict[int, tuple[int, float]] = {}
         self.next_progress = self.now + PROGRESS_SECONDS * (self.board is None)
 
@@ -106,15 +105,15 @@ class BudgetState:
         """Return the policy file from which a refinement starts."""
         return self.directory / "attempts" / f"start-of-{number}.safetensors"
 
-    def derive_seed(self, number: int) -> int:
-        """Derive the seed of a trial that is not to repeat another."""
-        return self.plan.run.seed + SEED_STRIDE * number
+    def read_summary(self, number: int) -> Json:
+        """Read the summary of a trial's last time slice."""
+        return dict(json.loads((self.locate(number) / "summary.json").read_bytes()))
 
     def save(self) -> None:
         """Write the ledger."""
         self.ledger.used = self.now
         with self.lock, suppress(OSError):  # the trials report a full disk
-            self.ledger.write(self.directory)
+            write_ledger(self.ledger, self.directory)
 
     def poll(self) -> None:
         """Keep the stored time current, and show the running trials now and then."""
@@ -208,9 +207,3 @@ def list_layout(run: Run) -> Json:
     """List the options that divide a run's batch among its processes."""
     values = list_values(run)
     return {name: values[name] for name in values if name in LAYOUT_OPTIONS or name.startswith("split.")}
-
-
-def scale_speed(speed: float, measured_cores: int, cores: int, useful_cores: int) -> float:
-    """Estimate the steps/s on another number of cores."""
-    most = max(1, useful_cores)
-    return float(speed * (min(cores, most) / min(measured_cores, most)) ** SCALING_EXPONENT)

@@ -15,18 +15,19 @@ from slipstream.planning.time_limits import estimate_speed
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.race import refinement
-from slipstream.training.race.ledger import Ledger, TrialRecord
-from slipstream.training.race.schedule import TimeSlice, round_steps
+from slipstream.training.race.scheduling import timetable
+from slipstream.training.race.scheduling.ledger import TrialRecord
+from slipstream.training.race.scheduling.messages import TimeSlice, Train, Trained
+from slipstream.training.race.scheduling.timetable import round_steps
 from slipstream.training.race.sharing import add_step_log, share_steps
 from slipstream.training.race.speed_meter import SpeedMeter
-from slipstream.training.race.state import BudgetState, list_layout, resolve_trial, scale_speed, uses_node
+from slipstream.training.race.state import BudgetState, list_layout, resolve_trial, uses_node
 from slipstream.training.session.result import Result, StopCause, get_stop_cause
 from slipstream.training.trials.trial import Trial
 
 LONG_RUN_SPEED_UP = 2  # of the options of a long run, which has fewer epochs
 LONG_RUN_PREFERENCE = 2  # of a variant, beside a default that has a shorter run's options; and again with groups
 STEP_ALLOWANCE = 3  # times the estimated steps, for a learner without schedules, which the deadline may end
-SAFETY = 0.97  # of the steps that the time allows, so that a schedule ends before the deadline
 MIN_MEASURED_SECONDS, MEASURED_FRACTION = 2.0, 0.1  # of a time slice, before its speed corrects its schedules
 MAX_MISS = 0.15  # of its steps, by which a schedule may miss the deadline
 MIN_CORRECTED_SECONDS = 10.0  # that must be left
@@ -45,27 +46,37 @@ class Trainer:
         self.callbacks = callbacks
         self.on_checkpoint = on_checkpoint
 
-    def train(
-        self,
-        trial: TrialRecord,
-        cores: int,
-        end: float,
-        slices: Sequence[TimeSlice],
-        show: str = "none",
-        measured_seconds: float = math.inf,
-    ) -> Result:
-        """Train until `end` at the latest. `slices` are all that the trial would still get, this one included.
+    def fix_options(self, order: Train) -> None:
+        """Store the steps for which a trial's options are derived, before it trains. Later time slices keep them."""
+        trial = self.state.ledger.trials[order.trial - 1]
+        if "total_steps" not in trial.options:
+            steps = self._choose_derived_steps(trial, self._plan_total_steps(trial, order.slices))
+            trial.options = trial.options | {"total_steps": steps}
+        self.state.save()
+
+    def train_alone(self, order: Train, show: str = "none", measured_seconds: float = math.inf) -> Result:
+        """Train outside a race, and record it in the ledger; as `train`."""
+        self.fix_options(order)
+        event, result = self.train(order, show, measured_seconds)
+        with self.state.lock:
+            self.state.ledger.record_training(event)
+        return result
+
+    def train(self, order: Train, show: str = "none", measured_seconds: float = math.inf) -> tuple[Trained, Result]:
+        """Carry out an order, and change nothing in the ledger.
 
         Training also ends once its speed has been measured for `measured_seconds`. A single trial ends early if its
-        schedules would miss `end`, so that the next time slice corrects them.
+        schedules would miss its end, so that the next time slice corrects them.
 
         Raises:
             SlipstreamError: as `train`.
         """
         state = self.state
+        trial = state.ledger.trials[order.trial - 1]
+        end = order.end
         begun = state.now
         first_step = self._find_first_step(trial)
-        training = self._prepare_training(trial, cores, end, slices, show)
+        training = self.prepare_training(order, show)
         meter = SpeedMeter(training.run, first_step)
         training = self._add_stop_rules(training, meter, end, measured_seconds)
         if (
@@ -75,23 +86,28 @@ class Trainer:
             and not state.has_fixed_steps
         ):
             training = self._wait_for_simulators(training, first_step, end)
-        last_step = first_step + self.estimate_steps(trial, slices[:1])
+        last_step = first_step + self.estimate_steps(trial, order.slices[:1])
         share_steps(state, trial.number, training.run, first_step, last_step)
         training = replace(training, restarts_episodes=self._can_restart_episodes(training.run, last_step - first_step))
-        state.save()
         try:
-            result = state.runner.train(training, uses_node(state, cores))
+            result = state.runner.train(training, uses_node(state, order.cores))
         finally:
             state.progress.pop(trial.number, None)
-        with state.lock:
-            trial.allotted += state.now - begun
-            trial.steps = result.steps
-            trial.seconds += result.seconds
-            trial.core_seconds += cores * result.seconds
-            trial.cores = cores
-            self._note_costs(trial, result, meter, result.steps - first_step, state.now - begun)
-            self._note_ending(trial, result, training)
-        return result
+        is_measured = meter.seconds >= min(MIN_MEASURED_SECONDS, result.seconds / 2)
+        tells_length = state.ledger.is_piloting or state.cost_class > CostClass.NEGLIGIBLE
+        event = Trained(
+            trial.number,
+            order.cores,
+            result.steps,
+            result.seconds,
+            wall_seconds=state.now - begun,
+            speed=meter.speed if is_measured else result.steps_per_second,
+            episode_steps=int(result.summary["mean_length"]) if tells_length and not state.plan.run.time_limit else 0,
+            work_seconds=_account_for_work(result, order.cores),
+            is_done=self._ends_trial(result, training.run),
+            is_satisfied=self._ends_budget(result),
+        )
+        return event, result
 
     def _find_first_step(self, trial: TrialRecord) -> int:
         stored = checkpoint.list_checkpoints(self.state.locate(trial.number))
@@ -109,7 +125,7 @@ class Trainer:
                 return reason
             left = end - state.now
             if may_correct and meter.seconds > max(MIN_MEASURED_SECONDS, MEASURED_FRACTION * seconds):
-                miss = abs(run.total_steps - steps - SAFETY * meter.speed * left)
+                miss = abs(run.total_steps - steps - timetable.SAFETY * meter.speed * left)
                 if miss > MAX_MISS * (steps + meter.speed * left) and left > MIN_CORRECTED_SECONDS:
                     return StopCause.SPEED_IS_KNOWN
             return StopCause.SPEED_IS_KNOWN if meter.seconds >= measured_seconds else ""
@@ -147,24 +163,6 @@ class Trainer:
         length = self.state.ledger.episode_steps
         return self.state.cost_class > CostClass.NEGLIGIBLE and 0 < 2 * length * run.worker_count * run.copies <= steps
 
-    def _note_costs(self, trial: TrialRecord, result: Result, meter: SpeedMeter, steps: int, wall: float) -> None:
-        ledger = self.state.ledger
-        is_measured = meter.seconds >= min(MIN_MEASURED_SECONDS, result.seconds / 2)
-        trial.speed = (meter.speed if is_measured else result.steps_per_second) or trial.speed
-        if ledger.is_piloting and trial.speed:
-            ledger.overhead = max(wall - result.seconds, wall - steps / trial.speed)
-            if self.state.plan.run.keep_open:  # only the first time slice opens the environments
-                ledger.overhead = min(ledger.overhead, Ledger.overhead)
-        if not self.state.plan.run.time_limit and (ledger.is_piloting or self.state.cost_class > CostClass.NEGLIGIBLE):
-            ledger.episode_steps = max(ledger.episode_steps, int(result.summary["mean_length"]))
-        core_seconds = trial.cores * result.seconds
-        ledger.busy_seconds += core_seconds
-        work = result.summary["work_seconds"]
-        # Processes that share a core also count the time in which they wait for it.
-        scale = min(1.0, core_seconds / max(sum(work.values()), 1e-9))
-        for kind, seconds in work.items():
-            ledger.add_work(kind, scale * seconds)
-
     def estimate_steps(self, trial: TrialRecord, slices: Sequence[TimeSlice]) -> int:
         """Estimate the steps that a trial makes in some time slices."""
         state = self.state
@@ -177,25 +175,25 @@ class Trainer:
             return round_steps(
                 sum(each.seconds * estimate_speed(run, facts.step_seconds, each.cores) for each in slices)
             )
-        steps = 0.0
-        for cores, seconds in slices:
-            speed = scale_speed(trial.speed, trial.cores, cores, ledger.speed_cores)
-            steps += speed * max(seconds / 2, seconds - ledger.overhead)
-        return round_steps(SAFETY * steps)
+        return timetable.estimate_steps(ledger, trial, slices)
 
-    def _prepare_training(
-        self, trial: TrialRecord, cores: int, end: float, slices: Sequence[TimeSlice], show: str
-    ) -> Trial:
+    def _plan_total_steps(self, trial: TrialRecord, slices: Sequence[TimeSlice]) -> int:
+        """Return the step at which a trial's schedules are to end."""
         state = self.state
+        steps = self._find_first_step(trial)
+        if state.has_fixed_steps:  # one step more, if it was killed before its validation
+            is_stored = bool(checkpoint.list_checkpoints(state.locate(trial.number)))
+            return max(state.plan.run.total_steps, steps + is_stored)
+        allowance = STEP_ALLOWANCE if state.ledger.is_race and not state.find_profile(trial).has_schedules else 1
+        return steps + allowance * self.estimate_steps(trial, slices)
+
+    def prepare_training(self, order: Train, show: str = "none") -> Trial:
+        """Make the run that carries out an order."""
+        state = self.state
+        trial = state.ledger.trials[order.trial - 1]
+        cores = order.cores
         place = state.locate(trial.number)
         stored = checkpoint.list_checkpoints(place)
-        steps = self._find_first_step(trial)
-        allowance = STEP_ALLOWANCE if state.ledger.is_race and not state.find_profile(trial).has_schedules else 1
-        total = steps + allowance * self.estimate_steps(trial, slices)
-        if state.has_fixed_steps:  # one step more, if it was killed before its validation
-            total = max(state.plan.run.total_steps, steps + bool(stored))
-        if "total_steps" not in trial.options:
-            trial.options = trial.options | {"total_steps": self._choose_derived_steps(trial, total)}
         run = load_config(place / "config.yaml") if stored else None
         plan = None
         changes = {}
@@ -217,12 +215,12 @@ class Trainer:
             own.refused_changes["env_kwargs"] = INCOMPARABLE
         return Trial(
             f"trial {trial.number}",
-            replace(run, total_steps=total),
+            replace(run, total_steps=self._plan_total_steps(trial, order.slices)),
             place,
             add_step_log(state, trial.number),
             record_progress,
             (self.callbacks, own),
-            state.begun + end,
+            state.begun + order.end,
             show,
             plan,
             changes,
@@ -240,18 +238,23 @@ class Trainer:
             factor *= LONG_RUN_PREFERENCE
         return max(total, long_runs.MIN_STEPS) if factor * total >= long_runs.MIN_STEPS else total
 
-    def _note_ending(self, trial: TrialRecord, result: Result, training: Trial) -> None:
-        """Patience and fixed steps end one trial; a target or a callback's request ends the budget."""
-        state = self.state
-        run = training.run
+    def _ends_trial(self, result: Result, run: Run) -> bool:
+        """Patience and fixed steps end one trial."""
         best = result.summary.get("best_evaluation")
         idle_steps = result.steps - best["steps"] if best else 0
-        is_impatient = (
-            result.summary.get("out_of_patience") or 0 < run.evaluate_patience * run.evaluate_every <= idle_steps
-        )
-        if is_impatient or (state.has_fixed_steps and result.steps >= run.total_steps):
-            trial.done = True
+        if result.summary.get("out_of_patience") or 0 < run.evaluate_patience * run.evaluate_every <= idle_steps:
+            return True
+        return self.state.has_fixed_steps and result.steps >= run.total_steps
+
+    def _ends_budget(self, result: Result) -> bool:
+        """A target or a callback's request ends all trials."""
         is_asked = "ended" in result.summary and get_stop_cause(result.summary) is not StopCause.SPEED_IS_KNOWN
-        is_asked &= not (result.summary.get("out_of_patience") or state.is_stopping)
-        if is_asked or result.solved_at is not None:
-            state.ledger.is_satisfied = True
+        is_asked &= not (result.summary.get("out_of_patience") or self.state.is_stopping)
+        return is_asked or result.solved_at is not None
+
+
+def _account_for_work(result: Result, cores: int) -> dict[str, float]:
+    """Processes that share a core also count the time in which they wait for it."""
+    work = result.summary["work_seconds"]
+    scale = min(1.0, cores * result.seconds / max(sum(work.values()), 1e-9))
+    return {kind: scale * seconds for kind, seconds in work.items()}

@@ -6,11 +6,13 @@ import math
 
 import numpy as np
 
+from slipstream.config.facts import Facts
+from slipstream.config.run import Run
 from slipstream.config.step_cost import CostClass
 from slipstream.evaluation.layout import MAX_COPIES, MAX_PROCESSES
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.validation import CHOICE_FRACTION, ValidationSet
-from slipstream.training.race.state import BudgetState
+from slipstream.training.race.scheduling.ledger import Ledger
 
 BRACKET_FRACTION, MIN_SECONDS, MAX_SECONDS = 0.008, 0.4, 30.0  # of one validation
 ENOUGH_EPISODES, MAX_EPISODES = 48, 512  # for the former a validation may take twice its time
@@ -22,10 +24,9 @@ START_SECONDS = 2.0  # of the workers, which may import torch
 ENDLESS_EPISODES = 4
 
 
-def size_validation_set(state: BudgetState, bracket_seconds: float) -> ValidationSet:
+def size_validation_set(run: Run, facts: Facts | None, ledger: Ledger, bracket_seconds: float) -> ValidationSet:
     """Choose as many whole episodes as a small part of a bracket allows. A later bracket adds to those of the last."""
-    run = state.plan.run
-    ledger = state.ledger
+    is_scarce = facts is not None and facts.cost_class > CostClass.NEGLIGIBLE
     seconds = float(np.clip(BRACKET_FRACTION * bracket_seconds, MIN_SECONDS, MAX_SECONDS))
     processes = min(run.worker_count, MAX_PROCESSES) if run.waits else 1
     length = ledger.episode_steps
@@ -39,14 +40,15 @@ def size_validation_set(state: BudgetState, bracket_seconds: float) -> Validatio
     step_seconds = (1 + CHOICE_FRACTION) * (copies * ledger.step_seconds + CALL_SECONDS)
     steps = int(seconds / step_seconds)
     rounds = int(np.clip(steps / length, 1, MAX_EPISODES / copies / processes)) if length else 1
-    if length and state.cost_class > CostClass.NEGLIGIBLE:  # a policy may suit one episode by chance
+    if length and is_scarce:  # a policy may suit one episode by chance
         affordable = int(FEW_EPISODES_FRACTION * bracket_seconds / (length * copies * ledger.step_seconds))
         rounds = max(rounds, min(affordable, math.ceil(FEW_EPISODES / copies / processes)))
         seconds = max(seconds, rounds * length * step_seconds)
     max_steps = max(1, min(MAX_EPISODE_STEPS, max(2 * length, 2 * steps) if length else steps))
     limit = SLOWNESS * max(seconds, 2 * length * step_seconds) + START_SECONDS
-    if state.cost_class > CostClass.NEGLIGIBLE:
+    if is_scarce:
         longest = LONGEST_EPISODE_FRACTION * bracket_seconds
         max_steps = max(max_steps, min(MAX_EPISODE_STEPS, int(longest / step_seconds)))
-        limit = max(limit, 2 * longest) + (state.plan.facts.open_seconds if state.plan.facts else 0.0)
-    return ValidationSet(run.seed, max(1, rounds) * copies * processes, processes, copies, max_steps, limit)
+        limit = max(limit, 2 * longest) + (facts.open_seconds if facts else 0.0)
+    episodes = 1 if ledger.is_one_episode else max(1, rounds) * copies * processes
+    return ValidationSet(run.seed, episodes, processes, copies, max_steps, limit)

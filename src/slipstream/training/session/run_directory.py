@@ -20,7 +20,7 @@ OURS = (
     ".lock", "config.yaml", "given.json", "environments.json", "parts.json", "log.jsonl", "metrics.jsonl",
     "schedule.bin", "parameters.bin", "summary.json", "demonstrations.npz", "lower.safetensors", "init.safetensors",
     "arguments", "checkpoints", "outputs", "pool", "tensorboard", "workers", "verdict.json", "episode.json",
-    "budget.json", "attempts", "cloning.safetensors", "sources.json", "proof", "controller.json",
+    "budget.json", "attempts", "cloning.safetensors", "sources.json", "proof", "controller.json", "race.jsonl",
 )  # fmt: skip
 
 

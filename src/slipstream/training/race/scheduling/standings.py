@@ -1,21 +1,45 @@
-"""Ranks trials by their validation returns, decides which go on and which checkpoint is best, and tabulates them."""
+"""Ranks trials by their validation returns, and decides which checkpoint is best."""
 
 from __future__ import annotations
 
 import math
 from statistics import fmean
 
-from slipstream.evaluation.comparison import ROUNDING
-from slipstream.evaluation.estimate import Rate, fails_more_often
-from slipstream.training.race.ledger import Bracket, Ledger, Returns, TrialRecord
-from slipstream.watch.digits import format_figure
-from slipstream.watch.intervals import Interval, estimate_margin
-from slipstream.watch.terminal import format_duration
+from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
+from slipstream.training.race.scheduling.messages import Returns, Validated
+from slipstream.watch.intervals import ROUNDING, Interval, estimate_margin, estimate_rate
 
 ASSUMED_MARGIN = 0.25  # of a score from too few episodes for an interval
 BEST_CHECKPOINT_MARGIN = 0.25  # of the 95 % margin, so about half a standard error
 MAX_UNDECIDED_EPISODES = 4
-MAX_ROWS = 12
+LONGER_TRAINING = 1.25  # times the best checkpoint's, from which a challenger is preferred
+
+
+def record_score(ledger: Ledger, trial: TrialRecord, returns: Returns, now: float) -> None:
+    """Score a trial. If the time has allowed fewer episodes than before, the others are scored on as few."""
+    gain = subtract_returns(returns, trial.returns)
+    trial.gain = None if gain is None else gain.mean
+    if gain is None or gain.mean > BEST_CHECKPOINT_MARGIN * gain.margin:
+        trial.improved_at = trial.core_seconds
+    trial.returns = returns
+    for each in ledger.trials:
+        if each is trial or each.episodes != len(returns) <= len(each.returns):
+            score_trial(each, len(returns))
+    if trial.score is not None:
+        trial.history.append([round(now, 1), trial.score])
+
+
+def is_new_best_checkpoint(ledger: Ledger, event: Validated) -> bool:
+    """Tell whether a validated checkpoint is to replace the best one."""
+    if not ledger.best:
+        return True
+    trial, holder = ledger.get_trials([event.trial, ledger.best])
+    best = ledger.best_checkpoint
+    is_preferred = trial is holder or event.is_solved or trial.core_seconds > LONGER_TRAINING * best.core_seconds
+    burden = 0 if event.is_solved else compare_burdens(trial.burdens, holder.burdens)
+    if beats_best_checkpoint(event.returns, best.returns, is_preferred, burden):
+        return True
+    return is_preferred and burden <= 0 and not ledger.is_one_episode and is_undecided(event.returns, best.returns)
 
 
 def score_trial(trial: TrialRecord, episodes: int) -> None:
@@ -66,10 +90,10 @@ def beats_best_checkpoint(challenger: Returns, best_checkpoint: Returns, is_pref
         return bool(challenger) or (is_preferred and not best_checkpoint)
     difference = subtract_returns(challenger, best_checkpoint)
     if difference is None or None in challenger or None in best_checkpoint:
-        own = _count_failures(challenger)
-        other = _count_failures(best_checkpoint)
-        if difference is None or fails_more_often(own, other) or fails_more_often(other, own):
-            return own.fraction < other.fraction
+        own = _estimate_failure_rate(challenger)
+        other = _estimate_failure_rate(best_checkpoint)
+        if difference is None or own.mean > other.high or other.mean > own.high:
+            return own.mean < other.mean
     if burden > 0:
         return difference.low > 0 or _wins_every_episode(challenger, best_checkpoint)
     if burden < 0:
@@ -98,73 +122,46 @@ def is_undecided(challenger: Returns, best_checkpoint: Returns) -> bool:
 def rank_trials(trials: list[TrialRecord]) -> list[TrialRecord]:
     """Sort trials, the best first. Equal scores keep the order of the portfolio."""
     counted = [each for each in trials if each.episodes] if any(each.failed_episodes for each in trials) else []
-    rates = {each.number: Rate.from_count(each.failed_episodes, each.episodes) for each in counted}
-    lowest = min(rates.values(), key=lambda rate: rate.fraction, default=None)
+    rates = {each.number: estimate_rate(each.failed_episodes, each.episodes) for each in counted}
+    lowest = min(rates.values(), key=lambda rate: rate.mean, default=None)
 
     def get_key(trial: TrialRecord) -> tuple[bool, float, float, int]:
         rate = rates.get(trial.number)
-        failures = rate.fraction if rate and lowest and fails_more_often(rate, lowest) else 0.0
+        failures = rate.mean if rate and lowest and rate.mean > lowest.high else 0.0
         return trial.score is None, failures, -float(f"{trial.score or 0:.6g}"), trial.number
 
     return sorted(trials, key=get_key)
 
 
-def is_outclassed(trial: TrialRecord, by: TrialRecord) -> bool:
-    """Tell whether a trial would be clearly worse even after gaining once more what its last time slice has gained."""
+def is_outclassed(trial: TrialRecord, by: TrialRecord, optimism: float) -> bool:
+    """Tell whether a trial would be clearly worse even after repeating its last gain so many times."""
     gap = subtract_returns(by.returns, trial.returns)
     if gap is None:
         return trial.score is None and by.score is not None
-    if len(trial.history) < 2:
-        return False
-    gain = trial.history[-1][1] - trial.history[-2][1]
-    return gap.low > max(0.0, gain)
+    return trial.gain is not None and gap.low > optimism * max(0.0, trial.gain)
 
 
-def choose_survivors(trials: list[TrialRecord], places: int, is_early: bool = False) -> list[TrialRecord]:
-    """Choose the best for a round. Another kind of learner gets the last place, later unless it is clearly worse."""
-    ranked = rank_trials([trial for trial in trials if not trial.done])
+def choose_contenders(ranked: list[TrialRecord], places: int, optimism: float) -> list[TrialRecord]:
+    """Choose the best for a round. If all learn alike, the last place goes to another trial that could catch up.
+
+    Early scores favour some kinds of learner, and every correction of a controller over a trial from scratch.
+    """
     chosen = ranked[:places]
-    if len(chosen) < 2 or len({trial.learner for trial in chosen}) > 1:
-        return chosen
-    other = next((trial for trial in ranked if trial.learner != chosen[0].learner), None)
-    if other is None or other.score is None:
-        return chosen
-    if is_early or not is_clearly_better(chosen[-1].returns, other.returns):
-        chosen[-1] = other
+    for get_kind in (_get_start, _get_learner):
+        kinds = set(map(get_kind, chosen))
+        other = next((each for each in ranked[places:] if get_kind(each) not in kinds), None)
+        if len(kinds) == 1 < places and other is not None and not is_outclassed(other, chosen[-1], optimism):
+            return [*chosen[:-1], other]
     return chosen
 
 
-def choose_last_survivors(survivors: list[TrialRecord], places: int) -> list[TrialRecord]:
-    """Choose the best for the last round, and those other survivors that the leader has not outclassed."""
-    ranked = rank_trials([trial for trial in survivors if not trial.done])
-    return ranked[:places] + [each for each in ranked[places:] if not is_outclassed(each, ranked[0])]
+def _get_start(trial: TrialRecord) -> str:
+    return "scratch" if trial.options.get("residual.form") == "none" else "given"
 
 
-def _count_failures(returns: Returns) -> Rate:
-    return Rate.from_count(returns.count(None), len(returns))
+def _get_learner(trial: TrialRecord) -> str:
+    return trial.learner
 
 
-def format_standings(ledger: Ledger, bracket: Bracket) -> str:
-    """Tabulate the last score of each round in which a trial has had a time slice."""
-    trials = sorted(rank_trials(ledger.get_trials(bracket.numbers)), key=lambda each: each.number != ledger.best)
-    rows = [["validation return at", *map(format_duration, bracket.round_ends)]]
-    for trial in trials[:MAX_ROWS]:
-        mark = "*" if trial.number == ledger.best else " "
-        rows.append([f"{mark}{trial.number:>2} {trial.name}", *_list_cells(trial, bracket)])
-    for name, score in ledger.rules.items():
-        rows.append([f"    {name}", *[format_figure(score)] * len(bracket.round_ends)])
-    first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
-    lines = ["  ".join([name.ljust(first), *map(str.rjust, cells, widths)]).rstrip() for name, *cells in rows]
-    if len(trials) > MAX_ROWS:
-        lines.append(f"    and {len(trials) - MAX_ROWS} more")
-    return "\n".join(lines)
-
-
-def _list_cells(trial: TrialRecord, bracket: Bracket) -> list[str]:
-    cells = []
-    for begin, end in zip([bracket.begin, *bracket.round_ends], bracket.round_ends, strict=False):
-        scores = [score for seconds, score in trial.history if begin < seconds <= end]
-        cells.append(format_figure(scores[-1]) if scores else "")
-    if trial.failure and "" in cells:
-        cells[cells.index("")] = "failed"
-    return cells
+def _estimate_failure_rate(returns: Returns) -> Interval:
+    return estimate_rate(returns.count(None), len(returns))

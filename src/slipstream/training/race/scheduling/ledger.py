@@ -1,35 +1,14 @@
-"""budget.json: the request of a time budget, its trials, the state of their race, and the time used."""
+"""The state of a time budget: its trials, their race, and the time used."""
 
 from __future__ import annotations
 
-import json
-import threading
-from dataclasses import asdict, dataclass, field
-from pathlib import Path
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
-from slipstream.config import arguments
-from slipstream.config.facts import Facts
-from slipstream.config.files import run_from_dict, run_to_dict, write_file
-from slipstream.config.request import Request
-from slipstream.config.source_files import relocate_sources
-from slipstream.config.values import Json
-from slipstream.errors import explain_read_errors
-from slipstream.evaluation.validation import ValidationSet
-from slipstream.planning.plan import Plan
-
-STORED_CONFIG = "base"  # the key of `Request.config` in a stored budget
-FILE = "budget.json"
-Returns = list[float | None]  # of the validation episodes in their order; None where the environment has raised
-STORED_KEYS = {  # of the fields whose keys in the file differ from their names
-    "trials": "attempts",
-    "best_checkpoint": "champion",
-    "bracket": "heat",
-    "last_bracket_seconds": "last_heat_seconds",
-    "futile_brackets": "futile_heats",
-    "numbers": "members",
-    "survivors": "entrants",
-}
-_writing = threading.Lock()
+if TYPE_CHECKING:
+    from slipstream.config.values import Json
+    from slipstream.evaluation.validation import ValidationSet
+    from slipstream.training.race.scheduling.messages import Returns, Trained
 
 
 @dataclass
@@ -50,6 +29,10 @@ class TrialRecord:
         history: the seconds of the budget and the score of each validation.
         validation_seconds: of its last validation.
         parent: the number of the trial whose policy it refines, and whose core-seconds it begins with; or 0.
+        awaits_validation: its newest checkpoint has no score yet.
+        gain: the paired difference of its last two validations; None before the second.
+        improved_at: its core-seconds when a validation last showed a gain.
+        burdens: what makes its policy harder to deploy than the default's.
     """
 
     number: int
@@ -73,6 +56,10 @@ class TrialRecord:
     history: list[list[float]] = field(default_factory=list)
     validation_seconds: float = 0.0
     parent: int = 0
+    awaits_validation: bool = False
+    gain: float | None = None
+    improved_at: float = 0.0
+    burdens: list[str] = field(default_factory=list)
 
     def __str__(self) -> str:
         return f"trial {self.number}, {self.name}"
@@ -100,18 +87,20 @@ class Bracket:
 
     Attributes:
         end: in seconds of the budget; None: when training ends.
-        sizes: the places in each round.
-        numbers: of its trials; `survivors` are in the present round, and `waiting` await their time slice.
+        numbers: of its trials; `waiting` await their first validation in it.
+        survivors: the trials that have had a time slice in the present round.
+        places, round_end: of the present round, as planned.
         round_ends: of the finished rounds, in seconds of the budget.
         first_returns: the best checkpoint's when it began.
     """
 
     begin: float
     end: float | None
-    sizes: list[int]
     numbers: list[int]
-    survivors: list[int]
     waiting: list[int]
+    survivors: list[int] = field(default_factory=list)
+    places: int = 0
+    round_end: float = 0.0
     round_ends: list[float] = field(default_factory=list)
     first_returns: Returns = field(default_factory=list)
 
@@ -142,6 +131,7 @@ class Ledger:
         work_seconds: the core-seconds of each kind of work.
         is_piloting: the first trial is still to measure the speed, by which `is_race` is decided.
         validated_episodes: the most that any validation was to play.
+        is_one_episode: every seed gives the same episode.
     """
 
     request: Json
@@ -170,24 +160,7 @@ class Ledger:
     work_seconds: dict[str, float] = field(default_factory=dict)
     is_piloting: bool = False
     validated_episodes: int = 0
-
-    @classmethod
-    def for_plan(cls, plan: Plan, seconds: float) -> Ledger:
-        """Begin the ledger of a new budget."""
-        request = dict(vars(plan.request))
-        config = request.pop("config")
-        request[STORED_CONFIG] = config and run_to_dict(config)
-        return cls(arguments.encode(request), arguments.encode(plan.facts and asdict(plan.facts)), seconds)
-
-    def restore_inputs(self) -> tuple[Request, Facts | None]:
-        """Return the resolver's inputs."""
-        request, facts = arguments.decode(self.request), arguments.decode(self.facts)
-        config = request[STORED_CONFIG]
-        others = {name: value for name, value in request.items() if name != STORED_CONFIG}
-        restored = Request(**others, config=config and run_from_dict(config))
-        if not facts:
-            return restored, None
-        return restored, Facts.from_dict(facts)
+    is_one_episode: bool = False
 
     def add_work(self, kind: str, core_seconds: float) -> None:
         """Account for the time of some work."""
@@ -197,44 +170,23 @@ class Ledger:
         """Return trials by their numbers."""
         return [self.trials[number - 1] for number in numbers]
 
-    def can_use_more_time(self) -> bool:
-        """Tell whether a trial could go on, which fixed steps, a met target and a callback's stop rule out."""
-        has_steps = "total_steps" in self.restore_inputs()[0].stated
-        is_open = any(not trial.done for trial in self.trials)
-        return is_open and not (has_steps or self.is_satisfied)
-
     def clear_ending(self) -> None:
         """Let a finished budget go on, also one that has ended early."""
         self.finished = False
         self.futile_brackets = 0
 
-    def write(self, directory: Path) -> None:
-        """Write it atomically, from any thread."""
-        with _writing:
-            write_file(directory / FILE, json.dumps(self, default=_to_stored_keys).encode())
-
-
-def read_ledger(directory: Path) -> Ledger | None:
-    """Return the ledger of the time budget in this directory, if there is one."""
-    if not (directory / FILE).is_file():
-        return None
-    with explain_read_errors(f"{directory / FILE}: damaged"):
-        values = relocate_sources(json.loads((directory / FILE).read_bytes()), directory)
-        if "champion" not in values:
-            from slipstream.compat.budgets import migrate_ledger
-
-            values = migrate_ledger(values)
-        values = _from_stored_keys(values)
-        values["trials"] = [TrialRecord(**trial) for trial in values["trials"]]
-        for name, kind in (("best_checkpoint", BestCheckpoint), ("bracket", Bracket), ("validation", ValidationSet)):
-            values[name] = values.get(name) and kind(**_from_stored_keys(values[name]))
-        return Ledger(**values)
-
-
-def _to_stored_keys(record: object) -> Json:
-    return {STORED_KEYS.get(name, name): value for name, value in vars(record).items()}
-
-
-def _from_stored_keys(values: Json) -> Json:
-    names = {key: name for name, key in STORED_KEYS.items()}
-    return {names.get(key, key): value for key, value in values.items()}
+    def record_training(self, event: Trained) -> None:
+        """Add a time slice to its trial and to the accounts."""
+        trial = self.trials[event.trial - 1]
+        trial.allotted += event.wall_seconds
+        trial.steps = event.steps
+        trial.seconds += event.seconds
+        trial.core_seconds += event.cores * event.seconds
+        trial.cores = event.cores
+        trial.speed = event.speed or trial.speed
+        trial.done = event.is_done
+        self.is_satisfied |= event.is_satisfied
+        self.episode_steps = max(self.episode_steps, event.episode_steps)
+        self.busy_seconds += event.cores * event.seconds
+        for kind, seconds in event.work_seconds.items():
+            self.add_work(kind, seconds)

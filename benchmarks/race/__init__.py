@@ -1,0 +1,1 @@
+"""The scheduler of a time budget, studied on recorded learning curves."""

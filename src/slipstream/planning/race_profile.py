@@ -1,0 +1,31 @@
+"""What a time budget must know of a kind of learner."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class RaceProfile:
+    """The costs and the needs of a learner. A ledger stores the name.
+
+    Attributes:
+        step_seconds: about what it adds to a step, beyond a policy gradient with a small MLP.
+        least_steps: fewer teach it too little for a place in a race.
+        is_frugal: no other learner needs fewer steps.
+        takes_further_cores: a trial can continue with another number of workers.
+        has_schedules: its learning depends on `total_steps`, so a deadline must not end it long before that.
+        can_be_refined: an evolution strategy may fine-tune its policy.
+        has_faster_long_runs: the options that are derived for more steps also make each step faster.
+        judged_steps: before so many its return says little, so a race neither validates nor drops it.
+    """
+
+    name: str
+    step_seconds: float = 0.0
+    least_steps: int = 0
+    is_frugal: bool = False
+    takes_further_cores: bool = True
+    has_schedules: bool = True
+    can_be_refined: bool = False
+    has_faster_long_runs: bool = False
+    judged_steps: int = 5_000

@@ -1,0 +1,150 @@
+"""Plays checkpoints and the user's own players on the validation episodes."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from statistics import fmean
+
+from slipstream.assembly.builder import make_policy_kind
+from slipstream.assembly.environment import find_spare_index
+from slipstream.config.files import load_config
+from slipstream.config.step_cost import CostClass
+from slipstream.config.values import Json
+from slipstream.errors import SlipstreamError, format_one_line
+from slipstream.evaluation.episodes import PlayedEpisode, list_returns
+from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.protocol.staging import Staging
+from slipstream.evaluation.repeats import is_one_episode
+from slipstream.evaluation.validation import Validation, ValidationSet
+from slipstream.training.race.reserve import reserve_verdict_seconds
+from slipstream.training.race.scheduling.messages import BEST_CHECKPOINT, Validate, Validated
+from slipstream.training.race.sharing import add_step_log
+from slipstream.training.race.state import BudgetState
+from slipstream.watch.digits import format_figure
+
+MAX_INTERRUPTED_SECONDS = 4.0  # of a validation after a stop signal
+MIN_LATE_SECONDS = 1.5  # of one that the end of the budget overtakes
+
+
+class Validator:
+    """Carries out `Validate`, from any thread. It changes nothing in the ledger."""
+
+    def __init__(self, state: BudgetState) -> None:
+        self.state = state
+        self.ledger = state.ledger
+        self.has_told_of_cut = False
+        self.staging: Staging | None = None
+        self.staging_lock = threading.Lock()
+
+    def validate(self, order: Validate, summary: Json) -> Validated:
+        """Play the checkpoint that has this summary."""
+        state = self.state
+        begun = state.now
+        is_best = order.trial == BEST_CHECKPOINT
+        finished = FinishedRun(state.directory if is_best else state.locate(order.trial), state.objects, summary)
+        name = "the best checkpoint" if is_best else str(self.ledger.trials[order.trial - 1])
+        episodes = self._play_policy(finished, name)
+        is_partial = state.runner.stopping.is_set() and len(episodes) < self._get_episodes().episodes
+        are_whole = bool(episodes) and not any(episode.cut for episode in episodes)
+        episode_seconds = fmean(episode.seconds for episode in episodes) if are_whole else 0.0
+        ended = state.now
+        rules = self._play_rules(finished) if order.with_rules and not state.is_stopping else {}
+        return Validated(
+            order.trial,
+            [None if episode.error else float(episode.total) for episode in episodes],
+            ended - begun,
+            self.list_burdens(finished.directory),
+            is_partial=is_partial,
+            is_solved=summary.get("solved_at") is not None,
+            is_one_episode=state.cost_class > CostClass.NEGLIGIBLE and len(episodes) > 1 and is_one_episode(episodes),
+            verdict_seconds=reserve_verdict_seconds(state, episode_seconds),
+            rules=rules,
+            rule_seconds=state.now - ended,
+        )
+
+    def list_burdens(self, directory: Path) -> list[str]:
+        """List what makes a run's policy harder to deploy than the default's."""
+        return make_policy_kind(load_config(directory / "config.yaml")).list_burdens(self.state.plan.run.net)
+
+    def _get_episodes(self) -> ValidationSet:
+        assert self.ledger.validation is not None
+        return self.ledger.validation
+
+    def _open_validation(self, finished: FinishedRun) -> Validation:
+        state = self.state
+        objects = replace(add_step_log(state), spare_index=find_spare_index(finished.run, finished.directory))
+        episodes = self._get_episodes()
+        return Validation(finished.run, objects, episodes, self._make_stop_rule(), self.staging)
+
+    def _find_staging(self, finished: FinishedRun) -> list[PlayedEpisode]:
+        """Take the controller's staging if it is of the training data, or else let the first policy find one.
+
+        Returns that policy's episodes; raises SlipstreamError if it fails.
+        """
+        with self.staging_lock:
+            control = self.state.control
+            if self.staging is None and control is not None and control.holds_for(finished.run):
+                self.staging = control.staging
+            if self.staging is not None:
+                return []
+            own = self._open_validation(finished).run_control(finished)
+            if not own.holds_for(finished.run):  # the time has ended, and the next validation tries again
+                return []
+            self.staging = own.staging
+            if own.staging.remedy:
+                self.state.say(own.staging.remedy)
+            if control is not None and control.staging.has_new_processes:
+                self.staging = replace(own.staging, has_new_processes=True)
+                return []
+            return own.episodes.get(own.player, [])
+
+    def _make_stop_rule(self) -> Callable[[], bool]:
+        """A stop signal leaves a validation some seconds, and a second one none. It also ends with the budget."""
+        state = self.state
+        running_at = state.now
+        end = max(self.ledger.seconds, state.now + MIN_LATE_SECONDS)
+
+        def should_stop() -> bool:
+            nonlocal running_at
+            if not state.runner.stopping.is_set():
+                running_at = state.now
+            return len(state.runner.signals) > 1 or state.now > min(end, running_at + MAX_INTERRUPTED_SECONDS)
+
+        return should_stop
+
+    def _play_policy(self, finished: FinishedRun, name: str) -> list[PlayedEpisode]:
+        try:
+            known = self._find_staging(finished)
+            episodes = self._open_validation(finished).play_policy(finished, known)
+        except SlipstreamError as error:
+            self.state.say(f"the validation of {name} has failed: {format_one_line(error)}")
+            return []
+        self._tell_of_cut(episodes)
+        return episodes
+
+    def _play_rules(self, finished: FinishedRun) -> dict[str, float]:
+        """Score the user's players, for the display alone. The verdict reports one that cannot play."""
+        scores = {}
+        for name, rule in finished.rules.items():
+            with suppress(SlipstreamError):
+                episodes = self._open_validation(finished).play(rule.make)
+                self._tell_of_cut(episodes)
+                if returns := list_returns(episodes):
+                    scores[name] = fmean(returns)
+                    self.state.tell_standing(
+                        f"{name}: {format_figure(scores[name])} in {len(returns)} of the same episodes"
+                    )
+        return scores
+
+    def _tell_of_cut(self, episodes: list[PlayedEpisode]) -> None:
+        if not self.has_told_of_cut and any(episode.cut for episode in episodes):
+            self.has_told_of_cut = True
+            steps = self._get_episodes().max_steps
+            self.state.view.warn(
+                f"warning: validation cuts episodes after {steps:,} steps, so later rewards do not rank the trials; "
+                "a larger time_budget plays longer ones"
+            )
