@@ -96,7 +96,6 @@ def record_candidates(task: str, budget: TimeBudget) -> None:
     recording = {
         "machine": about()["machine"],
         "step_seconds": plan.facts.step_seconds,
-        "episode_steps": ledger.episode_steps,
         "copies": plan.run.copies,
         "curves": {},
     }
@@ -108,6 +107,7 @@ def record_candidates(task: str, budget: TimeBudget) -> None:
         if candidate.name not in recording["curves"]:
             ledger.trials.append(proposer.make_trial(candidate))
             recording["curves"][candidate.name] = record_curve(budget, validator, times)
+            recording["episode_steps"] = ledger.episode_steps
             file.write_text(json.dumps(recording, separators=(",", ":")) + "\n", encoding="utf-8")
             print(f"{task}: {candidate.name}", flush=True)
 
