@@ -107,6 +107,8 @@ def record_candidates(task: str, budget: TimeBudget) -> None:
         if candidate.name not in recording["curves"]:
             ledger.trials.append(proposer.make_trial(candidate))
             recording["curves"][candidate.name] = record_curve(budget, validator, times)
+            if state.is_stopping:
+                return
             recording["episode_steps"] = ledger.episode_steps
             file.write_text(json.dumps(recording, separators=(",", ":")) + "\n", encoding="utf-8")
             print(f"{task}: {candidate.name}", flush=True)
