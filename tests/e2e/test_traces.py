@@ -101,7 +101,7 @@ def test_the_bottleneck_of_a_real_run(tmp_path: Path) -> None:
     found = budget(joined.directory)
     assert found["bottleneck"]["kind"] == "environment"
     assert found["bottleneck"]["share"] > 0.5
-    split = train(tmp_path / "split", **settings, algorithm="impala", trace=True)
+    split = train(tmp_path / "split", **settings | {"algorithm": "impala"}, trace=True)
     found = budget(split.directory)
     assert [w["name"] for w in found["workers"]] == ["actor 0", "learner"]
     assert (found["bottleneck"]["who"], found["bottleneck"]["kind"]) == ("learner", "wait")

@@ -71,7 +71,7 @@ def learn(policy: Policy, obs: Tensor, starts: Tensor | None = None) -> tuple[Te
     starts = torch.zeros(T, B, dtype=torch.bool) if starts is None else starts
     (params, value), _ = policy(obs, torch.zeros(B, policy.state_size), starts, carry=False)
     loss = params.log_softmax(-1)[..., 0].mean() + value.square().mean()
-    gradients = torch.autograd.grad(loss, list(policy.parameters()))
+    gradients = torch.autograd.grad(loss, [each for each in policy.parameters() if each.requires_grad])
     return params.detach(), value.detach(), torch.cat([g.reshape(-1) for g in gradients])
 
 

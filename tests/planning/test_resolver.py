@@ -75,13 +75,18 @@ def test_stating_a_value_of_the_plan_changes_nothing(seed: int) -> None:
     singles = {*chosen, *rng.sample(sorted(values), 15), "split.threads", "reward_scale", "net.critic", "compress"}
     subset = rng.sample(sorted(set(values) - set(LAYOUT_OPTIONS)), 40)
     for stated in [*([name] for name in sorted(singles)), subset, list(values)]:
-        assert complete_run(resolve_again(plan, {name: values[name] for name in stated}).run) == expected, stated
+        run = complete_run(resolve_again(plan, {name: values[name] for name in stated}).run)
+        is_kept_open = expected.exclusive and "exclusive" in stated  # as the manual says of that option
+        assert run == (replace(expected, keep_open=True) if is_kept_open else expected), stated
 
 
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("seed", range(6))
-def test_flag_file_keyword_and_alias_give_one_plan(seed: int, tmp_path: Path, capsys: pytest.CaptureFixture) -> None:
+def test_flag_file_keyword_and_alias_give_one_plan(
+    seed: int, tmp_path: Path, capsys: pytest.CaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Facts, "is_slow_to_open", False)  # the load of the machine would decide that
     env = ["CartPole-v1", "MountainCarContinuous-v0", "own_envs:Corridor"][seed % 3]
     options = draw_options(random.Random(seed)) | {"total_steps": 300, "copies": 2}
     aliases = {name: alias for alias, name in ALIASES.items()}

@@ -100,7 +100,7 @@ def test_each_call_constructs_the_environment_once_and_the_run_replays() -> None
         ({"algorithm": "a3c"}, 1),
         ({"algorithm": "dqn"}, 1),
         ({"init": lambda obs: 1}, 1),
-        ({"init": lambda obs: 1, "time_budget": 60}, 3),
+        ({"init": lambda obs: 1, "time_budget": 60}, 1),
         ({"keep_open": False}, 3),
         ({"evaluate_every": 300, "evaluate_episodes": 2}, None),
     ],

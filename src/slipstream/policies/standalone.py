@@ -205,7 +205,8 @@ class Standalone(nn.Module):
             inputs[i] = ((inputs[i].double() - getattr(self, f"offset_{i}")) * getattr(self, f"factor_{i}")).float()
         provided = iter(inputs)
         floats = [x.unsqueeze(-1).flatten(1) for x in inputs[: len(self.shifted)] if x.is_floating_point()]
-        fault = sum((x * 0).sum(1, keepdim=True).float() for x in floats)  # NaN, or else 0
+        # The factor is a float, as callers also give a grid of bytes to an input that was traced with floats.
+        fault = sum((x * 0.0).sum(1, keepdim=True).float() for x in floats)  # NaN, or else 0
         if isinstance(self.space, spaces.Box):
             obs = next(provided).reshape(-1, *self.shape)
         else:

@@ -92,7 +92,7 @@ def test_address_and_undefined_behaviour_sanitizers(tmp_path: Path) -> None:
     for name, options in (("ppo", "--algo ppo --total-steps 600 --algo.rollout-steps 32"), ("sac", sac)):  # bursts
         python(*train, *options.split(), "--run", tmp_path / name, instruction_set=native)
     tests = Path(__file__).parents[2]
-    loops = tests / "experience" / "test_compiled_steps.py", tests / "evolution" / "test_player.py"
+    loops = tests / "experience" / "test_compiled_steps.py", tests / "learners" / "evolution" / "test_player.py"
     python("-m", "pytest", "-q", "-p", "no:cacheprovider", "-k", "not million", *loops, instruction_set=native)
 
 

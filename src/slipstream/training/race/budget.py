@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import replace
@@ -15,7 +14,7 @@ from slipstream.config.step_cost import CostClass
 from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.description import read_description
-from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
+from slipstream.errors import ConfigError, Interrupted, RunFailed, TooManyCopies, quote_shell_word
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.planning.learner_kind import get_race_profile
@@ -62,6 +61,9 @@ class TimeBudget:
         self.keeper = Keeper(self.state)
         self.trainer = Trainer(self.state, callbacks, self.keeper.deliver_unvalidated)
         self.actions = plan.facts.actions if plan.facts else ""
+        self.first_error: RunFailed | None = None
+        self.candidates: dict[str, Json] | None = None
+        self.skipped: list[str] = []
 
     @property
     def objects(self) -> UserObjects:
@@ -130,7 +132,9 @@ class TimeBudget:
         contest = RaceRunner(state, self.trainer, self.keeper, describe_setting(state, self._list_candidates()))
         contest.run()
         if not ledger.best:
-            raise contest.first_error or RunFailed("time_budget: no trial has had the time to begin")
+            raise (
+                self.first_error or contest.first_error or RunFailed("time_budget: no trial has had the time to begin")
+            )
 
     def _prepare_features(self) -> None:
         state = self.state
@@ -160,11 +164,9 @@ class TimeBudget:
         else:
             self._fly_pilot(candidates, may_race)
         if ledger.is_race or ledger.trials:
-            skipped: list[str] = []
-            self._list_candidates(lambda name, why: skipped.append(f"{name} is skipped: {why}"))
             notes = [note.strip() for note in self.plan.notes]
             if ledger.is_race:
-                notes += skipped
+                notes += self.skipped
             state.view.say("\n  ".join([self.plan.describe()[0], *notes]))
 
     def _find_any_trial(self) -> Path:
@@ -181,7 +183,13 @@ class TimeBudget:
         if may_race and not state.has_fixed_steps:
             proposer = self._make_rehearsal(candidates)
             slices = proposer.list_slices_of_winner(proposer.timetable.plan_bracket(state.now), trial)
-        result = pilot.fly_pilot(state, self.trainer, trial, slices)
+        try:
+            result = pilot.fly_pilot(state, self.trainer, trial, slices)
+        except RunFailed as error:
+            if isinstance(error, TooManyCopies) or not (may_race and ledger.episode_steps):
+                raise
+            self._race_without_pilot(trial, error)
+            return
         if state.runner.stopping.is_set():
             return
         is_done = trial.done
@@ -193,6 +201,15 @@ class TimeBudget:
         if not ledger.is_race:
             trial.done = is_done
             self.keeper.keep(trial, result.summary)
+
+    def _race_without_pilot(self, trial: TrialRecord, error: RunFailed) -> None:
+        """Let the other candidates race by the costs of random play."""
+        trial.done = True
+        trial.failure = str(error).splitlines()[0]
+        self.ledger.is_race = True
+        self.ledger.is_piloting = False
+        self.first_error = error
+        self.state.say(f"{trial}, has failed: {trial.failure}")
 
     def _describe_race(self, finished: FinishedRun) -> None:
         """Take the kind of the actions and the length of an episode from a trial. A game has no race."""
@@ -213,11 +230,16 @@ class TimeBudget:
             ledger.trials.append(TrialRecord(1, name, dict(options or {}), cores, learner=learner, speed=ledger.speed))
         return ledger.trials[0]
 
-    def _list_candidates(self, on_skip: Callable[[str, str], None] = lambda name, why: None) -> dict[str, Json]:
+    def _list_candidates(self) -> dict[str, Json]:
         facts = self.plan.facts
         if not (self.actions and self.state.is_judged) or (facts is not None and facts.game):
             return {}
-        return list_candidates(self.plan, self.actions, on_skip)
+        if self.candidates is None:
+            self.candidates = list_candidates(self.plan, self.actions, self._note_skip)
+        return self.candidates
+
+    def _note_skip(self, name: str, why: str) -> None:
+        self.skipped.append(f"{name} is skipped: {why}")
 
     def _make_rehearsal(self, candidates: dict[str, Json]) -> Proposer:
         """Make a proposer whose trials stay out of the real ledger."""
