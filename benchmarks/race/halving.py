@@ -1,4 +1,4 @@
-"""The peer of the scheduler: synchronous successive halving, with the rules and constants of version 0.7.
+"""The peer of the scheduler: synchronous successive halving, with the rules and constants of commit 9f22c60e.
 
 A bracket has four rounds, each of which ends when its slowest trial does. The first round gives all trials equal time.
 """
@@ -11,7 +11,7 @@ from itertools import islice
 
 from slipstream.training.race.scheduling import standings
 from slipstream.training.race.scheduling.ledger import Bracket, Ledger, TrialRecord
-from slipstream.training.race.scheduling.messages import Setting, TimeSlice, Train
+from slipstream.training.race.scheduling.messages import Candidate, Setting, TimeSlice, Train
 from slipstream.training.race.scheduling.proposals import Proposer
 from slipstream.training.race.scheduling.scheduler import Scheduler
 from slipstream.training.race.scheduling.timetable import Timetable, estimate_steps, scale_speed
@@ -71,6 +71,9 @@ class EqualProposer(Proposer):
         for trials in (continued, islice(fresh, self.sizes[0] - len(continued))):
             for trial in trials:
                 self.add_trial(bracket, trial)
+
+    def _order_candidates(self) -> list[Candidate]:
+        return self.setting.candidates
 
     def _gets_enough_steps(self, bracket: Bracket, trial: TrialRecord) -> bool:
         profile = self.setting.profiles[trial.learner]

@@ -73,7 +73,9 @@ class Recording:
         ledger.speed_cores = min(cores, MAX_USEFUL_CORES)
         ledger.speed = self.default.steps[-1] / self.default.seconds[-1] * ledger.speed_cores**SCALING_EXPONENT
         ledger.episode_steps = int(self.facts.length)
-        ledger.step_seconds = self.slowdown * self.facts.step_seconds
+        ledger.step_seconds = min(
+            self.slowdown * self.facts.step_seconds, self.default.episode_seconds / self.facts.length
+        )
         recorded = self.default.returns.shape[1]
         ledger.is_one_episode = recorded == 1
         drawn = np.random.default_rng(seed).integers(recorded, size=recorded)

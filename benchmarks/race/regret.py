@@ -30,6 +30,7 @@ TUNED = [(60, 2), (120, 2), (600, 2), (120, 8)]  # budgets and cores
 CHOICES = {
     "first_round": (0.15, 0.2, 0.3, 0.4),
     "first_slice": (0.02, 0.05, 0.08),
+    "first_validations": (0.0, 4.0, 8.0),
     "judged_steps": (0.5, 1.0, 2.0),
     "later_round": (0.08, 0.15, 0.25),
     "narrowing": (0.3, 0.45, 0.6, 0.75),
@@ -42,7 +43,7 @@ ABLATIONS = {
     "all candidates, however short the budget": {"first_round": 0.9},
     "a trial is judged after any number of steps": {"judged_steps": 0.0},
     "a trial that has stopped improving keeps its place": {"patience": math.inf},
-    "validation at any cost": {"pause": 1.0},
+    "validation at any cost": {"pause": 1.0, "first_validations": 0.0},
     "no place for a trial that could catch up": {"optimism": 0.0},
 }
 

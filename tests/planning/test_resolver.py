@@ -83,12 +83,10 @@ def test_stating_a_value_of_the_plan_changes_nothing(seed: int) -> None:
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("seed", range(6))
-def test_flag_file_keyword_and_alias_give_one_plan(
-    seed: int, tmp_path: Path, capsys: pytest.CaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(Facts, "is_slow_to_open", False)  # the load of the machine would decide that
+def test_flag_file_keyword_and_alias_give_one_plan(seed: int, tmp_path: Path, capsys: pytest.CaptureFixture) -> None:
     env = ["CartPole-v1", "MountainCarContinuous-v0", "own_envs:Corridor"][seed % 3]
     options = draw_options(random.Random(seed)) | {"total_steps": 300, "copies": 2}
+    options["keep_open"] = False  # else the load of the machine would decide it
     aliases = {name: alias for alias, name in ALIASES.items()}
     aliased = {aliases.get(name, name): value for name, value in options.items()}
     expected = load_config(ss.train(env, run=tmp_path / "run", show="none", **aliased).directory / "config.yaml")

@@ -89,6 +89,26 @@ def test_an_off_policy_trial_learns_from_the_steps_of_the_others_and_replays(
     assert "Where the time went" in report([tmp_path]).read_text(encoding="utf-8")
 
 
+@pytest.mark.trains
+def test_the_trial_from_scratch_learns_from_the_executed_actions_of_corrections(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 0.5)
+    monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
+    scratch = {"algorithm": "dqn", "residual.form": "none"}
+    candidates = {"default": {}, "off-policy": {"algorithm": "dqn"}, "from scratch": scratch}
+    monkeypatch.setattr(budget, "list_candidates", lambda *_: candidates)
+    monkeypatch.setattr(budget, "count_slots", lambda _: 1)
+    run = ss.train(Laborious, base=name_sign, time_budget="10m", total_steps=1_200, run=tmp_path, show="none")
+    assert not any(trial["failure"] for trial in run.summary["attempts"])
+    assert not (tmp_path / "attempts/2/shared").exists()  # its actions are corrections
+    with np.load(next(tmp_path.glob("attempts/3/shared/*.npz"))) as shared:
+        before_steps = np.delete(shared["obs"], np.cumsum(shared["length"] + 1) - 1, axis=0)
+        is_right = shared["action"] == [name_sign(obs) for obs in before_steps]
+        assert len(is_right) >= 2_400
+        assert np.array_equal(is_right, shared["reward"] > 0)
+
+
 @pytest.mark.slow
 @pytest.mark.quiet
 def test_a_schedule_that_would_miss_the_deadline_is_corrected_and_replayed(

@@ -281,3 +281,17 @@ def test_any_race_keeps_to_its_cores_and_its_time_also_after_an_interruption(see
     best = max(score for trial in runner.ledger.trials for _, score in trial.history)
     assert runner.delivered.mean() == pytest.approx(best, abs=0.01)
     assert all(logged == repeated for logged, repeated in repeat_decisions(tmp_path))
+
+
+def test_the_trial_from_scratch_has_a_place_in_the_shortest_race() -> None:
+    runner = make_runner(make_rising_curves(7) | {"gradient alone": make_curve(lambda seconds: seconds)}, 20)
+    runner.scheduler.setting.candidates[-1].options["residual.form"] = "none"
+    runner.run()
+    assert [trial.name for trial in runner.ledger.trials] == ["gradient 0", "gradient alone"]
+
+
+@pytest.mark.parametrize(("speed", "cores", "is_race"), [(500, 2, True), (80, 2, False), (80, 8, True)])
+def test_a_slow_simulator_races_only_on_spare_cores(speed: float, cores: int, is_race: bool) -> None:
+    runner = make_runner(make_rising_curves(), cores=cores)
+    runner.ledger.speed = speed
+    assert runner.scheduler.proposer.is_worth_a_race(0.0) == is_race

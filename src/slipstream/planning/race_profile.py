@@ -17,7 +17,7 @@ class RaceProfile:
         has_schedules: its learning depends on `total_steps`, so a deadline must not end it long before that.
         can_be_refined: an evolution strategy may fine-tune its policy.
         has_faster_long_runs: the options that are derived for more steps also make each step faster.
-        judged_steps: before so many its return says little, so a race neither validates nor drops it.
+        judged_steps, judged_episodes: before so many of both its return says little, so a race does not validate it.
     """
 
     name: str
@@ -29,3 +29,4 @@ class RaceProfile:
     can_be_refined: bool = False
     has_faster_long_runs: bool = False
     judged_steps: int = 5_000
+    judged_episodes: int = 3

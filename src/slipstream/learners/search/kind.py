@@ -34,14 +34,20 @@ class Kind(LearnerKind):
         if self.identifies:
             self.hyperparameters = ("gamma", "noise", "rivals", "episode_steps")
             self.race_profiles = (
-                RaceProfile("model-based", judged_steps=3_000, has_schedules=False, can_be_refined=True),
+                RaceProfile(
+                    "model-based", judged_steps=8_000, judged_episodes=8, has_schedules=False, can_be_refined=True
+                ),
             )
             self.decisions = IDENTIFICATION_DECISIONS
             self.noise = ExplorationNoise.ACTIONS
             self.failure = "LQR has failed here: the plant may be far from linear, or its cost from quadratic"
         else:
             self.hyperparameters = ("population", "step_size", "max_episodes", "episode_steps")
-            self.race_profiles = (RaceProfile("search", least_steps=150_000, judged_steps=20_000, has_schedules=False),)
+            self.race_profiles = (
+                RaceProfile(
+                    "search", least_steps=150_000, judged_steps=20_000, judged_episodes=32, has_schedules=False
+                ),
+            )
             self.decisions = EVOLUTION_DECISIONS
             self.takes_tables = True
 

@@ -28,7 +28,7 @@ from slipstream.training.race.scheduling.timetable import MAX_USEFUL_CORES
 
 @dataclass(frozen=True)
 class Curve:
-    """The run of a candidate on one core. It is linear between its points, and level beyond them.
+    """The run of a candidate on one core. Its returns are linear between its points, and level beyond them.
 
     Attributes:
         seconds, steps: of training at each point; empty if the candidate fails.
@@ -51,6 +51,12 @@ class Curve:
             return np.asarray(self.returns[max(0, after - 1)])
         weight = (seconds - self.seconds[after - 1]) / (self.seconds[after] - self.seconds[after - 1])
         return np.asarray((1 - weight) * self.returns[after - 1] + weight * self.returns[after])
+
+    def interpolate_steps(self, seconds: float) -> float:
+        """Return the steps after so much training; beyond the curve they keep its mean speed."""
+        if seconds > self.seconds[-1]:
+            return self.steps[-1] * seconds / self.seconds[-1]
+        return float(np.interp(seconds, [0.0, *self.seconds], [0, *self.steps]))
 
     def compute_speed_up(self, cores: int) -> float:
         """Return the speed on so many cores, relative to one."""
@@ -117,8 +123,9 @@ class SimulatedRunner:
         speed_up = curve.compute_speed_up(order.cores)
         before = self.trained.get(trial.number, self.trained.get(trial.parent, 0.0))
         self.trained[trial.number] = before + speed_up * seconds
-        speed = speed_up * curve.steps[-1] / curve.seconds[-1]
-        steps = trial.steps + int(speed * seconds)
+        added = curve.interpolate_steps(self.trained[trial.number]) - curve.interpolate_steps(before)
+        speed = added / seconds if seconds else 0.0
+        steps = trial.steps + int(added)
         return seconds + overhead, Trained(trial.number, order.cores, steps, seconds, seconds + overhead, speed)
 
     def validate(self, order: Validate) -> tuple[float, Event]:

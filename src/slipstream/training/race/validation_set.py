@@ -13,10 +13,10 @@ from slipstream.evaluation.layout import MAX_COPIES, MAX_PROCESSES
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.validation import CHOICE_FRACTION, ValidationSet
 from slipstream.training.race.scheduling.ledger import Ledger
+from slipstream.training.race.scheduling.timetable import FEW_EPISODES, FEW_EPISODES_FRACTION
 
 BRACKET_FRACTION, MIN_SECONDS, MAX_SECONDS = 0.008, 0.4, 30.0  # of one validation
 ENOUGH_EPISODES, MAX_EPISODES = 48, 512  # for the former a validation may take twice its time
-FEW_EPISODES, FEW_EPISODES_FRACTION = 4, 0.025  # of a bracket
 LONGEST_EPISODE_FRACTION = 0.04  # of a bracket, for a policy that outlasts random play where steps are not negligible
 CALL_SECONDS = 1e-4  # of a step of all copies, beyond their own cost
 SLOWNESS = 3  # times the planned time, which a slower network or longer episodes may take

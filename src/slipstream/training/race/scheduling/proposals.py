@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from slipstream.training.race.scheduling.ledger import Bracket, TrialRecord
 from slipstream.training.race.scheduling.messages import Candidate, TimeSlice
-from slipstream.training.race.scheduling.standings import rank_trials
+from slipstream.training.race.scheduling.standings import is_from_scratch, rank_trials
 from slipstream.training.race.scheduling.timetable import MAX_USEFUL_CORES, Timetable, estimate_steps
 
 if TYPE_CHECKING:
@@ -56,7 +56,12 @@ class Proposer:
             is_candidate = any(each.name == trial.name for each in self.setting.candidates)
             if not (is_candidate or ledger.last_bracket_seconds or len(bracket.numbers) < max(2, ledger.slots)):
                 return
-            if not bracket.numbers or self._fits(bracket, trial, window - loads[0]):
+            seconds = window - loads[0]
+            if is_candidate and len(bracket.numbers) < ledger.slots // 2:
+                seconds = self.timetable.get_length(bracket)  # on spare cores it may be ranked only at the end
+            elif loads[-1] > window and not self.setting.fixed_steps:
+                seconds = 0.0  # a trial that is short of time needs the other cores
+            if not bracket.numbers or self._fits(bracket, trial, seconds):
                 admit(trial)
             elif is_candidate:
                 self.skipped.append(trial.name)
@@ -155,7 +160,7 @@ class Proposer:
             yield from self._propose_wider_network(leader)
             yield self._propose_other_seed(leader)
         yield from self._propose_combination()
-        yield from self.setting.candidates
+        yield from self._order_candidates()
         parents = self._list_parents()
         for parent in parents:
             yield from self._propose_wider_network(parent)
@@ -164,6 +169,11 @@ class Proposer:
             yield from map(self._propose_other_seed, parents)
             if len(self.ledger.trials) == known:
                 return
+
+    def _order_candidates(self) -> list[Candidate]:
+        """The trial from scratch follows the default, so that a poor controller cannot hold back the whole race."""
+        candidates = self.setting.candidates
+        return candidates[:1] + sorted(candidates[1:], key=lambda each: not is_from_scratch(each.options))
 
     def _list_parents(self) -> list[TrialRecord]:
         return rank_trials([trial for trial in self.ledger.trials if not (trial.failure or trial.parent)])

@@ -161,7 +161,10 @@ class Scheduler:
         timetable = self.timetable
         left = timetable.get_end(bracket) - now - timetable.size_shortest_slice(bracket)
         allowed = timetable.size_first_round(bracket) - trial.allotted
-        return min(timetable.estimate_missing_seconds(trial), allowed, left)
+        missing = timetable.estimate_missing_seconds(trial)
+        if missing > timetable.size_first_round(bracket):  # it is far too slow for this bracket
+            return 0.0
+        return min(missing, allowed, left)
 
     def _begin_bracket(self, now: float) -> Validate | None:
         """Admit trials, and have the best checkpoint play the episodes of the new bracket."""

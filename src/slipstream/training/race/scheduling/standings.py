@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from statistics import fmean
 
 from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
@@ -155,8 +156,13 @@ def choose_contenders(ranked: list[TrialRecord], places: int, optimism: float) -
     return chosen
 
 
+def is_from_scratch(options: Mapping[str, object]) -> bool:
+    """Tell whether a trial does without the controller that the others correct."""
+    return options.get("residual.form") == "none"
+
+
 def _get_start(trial: TrialRecord) -> str:
-    return "scratch" if trial.options.get("residual.form") == "none" else "given"
+    return "scratch" if is_from_scratch(trial.options) else "given"
 
 
 def _get_learner(trial: TrialRecord) -> str:

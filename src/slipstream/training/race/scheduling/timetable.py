@@ -18,12 +18,13 @@ from slipstream.training.race.scheduling.messages import Setting, TimeSlice
 BRACKET_GROWTH = 4
 MIN_BRACKET_SECONDS = 90.0  # of the first of several
 MIN_BRACKET_STEPS = 300_000  # the same, on one core
-MIN_SLICE_SECONDS, MIN_SLICE_EPISODES = 5.0, 3  # less does not rank a trial
+MIN_SLICE_SECONDS = 5.0  # less does not rank a trial
 MIN_TRAINING_SECONDS = 2.0  # for which it pays to continue a trial
 MAX_ROUND_SECONDS, MIN_ROUND_FRACTION = 30.0, 0.08  # of a bracket, if that is longer: a policy may collapse
 MAX_USEFUL_CORES = 4  # of one trial; further cores gain more in further trials
 REFINEMENT_FRACTION = 0.2  # of a bracket
 MIN_REFINEMENT_EPISODES = 500  # which are about 20 generations with their tests
+FEW_EPISODES, FEW_EPISODES_FRACTION = 4, 0.025  # of a bracket, for a validation whose steps are not negligible
 SCALING_EXPONENT = 0.85  # speed ~ cores ** this, until it is measured
 SAFETY = 0.97  # of the steps that the time allows, so that a schedule ends before the deadline
 
@@ -35,6 +36,7 @@ class Strategy:
     Attributes:
         first_round: the fraction into which the first time slices of all trials must fit.
         first_slice: the least fraction of each.
+        first_validations: each also lasts at least as long as so many validations.
         judged_steps: times `RaceProfile.judged_steps`, before which a trial is not validated.
         later_round: the fraction of a later round.
         narrowing: the fraction after which only the leader and its close rivals are left.
@@ -43,13 +45,14 @@ class Strategy:
         optimism: how often a trial that is behind is expected to repeat its last gain.
     """
 
-    first_round: float = 0.3
-    first_slice: float = 0.05
+    first_round: float = 0.4
+    first_slice: float = 0.08
+    first_validations: float = 4.0
     judged_steps: float = 1.0
-    later_round: float = 0.15
+    later_round: float = 0.25
     narrowing: float = 0.6
     pause: float = 0.1
-    patience: float = 1.5
+    patience: float = 3.0
     optimism: float = 1.0
 
 
@@ -133,7 +136,8 @@ class Timetable:
     def estimate_missing_seconds(self, trial: TrialRecord) -> float:
         """Estimate the training that a trial needs before a validation can rank it."""
         ledger = self.ledger
-        steps = max(self.setting.profiles[trial.learner].judged_steps, MIN_SLICE_EPISODES * ledger.episode_steps)
+        profile = self.setting.profiles[trial.learner]
+        steps = max(profile.judged_steps, profile.judged_episodes * ledger.episode_steps)
         missing = (self.setting.fixed_steps or self.strategy.judged_steps * steps) - trial.steps
         speed = scale_speed(trial.speed or ledger.speed, trial.cores, self.slot_cores, ledger.speed_cores)
         return max(0.0, missing / speed)
@@ -143,6 +147,8 @@ class Timetable:
         least = 0.0
         if not self.setting.fixed_steps:
             least = max(MIN_SLICE_SECONDS, self.strategy.first_slice * self.get_length(bracket))
+            worth_a_validation = self.strategy.first_validations * self._guess_validation_seconds(bracket)
+            least = max(least, min(worth_a_validation, self.size_first_round(bracket)))
         return max(least, self.estimate_missing_seconds(trial) + self.ledger.overhead)
 
     def size_first_round(self, bracket: Bracket) -> float:
@@ -154,10 +160,14 @@ class Timetable:
         return max(MAX_ROUND_SECONDS, MIN_ROUND_FRACTION * self.get_length(bracket))
 
     def estimate_validation_seconds(self, bracket: Bracket) -> float:
-        """Estimate the time of one validation; before the first, that of one episode."""
+        """Estimate the time of one validation."""
         ledger = self.ledger
         known = [each.validation_seconds for each in ledger.get_trials(bracket.numbers) if each.validation_seconds]
-        return fmean(known) if known else ledger.episode_steps * ledger.step_seconds
+        return fmean(known) if known else self._guess_validation_seconds(bracket)
+
+    def _guess_validation_seconds(self, bracket: Bracket) -> float:
+        episode = self.ledger.episode_steps * self.ledger.step_seconds
+        return max(episode, min(FEW_EPISODES * episode, FEW_EPISODES_FRACTION * self.get_length(bracket)))
 
     def size_shortest_slice(self, bracket: Bracket) -> float:
         """Return the least time for which it pays to start and validate a trial."""
