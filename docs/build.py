@@ -28,9 +28,11 @@ from slipstream.evaluation import trend
 from slipstream.evaluation.protocol import claims
 from slipstream.planning import catalogue
 from slipstream.planning.decisions.record import Decision, Formula
+from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.plan import list_values
 from slipstream.planning.resolver import resolve
-from slipstream.training.race import reach, refinement, reserve, schedule
+from slipstream.training.race import reach, reserve
+from slipstream.training.race.scheduling import proposals, timetable
 from slipstream.training.session import conclusion
 
 DOCS = Path(__file__).parent
@@ -159,20 +161,27 @@ def tabulate_thresholds(rows: dict[str, str]) -> str:
 
 def tabulate_race() -> str:
     """The constants of a time budget."""
+    strategy = timetable.Strategy()
     rows = {
-        "the rounds' parts of a bracket": ", ".join(map(format_percent, schedule.ROUND_FRACTIONS)),
-        "the same with a refinement": ", ".join(map(format_percent, schedule.FRACTIONS_WITH_REFINEMENT)),
-        "trials of a bracket, unless more can run at once": f"up to {schedule.USUAL_TRIALS}",
-        "cores of a trial": f"up to {schedule.MAX_USEFUL_CORES}",
-        "the shortest time slice": f"{schedule.MIN_SLICE_SECONDS:.0f} s and {schedule.MIN_SLICE_STEPS:,} steps",
-        "the same unless steps are negligible": (
-            f"{schedule.MIN_FRUGAL_STEPS:,} steps or {schedule.MIN_FRUGAL_EPISODES} episodes"
+        "the first round": f"up to {format_percent(strategy.first_round)} of a bracket",
+        "a first time slice": (
+            f"at least {timetable.MIN_SLICE_SECONDS:.0f} s, and {format_percent(strategy.first_slice)} of a bracket"
         ),
+    }
+    for algorithm in ("ppo", "sac", "lqr", "cmaes"):
+        profile = find_learner(algorithm).race_profiles[0]
+        rows[f"the same for `{algorithm}`"] = f"{profile.judged_steps:,} steps and {profile.judged_episodes} episodes"
+    rows |= {
+        "only the leader and a close rival are left": f"after {format_percent(strategy.narrowing)} of a bracket",
+        "a trial has stopped improving": f"after {strategy.patience:g} times the training of its last gain",
+        "the refinement": f"{format_percent(timetable.REFINEMENT_FRACTION)} of a bracket",
+        "trials of a bracket, unless more can run at once": f"up to {proposals.USUAL_TRIALS}",
+        "cores of a trial": f"up to {timetable.MAX_USEFUL_CORES}",
         "a negligible step": f"below {1000 * NEGLIGIBLE_SECONDS:g} ms",
         "advised unless steps are negligible": f"{reach.ENOUGH_STEPS:,} steps and {reach.ENOUGH_EPISODES} episodes",
-        "the least time of a refinement": f"{refinement.MIN_EPISODES} episodes",
-        "the first of several brackets": f"at least {schedule.MIN_BRACKET_SECONDS:.0f} s",
-        "each further one": f"{schedule.BRACKET_GROWTH} times as long",
+        "the least time of a refinement": f"{timetable.MIN_REFINEMENT_EPISODES} episodes",
+        "the first of several brackets": f"at least {timetable.MIN_BRACKET_SECONDS:.0f} s",
+        "each further one": f"{timetable.BRACKET_GROWTH} times as long",
     }
     return tabulate_thresholds(rows)
 

@@ -67,7 +67,7 @@ class EqualProposer(Proposer):
     def fill_bracket(self, bracket: Bracket) -> None:
         self.sizes = self.timetable.count_places(bracket)
         continued = self._list_continued_trials(self.sizes[0])
-        fresh = (trial for trial in self._make_trials() if self._gets_enough_steps(bracket, trial))
+        fresh = (trial for trial in self._make_trials(bracket) if self._gets_enough_steps(bracket, trial))
         for trials in (continued, islice(fresh, self.sizes[0] - len(continued))):
             for trial in trials:
                 self.add_trial(bracket, trial)

@@ -295,3 +295,9 @@ def test_a_slow_simulator_races_only_on_spare_cores(speed: float, cores: int, is
     runner = make_runner(make_rising_curves(), cores=cores)
     runner.ledger.speed = speed
     assert runner.scheduler.proposer.is_worth_a_race(0.0) == is_race
+
+
+def test_a_first_round_that_is_slower_than_planned_leaves_the_winner_its_time() -> None:
+    trials = race(make_rising_curves(episode_seconds=0.3)).ledger.trials
+    assert [bool(trial.steps) for trial in trials[5:]] == [False] * 3
+    assert trials[1].core_seconds > 60

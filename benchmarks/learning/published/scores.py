@@ -71,10 +71,12 @@ def format_returns(returns: list[float], controller: list[float]) -> str:
 
 
 def describe_work(run: dict[str, Any]) -> str:
-    """Name what is delivered, and the fraction of core-seconds in the simulator's steps or in updates."""
+    """Name what is delivered, and the fractions of core-seconds that are busy, and that are not training."""
     work = run["work"]
     useful = sum(work.get(kind, 0.0) for kind in ("steps", "updates", "validation")) / sum(work.values())
-    return f"{run['delivered']}; {run['steps']:,} steps, {useful:.0%}, {run['seconds']:.0f} s"
+    overhead = 1 - sum(work.get(kind, 0.0) for kind in ("steps", "acting", "updates")) / sum(work.values())
+    fractions = f"{useful:.0%} busy, {overhead:.0%} not training"
+    return f"{run['delivered']}; {run['steps']:,} steps, {fractions}, {run['seconds']:.0f} s"
 
 
 def measure_side(measurements: Measurements, name: str, side: str, seed: int, seconds: float) -> dict[str, Any]:

@@ -275,6 +275,7 @@ def _list_trials(state: Json) -> str:
             trial["failure"] or format_number(trial["score"]),
         ]
         for trial in state.get("attempts", [])
+        if trial["steps"] or trial["failure"]
     ]
     rows += [[name, DASH, DASH, format_number(score)] for name, score in state.get("rules", {}).items()]
     if not rows:

@@ -40,17 +40,18 @@ class Proposer:
         window = self.timetable.size_first_round(bracket)
         most = self._count_most_trials()
         loads = [0.0] * ledger.slots
+        validation = self.timetable.estimate_validation_seconds(bracket)
         self.skipped = []
 
         def admit(trial: TrialRecord) -> None:
-            loads[0] += self.timetable.size_first_slice(bracket, trial)
+            loads[0] += self.timetable.size_first_slice(bracket, trial) + validation
             loads.sort()
             self.add_trial(bracket, trial)
             bracket.waiting.append(trial.number)
 
         for trial in self._list_continued_trials(most):
             admit(trial)
-        for trial in self._make_trials():
+        for trial in self._make_trials(bracket):
             if len(bracket.numbers) >= most:
                 return
             is_candidate = any(each.name == trial.name for each in self.setting.candidates)
@@ -59,7 +60,7 @@ class Proposer:
             seconds = window - loads[0]
             if is_candidate and len(bracket.numbers) < ledger.slots // 2:
                 seconds = self.timetable.get_length(bracket)  # on spare cores it may be ranked only at the end
-            elif loads[-1] > window and not self.setting.fixed_steps:
+            elif loads[-1] > window + validation and not self.setting.fixed_steps:
                 seconds = 0.0  # a trial that is short of time needs the other cores
             if not bracket.numbers or self._fits(bracket, trial, seconds):
                 admit(trial)
@@ -77,7 +78,7 @@ class Proposer:
 
     def add_substitute(self, bracket: Bracket, seconds: float) -> TrialRecord | None:
         """Add a trial for an idle slot, if one can show its worth in this time."""
-        trial = next((each for each in self._make_trials() if self._fits(bracket, each, seconds)), None)
+        trial = next((each for each in self._make_trials(bracket) if self._fits(bracket, each, seconds)), None)
         if trial is not None:
             self.add_trial(bracket, trial)
             bracket.waiting.append(trial.number)
@@ -146,10 +147,13 @@ class Proposer:
         last_survivors_first = sorted(rank_trials(unfinished), key=lambda trial: not trial.last)
         return last_survivors_first[: max(1, int(CONTINUED_FRACTION * places))]
 
-    def _make_trials(self) -> Iterator[TrialRecord]:
+    def _make_trials(self, bracket: Bracket) -> Iterator[TrialRecord]:
         for candidate in self._list_proposals():
-            if all(_drop(trial.options, "total_steps") != candidate.options for trial in self.ledger.trials):
+            known = [trial for trial in self.ledger.trials if _drop(trial.options, "total_steps") == candidate.options]
+            if not known:
                 yield self.make_trial(candidate)
+            elif not (known[0].allotted or known[0].done or known[0].number in bracket.numbers):  # it was withdrawn
+                yield known[0]
 
     def _list_proposals(self) -> Iterator[Candidate]:
         """List the most promising first. The seeds go on as long as they are taken."""

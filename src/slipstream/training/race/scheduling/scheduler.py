@@ -213,6 +213,7 @@ class Scheduler:
             return None
         if self.setting.fixed_steps:
             return self._continue_whole_run(bracket, now)
+        self._withdraw_late_trials(bracket, now)
         for trial in self.ledger.get_trials(bracket.waiting):
             if self._is_free(trial) or (trial.number not in self.due and self._is_too_young(trial, now)):
                 return self._give_first_slice(bracket, trial, now, idle_cores)
@@ -227,6 +228,16 @@ class Scheduler:
             bracket.round_end, bracket.places = following
             bracket.survivors = []
         return self._give_later_slice(bracket, now, idle_cores)
+
+    def _withdraw_late_trials(self, bracket: Bracket, now: float) -> None:
+        """Keep a first round that is slower than planned from taking the leaders' time."""
+        ledger = self.ledger
+        end = bracket.begin + self.timetable.size_first_round(bracket)
+        for trial in ledger.get_trials(bracket.waiting) if ledger.best else []:
+            is_late = now + self.timetable.size_first_slice(bracket, trial) / 2 > end
+            if is_late and self._is_free(trial) and not trial.allotted:
+                bracket.waiting.remove(trial.number)
+                bracket.numbers.remove(trial.number)
 
     def _is_free(self, trial: TrialRecord) -> bool:
         return not (trial.done or trial.awaits_validation or trial.number in self.due)
