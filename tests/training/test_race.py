@@ -250,12 +250,20 @@ def test_a_refinement_is_resumed_elsewhere_and_delivered_as_an_ordinary_run(
             raise KeyboardInterrupt
         return train(self, order, *others, **options)
 
+    def list_finalists(self: Scheduler, bracket: Any) -> list[TrialRecord]:
+        refinements = [each for each in self.ledger.trials if each.parent and each.number not in bracket.survivors]
+        return [*refinements, self.ledger.trials[0]]
+
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"default": {}, "search": {"algorithm": "cmaes"}})
     monkeypatch.setattr(timetable, "MIN_SLICE_SECONDS", 2.0)
     monkeypatch.setattr(timetable, "MIN_REFINEMENT_EPISODES", 1)
     monkeypatch.setattr("slipstream.training.race.scheduling.proposals.Proposer._fits", lambda *_: True)
-    monkeypatch.setattr(Scheduler, "_list_finalists", lambda self, _: self.ledger.trials[2:] + self.ledger.trials[:1])
-    monkeypatch.setattr(standings, "beats_best_checkpoint", lambda *_: True)
+    monkeypatch.setattr(Scheduler, "_list_finalists", list_finalists)
+    monkeypatch.setattr(
+        standings,
+        "is_new_best_checkpoint",
+        lambda ledger, event: not ledger.best or bool(ledger.trials[event.trial - 1].parent),
+    )
     monkeypatch.setattr(budget.Trainer, "train", interrupt_refinement)
     with pytest.raises(KeyboardInterrupt):
         ss.train("Pendulum-v1", time_budget=45, preset=False, run=tmp_path / "first", show="none")
