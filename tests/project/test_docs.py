@@ -67,6 +67,7 @@ LATER = {
     "trace.json",
     "episode.json",
     "budget.json",
+    "race.jsonl",
     "sources.json",
     "attempts/",
     "cloning.safetensors",
