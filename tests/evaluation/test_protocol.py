@@ -19,6 +19,7 @@ from plants import Calendar, Match, name_sign
 import slipstream as ss
 from benchmarks.learning.fair_test import cells, controllers
 from benchmarks.learning.fair_test.environments import ENVIRONMENTS, Plain, Ruinous, Shift, Weeks
+from slipstream.evaluation.catastrophes import find_catastrophe
 from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.estimate import Estimate, estimate_player
 from slipstream.evaluation.protocol import claims
@@ -386,3 +387,18 @@ def test_a_vectorized_environment_serves_both_players() -> None:
 
     same = ss.evaluate(controllers.PI, 16, env=make, against=controllers.PI).against
     assert (same.paired, same.difference) == (True, 0)
+
+
+@pytest.mark.trains
+def test_a_test_that_is_slower_than_planned_gets_overtime(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("slipstream.training.segments.allot_seconds", lambda *_: 0.01)
+    monkeypatch.setattr("slipstream.evaluation.judge.OVERTIME_FACTOR", 500)
+    verdict = ss.train(Shift, against=controllers.do_nothing, total_steps=2_000, run=tmp_path, show="none").verdict
+    assert verdict.fresh
+    assert verdict.played >= 3
+
+
+def test_the_first_of_few_training_episodes_are_no_catastrophes() -> None:
+    later = [0.1, 0.3, 0.2, 0.0, 0.4, 0.3]
+    assert find_catastrophe([0.5] * 3, [[-30.0, -20.0, *later]]) is None
+    assert find_catastrophe([0.5] * 3, [[*later, -30.0]]) == -30

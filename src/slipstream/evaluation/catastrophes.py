@@ -48,9 +48,8 @@ def _split_windows(series: Sequence[Sequence[float]]) -> Iterator[tuple[Array, A
             continue
         for indices in np.array_split(np.arange(len(finite)), max(1, len(finite) // WINDOW)):
             window = finite[indices]
-            ascent_end = 0
-            if len(window) >= MIN_FENCE_EPISODES:
-                ascent_end = np.flatnonzero(finite >= np.median(window))[SETTLED_EPISODES - 1]
+            settled = SETTLED_EPISODES if len(window) >= MIN_FENCE_EPISODES else 1
+            ascent_end = np.flatnonzero(finite >= np.median(window))[settled - 1]
             yield window, window[indices >= ascent_end]
 
 

@@ -67,6 +67,7 @@ class VerdictLimits:
         seed: the user's, where the run is the winner of several.
         validated_episodes: the most that a validation has played.
         episodes: the user asks for a test of so many scenarios; 0: the time decides.
+        overtime: the further seconds that a test may take if `seconds` have held too few episodes for any claim.
     """
 
     seconds: float
@@ -79,6 +80,7 @@ class VerdictLimits:
     seed: int | None = None
     validated_episodes: int = 0
     episodes: int = 0
+    overtime: float = 0.0
 
 
 def list_own_players(finished: FinishedRun) -> dict[str, players.StoredPolicy]:

@@ -29,7 +29,7 @@ from slipstream.evaluation.fresh_episodes import (
     choose_scenarios,
 )
 from slipstream.evaluation.proof import settle_proof
-from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison, is_decisive
+from slipstream.evaluation.protocol.claims import MIN_EPISODES, Checks, Evidence, decide_comparison, is_decisive
 from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.repeats import count_distinct
 from slipstream.evaluation.verdict import Verdict
@@ -39,6 +39,7 @@ from slipstream.store.checkpoint import Loaded, SavedPolicy, read_verdict
 from slipstream.watch.wrong_behaviour import is_far_below
 
 COMPARED_TRAINING_EPISODES = 20  # earlier ones are of an older policy
+OVERTIME_FACTOR = 4  # times the planned seconds
 NO_TIME = "that would have taken too much of the run's time"
 STOPPED = "a signal has stopped its evaluation"
 HARDER_DATA = 0.5  # of the policy's loss on the test data; if the controller loses as much, that is not overfitting
@@ -96,13 +97,23 @@ def _require_larger_test(finished: FinishedRun, verdict: Verdict) -> None:
 def _measure_policy(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
     if not limits.refusal and finished.env is not None:
         try:
-            if verdict := _judge_fresh_episodes(finished, limits):
+            if verdict := _judge_with_overtime(finished, limits):
                 return verdict
         except SlipstreamError as error:
             verdict = _judge_training_episodes(finished, _describe_failure(error))
             verdict = replace(verdict, is_incomplete=False)
             return replace(verdict, first_error=str(error)) if isinstance(error, RunFailed) else verdict
     return _judge_training_episodes(finished, limits.refusal or (STOPPED if limits.should_stop() else NO_TIME))
+
+
+def _judge_with_overtime(finished: FinishedRun, limits: VerdictLimits) -> Verdict | None:
+    """Repeat a test that a busy machine has slowed down. The first could not be won, so it was no second chance."""
+    verdict = _judge_fresh_episodes(finished, limits)
+    is_too_short = verdict is None or (verdict.is_incomplete and verdict.played < MIN_EPISODES)
+    seconds = min(limits.overtime, OVERTIME_FACTOR * limits.seconds)
+    if not is_too_short or seconds <= limits.seconds or limits.should_stop():
+        return verdict
+    return _judge_fresh_episodes(finished, replace(limits, seconds=seconds)) or verdict
 
 
 def _describe_failure(error: SlipstreamError) -> str:

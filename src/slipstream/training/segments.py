@@ -31,7 +31,7 @@ from slipstream.processes.simulator_pool import close_pool, find_open_pool, open
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.connection import connect, count_required_gpus
-from slipstream.training.session.conclusion import add_verdict, allot_seconds
+from slipstream.training.session.conclusion import add_verdict, allot_overtime, allot_seconds
 from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result
 from slipstream.training.session.resumption import Resumption
@@ -126,7 +126,7 @@ class Segments:
         end = self.begun + limit + max(MIN_TOLERANCE_SECONDS, TIME_TOLERANCE * limit) - START_SECONDS
         seconds = min(allot_seconds(result, self.control), end - time.monotonic())
         refusal = "the run was asked to stop" if self.callbacks.progress.ending else ""
-        limits = VerdictLimits(seconds, refusal, control=self.control)
+        limits = VerdictLimits(seconds, refusal, control=self.control, overtime=allot_overtime(result, self.control))
         return add_verdict(result, limits, self.show, facts)
 
 

@@ -53,6 +53,15 @@ def allot_seconds(result: Result, control: Control | None = None) -> float:
     return max(TIME_FRACTION * result.seconds, least)
 
 
+def allot_overtime(result: Result, control: Control | None) -> float:
+    """Return `VerdictLimits.overtime`, which only a run without a limit of time has, for a test that should fit."""
+    run = load_config(result.directory / "config.yaml")
+    most = max(MAX_TEST_SECONDS, result.seconds)
+    if run.limits.max_seconds or not Opponents(run, result.given):
+        return 0.0
+    return most if _estimate_test_seconds(result, run, control) <= most else 0.0
+
+
 def _estimate_test_seconds(result: Result, run: Run, control: Control | None) -> float:
     """Estimate the time of the least scenarios that decide a test. Without a control experiment, it includes one."""
     policy_seconds = result.summary.get("step_seconds", 0.0) * result.summary.get("mean_length", 0.0)
