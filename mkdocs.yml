@@ -96,6 +96,7 @@ nav:
       - algorithms/xqc.md
       - algorithms/cmaes.md
       - algorithms/lqr.md
+      - algorithms/mbpg.md
   - Reference:
       - reference/commands.md
       - reference/options.md

@@ -168,7 +168,7 @@ def tabulate_race() -> str:
             f"at least {timetable.MIN_SLICE_SECONDS:.0f} s, and {format_percent(strategy.first_slice)} of a bracket"
         ),
     }
-    for algorithm in ("ppo", "sac", "lqr", "cmaes"):
+    for algorithm in ("ppo", "sac", "lqr", "mbpg", "cmaes"):
         profile = find_learner(algorithm).race_profiles[0]
         rows[f"the same for `{algorithm}`"] = f"{profile.judged_steps:,} steps and {profile.judged_episodes} episodes"
     rows |= {

@@ -111,6 +111,8 @@ def list_algorithm_kinds() -> dict[str, Kind]:
     for name in list_built_in_names("algorithm"):
         actions = CHOICE if find_algorithm(name).by_value else VALVES
         steps = FEW_STEPS if name == "xqc" else {}
+        if name == "mbpg":
+            steps = {"algo.model_updates": 10, "algo.policy_updates": 3}
         kinds[name] = Kind(actions=actions, options={"algorithm": name} | steps)
     return kinds
 

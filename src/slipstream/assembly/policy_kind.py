@@ -33,7 +33,7 @@ class PolicyTraits:
         computed_by: what computes it, if that is neither the kernels nor torch.
         recurrence: the option, with its value, that would give it a hidden state.
         is_small: it may be too small for a task.
-        has_linear_weights, has_linear_model: the report shows them.
+        has_linear_weights, has_linear_model, has_learned_model: the report shows them.
     """
 
     has_value: bool = False
@@ -42,6 +42,7 @@ class PolicyTraits:
     is_small: bool = False
     has_linear_weights: bool = False
     has_linear_model: bool = False
+    has_learned_model: bool = False
 
 
 class PolicyKind(ABC):

@@ -14,7 +14,7 @@ COMMON = """usage: {usage} [options]
 Train a policy. ENV is a Gymnasium id, file.py:Class or module:Class; `slipstream envs` lists the ids.
 Options that you leave out come from the environment's preset, or are derived from the environment.
 
-  --algo NAME               ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, cmaes, lqr, or ./file.py
+  --algo NAME               ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, cmaes, lqr, mbpg, ./file.py
   --time-budget 10m         try several configurations in this time; or --total-steps N, over all workers
   --workers N               worker processes; default: as many as help; each has --num-envs N environments
   --seed N                  the seed of the run

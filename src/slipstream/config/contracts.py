@@ -125,6 +125,8 @@ class Algorithm(Contract):
     """`Search(hyper, mean, step_size)`, in the place of `loss`: a search without gradients for a small policy."""
     design_feedback: Callable[..., Any] | None = field(default=None, kw_only=True)
     """`design_feedback(hyper, dynamics, cost, actions)`, in the place of `loss`: the gain for an identified plant."""
+    Losses: Callable[..., Any] | None = field(default=None, kw_only=True)
+    """`Losses(hyper, nets, plant)`, in the place of `loss`: those of a learned model, and of a policy within it."""
     LEARNER: str | Callable[[Algorithm], Learning] = field(default="", kw_only=True)
     """The kind of its learner, if the other names do not tell: a subclass of `LearnerKind`, or a built-in folder."""
     SPLIT: bool = False

@@ -20,7 +20,7 @@ from slipstream.planning.resolver import resolve_again
 
 SECTIONS = {"categorical": "discrete", "multi": "discrete", "mixed": "any"}  # by the kind of the policy's head
 MAX_WIDTH = 512
-NAMED_BY_ALGORITHM = ("LQR", "evolution strategy", "off-policy")
+NAMED_BY_ALGORITHM = ("LQR", "MBPG", "evolution strategy", "off-policy")
 
 
 def load_portfolio(frugal_first: bool = False) -> Json:
@@ -89,7 +89,7 @@ def label_candidate(plan: Plan, key: str, options: Json) -> str:
     has_own_algorithm = options.get("algorithm", plan.run.algorithm) != plan.run.algorithm
     if key == "default" or (has_own_algorithm and key in NAMED_BY_ALGORITHM):
         return ""
-    return key.removeprefix("off-policy with ")
+    return key.removeprefix("off-policy with ").removeprefix("MBPG ")
 
 
 def list_wider_networks(plan: Plan, run: Run) -> list[list[int]]:

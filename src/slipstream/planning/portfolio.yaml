@@ -50,3 +50,6 @@ short horizon:
     algo.trace_lambda: 0.8
   discrete:
     algo.entropy: 0.01
+MBPG:
+  continuous:
+    algorithm: mbpg

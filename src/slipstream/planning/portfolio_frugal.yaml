@@ -1,5 +1,8 @@
 # The candidates that follow the default where steps are not negligible, before the others of portfolio.yaml.
 # They show their worth in a few thousand steps.
+MBPG:
+  continuous:
+    algorithm: mbpg
 LQR:
   continuous:
     algorithm: lqr

@@ -18,6 +18,7 @@ class RaceProfile:
         can_be_refined: an evolution strategy may fine-tune its policy.
         has_faster_long_runs: the options that are derived for more steps also make each step faster.
         judged_steps, judged_episodes: before so many of both its return says little, so a race does not validate it.
+        takes_shared_steps: it learns from the steps of other trials too.
     """
 
     name: str
@@ -30,3 +31,4 @@ class RaceProfile:
     has_faster_long_runs: bool = False
     judged_steps: int = 5_000
     judged_episodes: int = 3
+    takes_shared_steps: bool = False

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.config.run import Run
 from slipstream.envs.core.spaces import (
     Space,
     count_features,
@@ -15,6 +16,7 @@ from slipstream.envs.core.spaces import (
     get_action_range,
     list_leaf_paths,
 )
+from slipstream.envs.description import Description
 from slipstream.nets.small.blocks import Block, Blocks, count_used_units
 from slipstream.policies.kinds.small import SmallKind
 from slipstream.policies.policy import Policy
@@ -81,15 +83,21 @@ def _name_elements(prefix: str, path: tuple[object, ...], leaf: Space, count: in
     return [f"{name}[{i}]" for i in range(count)]
 
 
-def list_feature_quantities(policy: Policy) -> list[Quantity]:
-    """List the policy's inputs, with what converts them to the environment's units."""
+def name_features(run: Run, env: Description) -> list[str]:
+    """Name the elements of an encoded observation."""
     names = []
-    for path, leaf in list_leaf_paths(policy.description.observation_space):
+    for path, leaf in list_leaf_paths(env.observation_space):
         names += _name_elements("observation", path, leaf, count_features(leaf))
-    plant = policy.description.plant
-    if plant is not None and policy.description.single_box and policy.run.residual.form == "output":
+    plant = env.plant
+    if plant is not None and env.single_box and run.residual.form == "output":
         own = _name_elements("observation", (), plant.observation_space, count_features(plant.observation_space))
         names = own + _name_elements("base_action", (), plant.action_space, len(names) - len(own))
+    return names
+
+
+def list_feature_quantities(policy: Policy) -> list[Quantity]:
+    """List the policy's inputs, with what converts them to the environment's units."""
+    names = name_features(policy.run, policy.description)
     offset, factor = policy.description.encoder.get_affine(slice(None), (-1,)) or (0.0, 1.0)
     normalizer = policy.normalizer
     offsets = offset + normalizer.mean.ravel().astype(np.float64) / factor

@@ -24,7 +24,7 @@ class Log:
         self.fd = open_descriptor(self.path, append=True)
 
     def __call__(self, level: str, message: str, **fields: object) -> None:
-        """Write one line. `level`: info, warning or error."""
+        """Write one line. `level`: info, note (which the terminal shows), warning or error."""
         line = {"time": round(time.time(), 3), "clock": round(time.monotonic(), 6), "worker": self.worker}
         text = json.dumps({**line, "level": level, "message": message, **fields}, default=str)
         with suppress(OSError):

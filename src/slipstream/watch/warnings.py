@@ -1,4 +1,4 @@
-"""The warnings that any process of a run writes to its log, for the terminal."""
+"""The warnings and notes that any process of a run writes to its log, for the terminal."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ class LoggedWarning:
     text: str
     is_alarm: bool
     is_of_resume: bool
+    is_note: bool = False
 
 
 class Warnings:
@@ -34,11 +35,15 @@ class Warnings:
         for line in self._read():
             with suppress(ValueError, KeyError):  # cut off by a full disk
                 entry = json.loads(line)
-                text = f"{entry.get('alarm', 'warning')}: {entry['message']}"
+                text = f"{entry.get('alarm', entry['level'])}: {entry['message']}"
                 kind = re.sub(r"\d+", "", text)
-                if entry["level"] == "warning" and kind not in self.shown and len(self.shown) < MAX_KINDS_SHOWN:
+                if (
+                    entry["level"] in ("warning", "note")
+                    and kind not in self.shown
+                    and len(self.shown) < MAX_KINDS_SHOWN
+                ):
                     self.shown.add(kind)
-                    lines.append(LoggedWarning(text, "alarm" in entry, "of_resume" in entry))
+                    lines.append(LoggedWarning(text, "alarm" in entry, "of_resume" in entry, entry["level"] == "note"))
         return lines
 
     def _read(self) -> list[bytes]:
@@ -46,5 +51,5 @@ class Warnings:
             file.seek(self.position)
             whole = file.read().rpartition(b"\n")
             self.position += len(whole[0]) + len(whole[1])
-            return [line for line in whole[0].splitlines() if b'"warning"' in line]
+            return [line for line in whole[0].splitlines() if b'"warning"' in line or b'"note"' in line]
         return []

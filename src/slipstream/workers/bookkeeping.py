@@ -1,4 +1,4 @@
-"""How a learner without gradients reports its episodes, and records its updates."""
+"""How a learner without an update rule reports its episodes, and records its updates."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from time import perf_counter
 import numpy as np
 
 from slipstream.assembly.worker_context import WorkerContext
+from slipstream.config.values import Json
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.errors import RunFailed
+from slipstream.rollout import Source
 from slipstream.store import episode_ring
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter
@@ -17,14 +19,16 @@ from slipstream.store.layout import Header, Slot
 from slipstream.store.parameters import Store
 
 
-def report_episode(context: WorkerContext, store: Store, total: float, length: int) -> None:
+def report_episode(
+    context: WorkerContext, store: Store, total: float, length: int, success: float = math.nan, info: Json | None = None
+) -> None:
     """Add an episode to the returns of training, or warn that it has none."""
     if not math.isfinite(total):
         context.log("warning", f"an episode has the return {total}, and is left out of the returns of training")
         return
     head = int(context.row[Counter.EPISODE_HEAD])
-    numbers = total, length, store.current.steps, perf_counter(), 0, math.nan
-    episode_ring.write(store, context.index, head, numbers, b"")
+    numbers = total, length, store.current.steps, perf_counter(), 0, success
+    episode_ring.write(store, context.index, head, numbers, episode_ring.encode(info))
     context.row[Counter.EPISODE_HEAD] = head + 1
     context.row[Counter.EPISODES] += 1
 
@@ -48,10 +52,13 @@ def record_version(
     loss: float = 0.0,
     norm: float = 0.0,
     fingerprint: int = 0,
+    sources: tuple[Source, ...] = (),
+    is_update: bool = True,
 ) -> None:
     """Make the slot of `Store.update` a new version, after so many further steps with the weights of tick `pulled`.
 
-    The recording's entry has `pulled` and the later arguments under their names, which a replay compares.
+    The recording's entry has `pulled` and the later arguments under their names, which a replay compares. Each of
+    the `sources` has an entry before it. Without `is_update` the slot only gains steps, and keeps its version.
 
     Raises:
         RunFailed: the weights have a NaN, so they are not published.
@@ -61,7 +68,7 @@ def record_version(
     nothing = np.zeros(0)
     entry = Contribution(
         gradient=nothing.astype(np.float32),
-        finite=True,
+        finite=is_update,
         samples=steps,
         tick=pulled,
         version=slot.version,
@@ -72,8 +79,9 @@ def record_version(
         loss=loss,
         norm=norm,
         fingerprint=fingerprint,
+        sources=sources,
     )
-    slot.numbers[Header.VERSION] += 1
+    slot.numbers[Header.VERSION] += is_update
     slot.numbers[Header.STEPS] += steps
     store.record_update(slot, [entry])
-    context.row[Counter.UPDATES] += 1
+    context.row[Counter.UPDATES] += is_update

@@ -30,6 +30,7 @@ class Kind(LearnerKind):
             "off-policy",
             FRUGAL_STEP_SECONDS,
             least_steps=20_000,
+            takes_shared_steps=True,
             is_frugal=True,
             judged_steps=4_000,
             takes_further_cores=False,

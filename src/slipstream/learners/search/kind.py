@@ -101,6 +101,8 @@ class Kind(LearnerKind):
 
     def can_take_weights(self, source: LearnerKind, theirs: Json) -> bool:
         """The correction that a `Search` has found is no part of a linear model."""
+        if not (source.trains_network or source.has_small_policy):
+            return False
         return not (self.identifies and source.algorithm.Search is not None)
 
     def inherit_network(self, kept: Json, source: LearnerKind, theirs: Json) -> Json:

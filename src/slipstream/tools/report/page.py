@@ -21,6 +21,7 @@ from slipstream.evaluation.comparison import Comparison
 from slipstream.tools.report import charts
 from slipstream.tools.report.charts import Chart, Groups
 from slipstream.tools.report.family import draw_family_tree
+from slipstream.tools.report.learned_model import describe_findings, make_model_charts
 from slipstream.tools.report.race import make_race_chart
 from slipstream.tools.report.regulator import list_model_tables, make_step_chart
 from slipstream.tools.report.run_files import RunFiles, group_runs, list_commands
@@ -206,6 +207,9 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
         add_chart_section("weights", "Linear weights", [], _render_linear_weights(first))
         if (model := first.read_linear_model()) is not None:
             add_chart_section("regulator", "Linear model", [make_step_chart(model)], _render_model_tables(model))
+        if (findings := first.read_findings()) is not None:
+            about = render_part("findings", f"<p>{e(describe_findings(findings))}</p>")
+            add_chart_section("learned-model", "Learned model", make_model_charts(findings, by_group), about)
         add_chart_section("episode", "One episode", charts.plot_episode(first))
     add_chart_section("environment", "Means of the environment's info", make_line_charts(said_in_info))
     add_chart_section("evaluation", "Evaluation", [charts.make_evaluation_chart(by_group)], _render_evaluation(runs))

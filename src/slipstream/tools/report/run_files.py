@@ -26,6 +26,7 @@ from slipstream.system.desktop import join_command
 from slipstream.watch.reader import Metrics, read_json
 
 if TYPE_CHECKING:
+    from slipstream.learners.model_based.findings import Findings
     from slipstream.policies.linear_model import LinearModel
     from slipstream.policies.linear_weights import LinearWeights
 
@@ -93,6 +94,17 @@ class RunFiles:
         try:
             return read_linear_model(self.directory)
         except ConfigError:  # no design has won yet
+            return None
+
+    def read_findings(self) -> Findings | None:
+        """Read what a learned model shows."""
+        if not self._read_policy_traits().has_learned_model:
+            return None
+        from slipstream.learners.model_based.findings import read_findings
+
+        try:
+            return read_findings(self.directory)
+        except ConfigError:  # there is no checkpoint yet
             return None
 
     def format_option(self, name: str) -> str:

@@ -16,6 +16,7 @@ from slipstream.config.step_cost import CostClass
 from slipstream.envs import registry
 from slipstream.experience.logs.step_log import StepLog, read_logged_steps
 from slipstream.experience.replay_buffer.shared_steps import write_shared_steps
+from slipstream.planning.learner_kind import get_race_profile
 from slipstream.training.race.state import BudgetState
 
 MAX_BYTES = 2**23  # of one time slice's file
@@ -52,7 +53,7 @@ def add_step_log(state: BudgetState, source: int = 0) -> UserObjects:
 
 def share_steps(state: BudgetState, number: int, run: Run, first_step: int, last_step: int) -> None:
     """Give a trial the steps of the others for its time slice between these steps, if it can learn from them."""
-    if not (can_share_steps(state) and run.has_replay and run.chain is None):
+    if not (can_share_steps(state) and get_race_profile(run).takes_shared_steps and run.chain is None):
         return
     if any(feature.changes_spaces() for feature in list_features(run)):  # the log has the environment's own
         return

@@ -150,7 +150,7 @@ class BudgetState:
 
     def _warn(self, name: str, warning: LoggedWarning) -> None:
         # Alarms are to be expected of candidates that do not suit, and each time slice resumes its run.
-        if not (warning.is_alarm or warning.is_of_resume):
+        if not (warning.is_alarm or warning.is_of_resume or warning.is_note):
             self.view.warn(warning.text)
 
     def _request_checkpoints(self) -> None:

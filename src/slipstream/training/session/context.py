@@ -182,4 +182,5 @@ class Context:
     def show_warnings(self) -> None:
         """Show the warnings that any process has logged since the last call."""
         for warning in self.warnings.poll():
-            self.view.warn(warning.text)
+            show = self.view.say if warning.is_note else self.view.warn
+            show(warning.text)

@@ -21,6 +21,8 @@
 #include "shards.h"
 #include "rollouts.h"
 #include "small_policy.h"
+#include "skip_mlp.h"
+#include "imagination.h"
 
 #define ENTRY(name) {#name, name##_declaration, name##_entry}
 
@@ -43,5 +45,6 @@ const Kernel TABLE[] = {
     ENTRY(signal_update), ENTRY(signal_end), ENTRY(await_update), ENTRY(sum_shards),
     ENTRY(load_step), ENTRY(store_step), ENTRY(store_flags), ENTRY(store_choices), ENTRY(store_rewards),
     ENTRY(add_rewards), ENTRY(small_policy),
+    ENTRY(skip_forward), ENTRY(skip_backward), ENTRY(imagine), ENTRY(imagine_backward),
     {NULL, NULL, NULL},
 };

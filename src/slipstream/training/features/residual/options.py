@@ -143,8 +143,9 @@ def list_base_candidates(portfolio: Json, facts: Facts) -> Json:
     scratch = {"residual.form": "none"}
     if facts.cost_class > CostClass.NEGLIGIBLE:
         learner = portfolio["off-policy"]
-        leading = ["default", "LQR", "no horizon", "off-policy"]
+        leading = ["default", "LQR", "MBPG", "no horizon", "off-policy"]
         own = {
+            "MBPG from scratch": {"continuous": scratch | portfolio["MBPG"]["continuous"]},
             f"off-policy with {name}": learner | {"any": other},
             "corrected input": {"any": {"residual.form": "input"} | learner["continuous"]},
             "from scratch": (learner if facts.bounded else {}) | {"any": scratch},

@@ -175,9 +175,10 @@ class Proposer:
                 return
 
     def _order_candidates(self) -> list[Candidate]:
-        """The trial from scratch follows the default, so that a poor controller cannot hold back the whole race."""
+        """A trial from scratch follows the default, so that a poor controller cannot hold back the whole race."""
         candidates = self.setting.candidates
-        return candidates[:1] + sorted(candidates[1:], key=lambda each: not is_from_scratch(each.options))
+        first = next((each for each in candidates[1:] if is_from_scratch(each.options)), None)
+        return candidates[:1] + sorted(candidates[1:], key=lambda each: each is not first)
 
     def _list_parents(self) -> list[TrialRecord]:
         return rank_trials([trial for trial in self.ledger.trials if not (trial.failure or trial.parent)])

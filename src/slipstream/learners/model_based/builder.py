@@ -1,0 +1,58 @@
+"""The parts of a run that learns in a model."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from slipstream.assembly.builder import Builder
+from slipstream.assembly.flat_network import FlatNetwork, Traits
+from slipstream.assembly.life import Life
+from slipstream.assembly.policy_kind import PolicyKind
+from slipstream.assembly.recorded_run import RecordedRun
+from slipstream.assembly.run_parts import RunParts
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.description import describe
+from slipstream.errors import ConfigError
+from slipstream.learners.model_based.actor import Actor, act
+from slipstream.learners.model_based.channel import count_ring_steps
+from slipstream.learners.model_based.gradients import find_kernels
+from slipstream.learners.model_based.learner import Learner, learn
+from slipstream.learners.model_based.policy import SkipMLPKind
+from slipstream.learners.model_based.replayer import Replayer
+from slipstream.learners.model_based.state import describe_transition, list_state_sizes
+from slipstream.rollout import Environment
+from slipstream.store.layout import Layout, pad_to_cache_line
+from slipstream.store.replay_result import Replay
+
+
+class ModelBasedBuilder(Builder):
+    """The store has the models and the replay buffer, so that each version and each checkpoint is whole."""
+
+    def make_policy(self) -> PolicyKind:
+        return SkipMLPKind(self.run)
+
+    def check_environment(self, env: Environment) -> None:
+        if not isinstance(env, Copies):
+            raise ConfigError(
+                f"algorithm: {self.run.algorithm!r} gives each episode its own seed, so it needs a single agent's "
+                f"Gymnasium environment, which {self.run.env} is not; use ppo"
+            )
+
+    def plan_layout(self, env: Environment, flat: FlatNetwork, traits: Traits, parts: RunParts) -> Layout:
+        described = describe(env)
+        kernels = find_kernels(self.run)
+        parts.path += f"; compiled kernels ({kernels.name}) learn" if kernels else "; torch learns"
+        return replace(
+            super().plan_layout(env, flat, traits, parts),
+            optimizer=tuple(list_state_sizes(self.run, described).items()),
+            rollouts=(count_ring_steps(self.run), pad_to_cache_line(describe_transition(described).itemsize)),
+        )
+
+    def make_actor(self) -> Life[Actor]:
+        return Life(Actor, act)
+
+    def make_learner(self) -> Life[Learner]:
+        return Life(Learner, learn)
+
+    def replay(self, recorded: RecordedRun) -> Replay:
+        return Replayer(recorded).execute()

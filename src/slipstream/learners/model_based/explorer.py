@@ -1,0 +1,133 @@
+"""Steps one environment with the policy and with noise. Its steps depend only on its identity and on the weights."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import asdict, dataclass
+
+import numpy as np
+
+from slipstream.assembly.environment import make_environment, seed_worker
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.config.values import Json
+from slipstream.envs.core import snapshot
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.description import describe
+from slipstream.learners.model_based.policy import PolicyNetwork
+from slipstream.learners.model_based.state import describe_transition
+from slipstream.rollout import Array, Saved, Step
+
+NOISE_STEPS = 50  # after which the size and the autocorrelation of the noise are sampled again
+NOISE_RANGE = 10
+AUTOCORRELATIONS = (0.0, 0.9)
+WARMUP_NOISE_FACTOR = 2
+PROBE_STEPS = 100
+
+
+@dataclass
+class Position:
+    """Where an explorer is; see `describe_transition`. `total` is the return of the episode so far."""
+
+    serial: int = 0
+    age: int = 0
+    probe: int = 0
+    total: float = 0.0
+    noise_size: float = 0.0
+    autocorrelation: float = 0.0
+
+
+class Explorer:
+    """In the warm-up its first two episodes share a seed, which reveals the exogenous features."""
+
+    def __init__(self, run: Run, objects: UserObjects, worker: int, incarnation: int) -> None:
+        self.run = run
+        self.identity = worker, incarnation
+        seeds = derive_seeds(run, Role.ENVIRONMENT, worker, incarnation)
+        seed_worker(run, objects, seeds)
+        env = make_environment(run, objects, 1, seeds, training=True, first=worker)
+        seed_worker(run, objects, seeds, env)
+        assert isinstance(env, Copies)
+        env.same_step = False
+        self.env = env
+        self.description = describe(env)
+        self.policy = PolicyNetwork(run, self.description)
+        self.transition = np.zeros(1, describe_transition(self.description))
+        self.rng = np.random.default_rng(derive_seeds(run, Role.ACTIONS, worker, incarnation))
+        self.first_seeds = snapshot.get_generator_state(env.rngs[0])
+        self.noise = np.zeros(env.head.outputs)
+        self.position = Position()
+
+    def step(self, version: int) -> Step:
+        """Make one step, which `transition` then holds. `version` is that of the policy's weights."""
+        position = self.position
+        env = self.env
+        if not position.serial:
+            position.probe = int(self.run.algo.find_exogenous and not version)
+            env.reset()
+        elif env.ended[0] or (position.probe == 1 and position.age == PROBE_STEPS):
+            self._begin_episode()
+        noise = self._sample_noise(version)
+        failures: list[str] = []
+        while True:
+            obs = env.obs.flatten()
+            action = self._choose_action(obs, noise)
+            step = env.step(self.policy.limit * action)
+            failures += step.failures
+            if step.valid[0]:
+                break
+            position.age = position.probe = 0  # it has raised, and its successor has begun an episode
+            position.total = 0.0
+        env.failures = failures
+        next_obs = step.obs.ravel()
+        if step.terminated[0] and not np.isfinite(next_obs).all():
+            next_obs = obs
+        place = position.age, position.probe, *self.identity, position.serial, version
+        self.transition[0] = obs, next_obs, action[0], step.reward[0], step.terminated[0], *place
+        position.serial += 1
+        position.age += 1
+        position.total += float(step.reward[0])
+        return step
+
+    def _begin_episode(self) -> None:
+        position = self.position
+        position.probe = 2 if position.probe == 1 else 0
+        position.age = 0
+        position.total = 0.0
+        if position.probe:
+            self.env.rngs[0] = snapshot.restore_generator(self.first_seeds)
+        self.env.reset()
+
+    def _sample_noise(self, version: int) -> Array:
+        position = self.position
+        if position.serial % NOISE_STEPS == 0:
+            position.noise_size = NOISE_RANGE ** -self.rng.random()
+            position.autocorrelation = float(self.rng.choice(AUTOCORRELATIONS))
+        innovation = math.sqrt(1 - position.autocorrelation**2) * self.rng.standard_normal(len(self.noise))
+        self.noise = position.autocorrelation * self.noise + innovation
+        size: float = self.run.algo.noise * position.noise_size
+        if not version and self.description.plant is None:
+            size *= WARMUP_NOISE_FACTOR
+        return size * self.noise
+
+    def _choose_action(self, obs: Array, noise: Array) -> Array:
+        if not np.isfinite(obs).all():  # the environment must never get a NaN
+            obs = self.policy.mean
+        action = self.policy.compute_unit_actions(obs[None]) + noise
+        return np.asarray(np.fmin(np.fmax(action, -1), 1), np.float32)
+
+    def save(self) -> Saved:
+        """Return what `restore` takes."""
+        episode, arrays = (self.position.serial and self.env.save()) or (None, {})
+        values = {"position": asdict(self.position), "rng": snapshot.get_generator_state(self.rng), "episode": episode}
+        return values, arrays | {"noise": self.noise}
+
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
+        """Execute the open episode again; raise ValueError if that is impossible."""
+        self.position = Position(**values["position"])
+        self.rng = snapshot.restore_generator(values["rng"])
+        self.noise = arrays["noise"].copy()
+        if values["episode"] is not None:
+            self.env.restore(values["episode"], arrays)
+        elif self.position.serial:
+            raise ValueError("the episode is too long to be executed again")

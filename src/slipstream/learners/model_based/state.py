@@ -1,0 +1,85 @@
+"""All that the learner knows besides the policy. The parameter store holds it in the place of an optimizer's state."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+
+import numpy as np
+
+from slipstream.algos.mbpg import Networks
+from slipstream.config.run import Run
+from slipstream.envs.description import Description
+from slipstream.nets.skip_mlp import SkipMLP
+from slipstream.rollout import Array
+
+PREDICTED_STEPS = 64
+
+
+def describe_transition(env: Description) -> np.dtype[np.void]:
+    """Return the type of one step.
+
+    `serial` counts the steps of a worker's incarnation, and `age` those of an episode. `probe` is 1 and 2 in the two
+    episodes that share a seed. `version` is that of the policy.
+    """
+    features = (math.prod(env.shape),)
+    numbers = [("obs", "f4", features), ("next_obs", "f4", features), ("action", "f4", (env.head.outputs,))]
+    counts = ("terminated", "age", "probe", "worker", "incarnation", "serial", "version")
+    return np.dtype([*numbers, ("reward", "f4"), *((name, "i4") for name in counts)])
+
+
+def size_networks(run: Run, env: Description) -> Networks[SkipMLP]:
+    """Return the sizes of the networks."""
+    features = math.prod(env.shape)
+    actions = env.head.outputs
+    state = 2 * features + actions
+    return Networks(
+        model=SkipMLP(state + actions + features, run.algo.model_width, features, "silu"),
+        reward=SkipMLP(state, run.algo.width, 2, "relu"),
+        policy=SkipMLP(features, run.algo.width, actions, "tanh"),
+        critic=SkipMLP(state, run.algo.width, 1, "silu"),
+    )
+
+
+def list_state_sizes(run: Run, env: Description) -> dict[str, int]:
+    """Count the float32 of each array of the state."""
+    features = math.prod(env.shape)
+    sizes = {
+        "transitions": run.algo.capacity * describe_transition(env).itemsize // 4,
+        "counts": 4,
+        "change_scale": features,
+        "reward_moments": 2,
+        "exogenous": features,
+        "prediction": 2 * PREDICTED_STEPS * features,
+    }
+    for name, network in size_networks(run, env)._asdict().items():
+        sizes[f"{name}_adam"] = 2 * network.size + 1
+        if name != "policy":
+            sizes[name] = network.size
+    return sizes
+
+
+class State:
+    """Views of those arrays.
+
+    Attributes:
+        transitions: the replay buffer, a ring.
+        counts: the steps at the last round, and the length of `prediction`.
+        reward_moments: the mean and the scale of the rewards.
+        prediction: the real and the predicted observations of a sequence that the model had not seen.
+    """
+
+    def __init__(self, env: Description, arrays: Mapping[str, Array]) -> None:
+        self.arrays = arrays
+        self.transitions = arrays["transitions"].view(describe_transition(env))
+        self.counts = arrays["counts"].view(np.int64)
+        self.change_scale = arrays["change_scale"]
+        self.reward_moments = arrays["reward_moments"]
+        self.exogenous = arrays["exogenous"]
+        self.prediction = arrays["prediction"].reshape(2, PREDICTED_STEPS, -1)
+
+    def list_transitions(self, steps: int) -> Array:
+        """List those that are kept after so many steps, the oldest first."""
+        if steps <= len(self.transitions):
+            return self.transitions[:steps]
+        return np.roll(self.transitions, -steps)

@@ -1,0 +1,125 @@
+"""Whole runs of `mbpg`."""
+
+from __future__ import annotations
+
+import os
+import signal
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import gymnasium as gym
+import harness
+import numpy as np
+import pytest
+from gymnasium.spaces import Box, Dict
+
+import slipstream as ss
+from slipstream.algos import mbpg
+from slipstream.learners.model_based.findings import read_findings
+from slipstream.tools.report.write import report
+
+pytestmark = pytest.mark.trains
+SMALL = {"model_updates": 40, "policy_updates": 15, "horizon": 8, "model_width": 32, "width": 32, "gamma": 0.9}
+QUICK = {"algorithm": "mbpg", "algo": SMALL | {"round_steps": 200, "warmup_steps": 400, "capacity": 2_000}}
+
+
+class Room(gym.Env):
+    """The heater has to keep 20 degrees against the weather."""
+
+    observation_space = Dict(inside=Box(-np.inf, np.inf, (1,)), weather=Box(-np.inf, np.inf, (1,)))
+
+    def __init__(self, is_bounded: bool = True, is_faulty: bool = False) -> None:
+        self.action_space = Box(-2, 2, (1,)) if is_bounded else Box(-np.inf, np.inf, (1,))
+        self.is_faulty = is_faulty
+
+    def observe(self) -> dict[str, np.ndarray]:
+        return {"inside": np.float32([self.inside]), "weather": np.float32([self.weather])}
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        self.inside, self.weather = 20 + self.np_random.uniform(-1, 1, 2) * [1, 8]
+        self.time = 0
+        return self.observe(), {}
+
+    def step(self, action: np.ndarray) -> Any:
+        assert np.isfinite(action).all()
+        self.inside += 0.1 * (self.weather - self.inside) + float(action[0])
+        self.weather += self.np_random.normal(0, 0.3)
+        self.time += 1
+        obs = self.observe()
+        if self.is_faulty and self.np_random.random() < 0.002:
+            obs["inside"][0] = np.nan
+        return obs, -abs(self.inside - 20), False, self.time == 40, {"power": abs(float(action[0]))}
+
+
+def heat_gently(obs: dict[str, np.ndarray]) -> np.ndarray:
+    return np.clip(0.2 * (20 - obs["inside"]), -2, 2)
+
+
+def test_the_defaults_beat_a_controller_and_name_the_weather(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run = ss.train(Room, algorithm="mbpg", total_steps=2_000, against=heat_gently, run=tmp_path / "run", show="plain")
+    assert run.verdict.comparisons[0].outcome == "better"
+    assert run.verdict.mean > -15
+    assert "replayed from the data: weather\n" in capsys.readouterr().out
+    ((name, (real, predicted)),) = read_findings(run.directory).predictions.items()
+    assert name == "inside"
+    assert np.abs(real - predicted).mean() < 1 < real.mean()
+    report([run.directory], tmp_path / "report.html")
+    page = (tmp_path / "report.html").read_text(encoding="utf-8")
+    assert all(text in page for text in ("Imagined and real return", "prediction-0", "the data: weather"))
+
+
+def test_it_corrects_a_controller(tmp_path: Path) -> None:
+    run = ss.train(Room, base=heat_gently, total_steps=3_000, run=tmp_path, show="none", **QUICK)
+    assert run.verdict.beats_base
+    assert ss.replay(tmp_path).identical
+
+
+def test_it_learns_actions_without_bounds_from_a_sensor_that_fails(tmp_path: Path) -> None:
+    env = partial(Room, is_bounded=False, is_faulty=True)
+    run = ss.train(env, total_steps=4_000, run=tmp_path, show="none", verdict=False, preset=False, **QUICK)
+    assert ss.evaluate(run, 20, env=partial(Room, is_bounded=False)).mean > -30
+
+
+def test_killed_processes_lose_nothing_and_the_resumed_run_is_replayed(tmp_path: Path) -> None:
+    def kill_actor_and_learner(live: harness.Live) -> bool:
+        for index in (0, 2):
+            live.steps_reach(live.steps + 600)
+            pid = live.worker(index)
+            os.kill(pid, signal.SIGKILL)
+            live.worker(index, but=pid)
+        live.steps_reach(live.steps + 600)
+        return True
+
+    run = tmp_path / "run"
+    stopped = harness.train(run, kill_actor_and_learner, env=Room, workers=2, total_steps=10**8, **QUICK)
+    assert len(stopped.log("replaced")) == 2
+    resumed = harness.resume(run, total_steps=stopped.state["steps"] + 800, workers=3)
+    replayed = ss.replay(run)
+    assert (replayed.steps, replayed.compared_with_checkpoint) == (resumed.result.steps, True)
+    assert ss.replay(run, begin=f"{stopped.state['steps']}").final_checksum == replayed.final_checksum
+
+
+def test_a_copy_of_its_file_trains_by_its_own_losses(tmp_path: Path) -> None:
+    file = tmp_path / "contrary.py"
+    source = Path(mbpg.__file__).read_text(encoding="utf-8")
+    file.write_text(source.replace("saturation - returns", "saturation + returns"), encoding="utf-8")
+    options = QUICK | {"algorithm": str(file), "verdict": False}
+    run = ss.train(Room, total_steps=1_000, run=tmp_path / "run", show="none", **options)
+    assert ss.evaluate(run, 5).mean < -250
+
+
+@pytest.mark.parametrize(
+    ("env", "options", "message"),
+    [
+        ("CartPole-v1", {}, "needs continuous actions"),
+        ("Pendulum-v1", {"copies": 4}, "each actor of 'mbpg' has 1"),
+        ("Pendulum-v1", {"net": {"hidden": [8]}}, "has algo.width"),
+    ],
+)
+def test_it_says_what_it_does_not_take(env: str, options: dict[str, Any], message: str, tmp_path: Path) -> None:
+    with pytest.raises(ss.ConfigError, match=message):
+        ss.train(env, algorithm="mbpg", run=tmp_path, show="none", **options)
