@@ -19,6 +19,7 @@ class RaceProfile:
         has_faster_long_runs: the options that are derived for more steps also make each step faster.
         judged_steps, judged_episodes: before so many of both its return says little, so a race does not validate it.
         takes_shared_steps: it learns from the steps of other trials too.
+        starts_slowly: it often wins with scarce steps, so it gets a free core even if the first round is too short.
     """
 
     name: str
@@ -32,3 +33,4 @@ class RaceProfile:
     judged_steps: int = 5_000
     judged_episodes: int = 3
     takes_shared_steps: bool = False
+    starts_slowly: bool = False

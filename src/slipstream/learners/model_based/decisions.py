@@ -8,7 +8,7 @@ from slipstream.planning.decisions.record import Case, Decision, Formula, When
 from slipstream.planning.decisions.steps import DIVERGENCE, STEP_DECISIONS
 
 USUAL_STEPS = 50_000
-MIN_ROUNDS = 30
+MIN_ROUNDS = 40
 MIN_ROUND_STEPS, MAX_ROUND_STEPS = 200, 1_000
 MAX_WARMUP_STEPS = 2_000
 MAX_CAPACITY = 100_000

@@ -34,6 +34,7 @@ class Kind(LearnerKind):
             is_frugal=True,
             judged_steps=10_000,
             takes_shared_steps=True,
+            starts_slowly=True,
         ),
     )
     noise = ExplorationNoise.ACTIONS

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 USUAL_TRIALS = 8  # of a bracket, unless more can run at the same time
 CONTINUED_FRACTION = 0.25  # of those; their head start would keep new trials out of the later rounds
+MIN_OWN_STEPS = 0.5  # of the judged steps of a learner that starts slowly; other trials give it the rest
 SEED_STRIDE = 1_000  # so that budgets with neighbouring seeds share none
 
 
@@ -58,7 +59,10 @@ class Proposer:
             if not (is_candidate or ledger.last_bracket_seconds or len(bracket.numbers) < max(2, ledger.slots)):
                 return
             seconds = window - loads[0]
-            if is_candidate and len(bracket.numbers) < ledger.slots // 2:
+            is_favoured = self.setting.has_scarce_steps and self.setting.profiles[trial.learner].starts_slowly
+            if is_candidate and is_favoured and len(bracket.numbers) < ledger.slots and not self.setting.fixed_steps:
+                seconds = self.timetable.get_length(bracket) / MIN_OWN_STEPS
+            elif is_candidate and len(bracket.numbers) < ledger.slots // 2:
                 seconds = self.timetable.get_length(bracket)  # on spare cores it may be ranked only at the end
             elif loads[-1] > window + validation and not self.setting.fixed_steps:
                 seconds = 0.0  # a trial that is short of time needs the other cores
