@@ -23,7 +23,7 @@ from slipstream.planning.completion import complete_run
 from slipstream.rollout import Batch
 
 ALGORITHMS = [
-    n for n in list_built_in_names("algorithm") if not (find_algorithm(n).critics or find_algorithm(n).is_search)
+    n for n in list_built_in_names("algorithm") if find_algorithm(n).has_loss and not find_algorithm(n).critics
 ]  # of the others: test_critics.py, test_cmaes.py and test_lqr.py
 HORIZON = 1000
 NETS = [

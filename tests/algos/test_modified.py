@@ -36,7 +36,7 @@ def test_the_kernels_are_those_of_the_files() -> None:
     assert definitions.collect_definitions() == definitions.read_definitions(), (
         "change the kernels alike, then run `make kernels`"
     )
-    compiled = [name for name in list_built_in_names("algorithm") if has_kernels(find_algorithm(name))]
+    compiled = [name for name in list_built_in_names("algorithm") if has_kernels(find_algorithm(name))] + ["mbpg"]
     assert set(definitions.read_definitions()["files"]) == {*compiled, "network", "update"}
     assert {definitions.find_edited_file(name) for name in compiled} == {""}
     assert {"algos/ppo.py", "algos/_minibatches.py", "returns.py"} < set(definitions.list_loss_files("appo"))

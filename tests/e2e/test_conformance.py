@@ -221,7 +221,7 @@ def check_init(trained: Trained, place: Path) -> None:
     """As the guide to fine-tuning does it. Gradients take the weights of every network that they can train."""
     tuned = ss.load(trained.fine_tune(place / "run", algo={"learning_rate": 1e-4}))
     source = trained.policy.run
-    assert bool(tuned.run.teacher) == (source.is_search and not source.net.base)
+    assert bool(tuned.run.teacher) == (not source.traits.has_loss and not source.net.base)
 
 
 def check_init_with_another_algorithm(trained: Trained, place: Path) -> None:

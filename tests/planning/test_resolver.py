@@ -167,6 +167,8 @@ def test_a_hint_names_an_option_that_the_algorithm_takes(algorithm: str) -> None
     batch = "replay.batch" if run.has_replay else "algo.minibatches" if "ppo" in algorithm else "algo.rollout_steps"
     if run.is_search:
         batch = "algo.rivals" if algorithm == "lqr" else "algo.population"
+    if algorithm == "mbpg":
+        batch = "algo.rollouts"
     with pytest.raises(ss.ConfigError, match=f"Did you mean '{batch}'"):
         plan_for("mine", {"algorithm": algorithm, "batch_size": 32}, SMALL)
 

@@ -29,6 +29,7 @@ MODEL_CORNER = 0.02  # of the smooth L1 losses
 CRITIC_CORNER = 0.3
 TERMINATION_PRIOR = -5.0  # a logit
 SATURATION_PENALTY = 0.02
+MAX_GRADIENT_RATIO = 3.0
 UP_TO_512 = Range(1, 512, "is not between 1 and 512")
 
 
@@ -139,6 +140,19 @@ def smooth_l1(error: Tensor, corner: float) -> Tensor:
     return (error.square() + corner**2).sqrt()
 
 
+def clip_rollout_gradients(z: Tensor) -> Tensor:
+    """Return z. In the backward pass no row exceeds a multiple of the mean norm, so no chaotic rollout dominates."""
+
+    def clip(gradient: Tensor) -> Tensor:
+        norms = gradient.square().sum(-1, keepdim=True).sqrt() + 1e-20
+        return gradient * (MAX_GRADIENT_RATIO * norms.mean() / norms).clamp(max=1)
+
+    z = z.clone()
+    if z.requires_grad:
+        z.register_hook(clip)  # type: ignore[no-untyped-call]
+    return z
+
+
 @dataclass(frozen=True)
 class Losses:
     """The loss of each network."""
@@ -188,6 +202,7 @@ class Losses:
         outcomes = []
         saturation = z.new_zeros(len(z))
         for given, error, epsilon in zip(real.given, real.errors, noise, strict=True):
+            z = clip_rollout_gradients(z)
             obs = z[:, :features]
             raw = self.nets.policy(obs)
             action = (raw.tanh() + epsilon).clamp(-1, 1)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
 
@@ -21,6 +22,14 @@ from slipstream.store import checkpoint
 from slipstream.store.layout import Layout
 from slipstream.store.parameters import Store
 from slipstream.store.replay_result import Replay
+
+
+@dataclass(frozen=True)
+class Findings:
+    """Of a learned model: a line on the exogenous features, and real and predicted values `[2, T]` of the others."""
+
+    exogenous: str
+    predictions: dict[str, Array]
 
 
 class Builder(ABC):
@@ -79,6 +88,10 @@ class Builder(ABC):
     def summarize(self) -> Json:
         """Return its entries of the run's summary."""
         return {}
+
+    def read_findings(self, directory: Path) -> Findings | None:
+        """Return what the report shows of a run's learned model, if it has one."""
+        return None
 
     def read_design(self, path: Path, weights: Array) -> checkpoint.Arrays:
         """Return the model on which the weights of a checkpoint or of a kept policy rest, if there is one."""

@@ -22,6 +22,7 @@ OTHER_NAMES = {
     "algo.rollout_steps": ("n_steps", "horizon", "batch_size"),
     "algo.population": ("popsize", "population_size", "batch_size"),
     "algo.rivals": ("popsize", "population_size", "batch_size"),
+    "algo.rollouts": ("batch_size",),
     "algo.step_size": ("sigma", "sigma0"),
     "algo.entropy": ("ent_coef",),
     "algo.initial_temperature": ("ent_coef",),

@@ -207,6 +207,20 @@ class AlgoOptions(TypedDict, total=False):
     trace_lambda: float
     noise: float
     rivals: int
+    td_lambda: float
+    model_learning_rate: float
+    horizon: int
+    rollouts: int
+    warmup_steps: int
+    round_steps: int
+    model_updates: int
+    policy_updates: int
+    action_limit: float
+    trace_decay: float
+    find_exogenous: bool
+    width: int
+    model_width: int
+    capacity: int
     sarsa: bool
     critics: int
     chosen: int

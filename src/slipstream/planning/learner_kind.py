@@ -53,6 +53,8 @@ class LearnerKind(ABC):
     """Its policy is the network that `net` describes."""
     has_small_policy = False
     """It follows `net.units`, `net.averages` and `net.lags`."""
+    takes_init = True
+    """It can start from a trained policy."""
     takes_tables = False
     seeds_episodes = False
     """It resets its environments one by one, so they are not vectorized."""

@@ -131,6 +131,6 @@ class CompiledGradients:
         common = self._list_common_arguments(steps * count, d_last is not None)
         gradient = self.nets.model.gradient if d_last is None else self.nets.policy.gradient
         d_state = np.zeros_like(d_outcomes[0]) if d_last is None else d_last
-        penalty = mbpg.SATURATION_PENALTY / count
-        self.library.imagine_backward(*common, self.hyper.trace_decay, penalty, x, d_outcomes, d_state, gradient)
+        constants = self.hyper.trace_decay, mbpg.SATURATION_PENALTY / count, mbpg.MAX_GRADIENT_RATIO
+        self.library.imagine_backward(*common, *constants, x, d_outcomes, d_state, gradient)
         return gradient

@@ -68,7 +68,7 @@ def _choose_algorithm(source: PolicyFile, asked: Json, needs_learner: bool) -> s
     actions = source.description["head"]["kind"] if source.description else ""
     for name in (own, *PREFERRED_ALGORITHMS, *list_built_in_names("algorithm")):
         algorithm = find_algorithm(name)
-        if name != own and not _suits_actions(algorithm, actions):
+        if not find_learner(name).takes_init or (name != own and not _suits_actions(algorithm, actions)):
             continue
         if _has_options(name, asked) and (algorithm.has_learner or not needs_learner):
             return name

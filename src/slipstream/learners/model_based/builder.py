@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
-from slipstream.assembly.builder import Builder
+from slipstream.assembly.builder import Builder, Findings
 from slipstream.assembly.flat_network import FlatNetwork, Traits
 from slipstream.assembly.life import Life
 from slipstream.assembly.policy_kind import PolicyKind
@@ -15,6 +16,7 @@ from slipstream.envs.description import describe
 from slipstream.errors import ConfigError
 from slipstream.learners.model_based.actor import Actor, act
 from slipstream.learners.model_based.channel import count_ring_steps
+from slipstream.learners.model_based.findings import read_findings
 from slipstream.learners.model_based.gradients import find_kernels
 from slipstream.learners.model_based.learner import Learner, learn
 from slipstream.learners.model_based.policy import SkipMLPKind
@@ -56,3 +58,6 @@ class ModelBasedBuilder(Builder):
 
     def replay(self, recorded: RecordedRun) -> Replay:
         return Replayer(recorded).execute()
+
+    def read_findings(self, directory: Path) -> Findings:
+        return read_findings(directory)

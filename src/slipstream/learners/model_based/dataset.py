@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from dataclasses import dataclass
 
 import numpy as np
@@ -55,10 +56,14 @@ def find_exogenous_features(steps: Array) -> Array:
     probes = steps[steps["probe"] > 0]
     is_alike = np.ones(steps["obs"].shape[1], bool)
     changes = np.zeros(len(is_alike))
-    for worker, incarnation in set(probes[["worker", "incarnation"]].tolist()):
-        own = probes[(probes["worker"] == worker) & (probes["incarnation"] == incarnation)]
-        first = own[own["probe"] == 1]
-        second = own[own["probe"] == 2][: len(first)]
+    episodes = defaultdict(list)
+    for row, key in enumerate(probes[["worker", "incarnation", "probe"]].tolist()):
+        episodes[key].append(row)
+    for (worker, incarnation, number), rows in episodes.items():
+        if number % 2 == 0:
+            continue
+        first = probes[rows]
+        second = probes[episodes.get((worker, incarnation, number + 1), [])][: len(first)]
         first = first[: len(second)]
         is_alike &= (first["next_obs"] == second["next_obs"]).all(0)
         changes += (first["next_obs"] != first["obs"]).sum(0)

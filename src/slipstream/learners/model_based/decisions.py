@@ -7,6 +7,8 @@ from slipstream.planning.decisions.own_rule import OWN_RULE
 from slipstream.planning.decisions.record import Case, Decision, Formula, When
 from slipstream.planning.decisions.steps import DIVERGENCE, STEP_DECISIONS
 
+MAX_FEATURES = 512
+MAX_ACTIONS = 128
 USUAL_STEPS = 50_000
 MIN_ROUNDS = 40
 MIN_ROUND_STEPS, MAX_ROUND_STEPS = 200, 1_000

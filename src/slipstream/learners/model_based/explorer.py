@@ -38,7 +38,7 @@ class Position:
 
 
 class Explorer:
-    """In the warm-up its first two episodes share a seed, which reveals the exogenous features."""
+    """In the warm-up its first episodes come in pairs with one seed, which reveals the exogenous features."""
 
     def __init__(self, run: Run, objects: UserObjects, worker: int, incarnation: int) -> None:
         self.run = run
@@ -54,7 +54,6 @@ class Explorer:
         self.policy = PolicyNetwork(run, self.description)
         self.transition = np.zeros(1, describe_transition(self.description))
         self.rng = np.random.default_rng(derive_seeds(run, Role.ACTIONS, worker, incarnation))
-        self.first_seeds = snapshot.get_generator_state(env.rngs[0])
         self.noise = np.zeros(env.head.outputs)
         self.position = Position()
 
@@ -64,8 +63,8 @@ class Explorer:
         env = self.env
         if not position.serial:
             position.probe = int(self.run.algo.find_exogenous and not version)
-            env.reset()
-        elif env.ended[0] or (position.probe == 1 and position.age == PROBE_STEPS):
+            self._reset_environment()
+        elif env.ended[0] or (position.probe % 2 and position.age == PROBE_STEPS):
             self._begin_episode()
         noise = self._sample_noise(version)
         failures: list[str] = []
@@ -91,11 +90,16 @@ class Explorer:
 
     def _begin_episode(self) -> None:
         position = self.position
-        position.probe = 2 if position.probe == 1 else 0
+        is_probing = position.probe % 2 or (position.probe and position.serial < 2 * PROBE_STEPS)
+        position.probe = position.probe + 1 if is_probing else 0
         position.age = 0
         position.total = 0.0
-        if position.probe:
-            self.env.rngs[0] = snapshot.restore_generator(self.first_seeds)
+        self._reset_environment()
+
+    def _reset_environment(self) -> None:
+        if self.position.probe:
+            pair = (self.position.probe + 1) // 2
+            self.env.rngs[0] = np.random.default_rng([self.run.seed, *self.identity, pair])
         self.env.reset()
 
     def _sample_noise(self, version: int) -> Array:

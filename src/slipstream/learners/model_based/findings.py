@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 
 import numpy as np
 
+from slipstream.assembly.builder import Findings
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run
 from slipstream.envs.description import Description, read_description
@@ -16,14 +16,6 @@ from slipstream.rollout import Array
 from slipstream.store import checkpoint
 
 MAX_NAMED = 24
-
-
-@dataclass(frozen=True)
-class Findings:
-    """A line on the exogenous features, and the real and the predicted values `[2, T]` of each other one."""
-
-    exogenous: str
-    predictions: dict[str, Array]
 
 
 def describe_exogenous_features(run: Run, env: Description, exogenous: Array) -> str:

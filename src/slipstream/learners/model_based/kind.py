@@ -9,14 +9,12 @@ from slipstream.config.process_layout import ProcessLayout, Topology
 from slipstream.config.run import EXTERNAL, Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
-from slipstream.learners.model_based.decisions import DECISIONS
+from slipstream.learners.model_based.decisions import DECISIONS, MAX_ACTIONS
 from slipstream.planning.gradient_options import ONLY_FOR_GRADIENTS
 from slipstream.planning.learner_kind import ExplorationNoise, LearnerKind, require_seeded_episodes
 from slipstream.planning.plan import Plan
 from slipstream.planning.race_profile import RaceProfile
 
-MAX_FEATURES = 512
-MAX_ACTIONS = 128
 MAX_RACED_FEATURES = 64
 MAX_ACTORS = 8  # by default; with more, the warm-up would see only the beginnings of episodes
 
@@ -29,7 +27,7 @@ class Kind(LearnerKind):
     race_profiles = (
         RaceProfile(
             "learned model",
-            step_seconds=6e-4,
+            step_seconds=1e-3,
             least_steps=20_000,
             is_frugal=True,
             judged_steps=10_000,
@@ -38,6 +36,7 @@ class Kind(LearnerKind):
         ),
     )
     noise = ExplorationNoise.ACTIONS
+    takes_init = False
     seeds_episodes = True
     failure = "MBPG has failed here: the dynamics or the reward may not be smooth, or its noise may explore too little"
 

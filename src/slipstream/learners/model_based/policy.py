@@ -17,7 +17,7 @@ from slipstream.config.values import Json
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.description import Description, describe
 from slipstream.errors import ConfigError, format_one_line
-from slipstream.learners.model_based.kind import MAX_ACTIONS, MAX_FEATURES
+from slipstream.learners.model_based.decisions import MAX_ACTIONS, MAX_FEATURES
 from slipstream.nets.numpy_network import NumpyNetwork
 from slipstream.nets.pieces import lay_out_parameters
 from slipstream.nets.program import Translator, Value

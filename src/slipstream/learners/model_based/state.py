@@ -19,8 +19,8 @@ PREDICTED_STEPS = 64
 def describe_transition(env: Description) -> np.dtype[np.void]:
     """Return the type of one step.
 
-    `serial` counts the steps of a worker's incarnation, and `age` those of an episode. `probe` is 1 and 2 in the two
-    episodes that share a seed. `version` is that of the policy.
+    `serial` counts the steps of a worker's incarnation, and `age` those of an episode. `probe` numbers the first
+    episodes, of which 2k - 1 and 2k share a seed, and is 0 afterwards. `version` is that of the policy.
     """
     features = (math.prod(env.shape),)
     numbers = [("obs", "f4", features), ("next_obs", "f4", features), ("action", "f4", (env.head.outputs,))]

@@ -1,8 +1,8 @@
 """The decisions of CMA-ES and LQR."""
 
 from __future__ import annotations
-from slipstream.config.step_cost import CostClass
 
+from slipstream.config.step_cost import CostClass
 from slipstream.nets.small.blocks import AVERAGES
 from slipstream.nets.small.feedback import MAX_OUTPUTS
 from slipstream.planning.decisions.conditions import (

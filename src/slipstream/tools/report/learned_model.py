@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import numpy as np
 
+from slipstream.assembly.builder import Findings
 from slipstream.tools.report.charts import Chart, Groups, Lines, frame_lines, make_curve, make_line_chart
-
-if TYPE_CHECKING:
-    from slipstream.learners.model_based.findings import Findings
 
 MAX_FEATURES = 12
 RETURNS = Lines(

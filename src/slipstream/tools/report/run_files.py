@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from slipstream.assembly.builder import make_policy_kind
+from slipstream.assembly.builder import Findings, make_builder, make_policy_kind
 from slipstream.assembly.policy_kind import PolicyTraits
 from slipstream.config import registry
 from slipstream.config.files import read_config, run_from_dict, run_to_dict
@@ -26,7 +26,6 @@ from slipstream.system.desktop import join_command
 from slipstream.watch.reader import Metrics, read_json
 
 if TYPE_CHECKING:
-    from slipstream.learners.model_based.findings import Findings
     from slipstream.policies.linear_model import LinearModel
     from slipstream.policies.linear_weights import LinearWeights
 
@@ -100,10 +99,8 @@ class RunFiles:
         """Read what a learned model shows."""
         if not self._read_policy_traits().has_learned_model:
             return None
-        from slipstream.learners.model_based.findings import read_findings
-
         try:
-            return read_findings(self.directory)
+            return make_builder(run_from_dict({"algorithm": self.options["algorithm"]})).read_findings(self.directory)
         except ConfigError:  # there is no checkpoint yet
             return None
 

@@ -60,10 +60,21 @@ KERNEL(imagine, const float *model OF(W); Index model_width; float *model_tape O
     return has_memory ? VALUE(saturation) : NO_MEMORY;
 }
 
+/* No row's norm exceeds `factor` times the mean of all. */
+static void clip_rows(Matrix m, float factor, float *norms) {
+    float sum = 0;
+    FOR(i, m.rows) {
+        const float *row = m.at + i * m.down;
+        sum += norms[i] = sqrtf(dot_product(row, row, m.columns));
+    }
+    const float most = factor * sum / m.rows;
+    FOR(i, m.rows) if (norms[i] > most) FOR(j, m.columns) m.at[i * m.down + j] *= most / norms[i];
+}
+
 /* `d_state` comes as the gradient of the last states. `gradient` is the policy's, or without one the model's. */
 KERNEL(imagine_backward, const float *model OF(W); Index model_width; float *model_tape OF(L);
        OPTIONAL const float *policy OF(V); Index policy_width; float *policy_tape OF(K);
-       const float *ratio, *modelled OF(N); double decay, penalty; const float *x OF(U, B, I);
+       const float *ratio, *modelled OF(N); double decay, penalty, clip; const float *x OF(U, B, I);
        const float *d_outcomes OF(T, B, J); float *d_state OF(B, J); float *gradient OF(G);
        Size W, L, V, K, N, U, B, I, T, J, G) {
     const Index n = a.N, m = a.J - 2 * n;
@@ -104,6 +115,7 @@ KERNEL(imagine_backward, const float *model OF(W); Index model_width; float *mod
         if (!a.policy) continue;
         const Matrix d_obs = reverse_skip_net(&policy, first, a.B, true, scratch);
         FOR(b, a.B) FOR(j, n) a.d_state[b * a.J + j] += d_obs.at[b * d_obs.down + j];
+        clip_rows(row_major(a.d_state, a.B, a.J), a.clip, scratch);
     }
     if (has_memory)
         has_memory = sum_skip_gradient(a.policy ? &policy : &model, row_major(a.x, a.T * a.B, a.I), a.gradient);
