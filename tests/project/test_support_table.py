@@ -75,7 +75,8 @@ def test_yes_runs_and_no_is_rejected(algorithm: str, feature: str, tmp_path: Pat
             complete_run(run_from_dict({"algorithm": algorithm, "device": "cuda"}))
             return
         env, options = request(algorithm, feature)
-        small = {"workers": 1, "copies": 2, "backend": "thread", "show": "none", "preset": False}
+        copies = 1 if algorithm == "mbpg" else 2
+        small = {"workers": 1, "copies": copies, "backend": "thread", "show": "none", "preset": False}
         assert ss.train(env, algorithm=algorithm, total_steps=8, run=tmp_path / "r", **small, **options).steps >= 8
 
     if TABLE[algorithm][feature] == "yes":

@@ -8,12 +8,14 @@ import sys
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
 import pytest
 
 from slipstream.planning.race_profile import RaceProfile
+from slipstream.training.race.announcer import Announcer
 from slipstream.training.race.event_log import FILE, LoggedScheduler, repeat_decisions
 from slipstream.training.race.ledger_file import read_ledger, write_ledger
 from slipstream.training.race.scheduling import standings
@@ -35,6 +37,7 @@ PROFILES = {
     "gradient": RaceProfile("gradient", can_be_refined=True),
     "search": RaceProfile("search", has_schedules=False),
     "late": RaceProfile("late", judged_steps=15 * SPEED),
+    "slow": RaceProfile("slow", judged_steps=60 * SPEED, starts_slowly=True),
 }
 Level = Callable[[float], float]
 LUCK = np.random.default_rng(0).normal(0, 100, 40)
@@ -301,3 +304,27 @@ def test_a_first_round_that_is_slower_than_planned_leaves_the_winner_its_time() 
     trials = race(make_rising_curves(episode_seconds=0.3)).ledger.trials
     assert [bool(trial.steps) for trial in trials[5:]] == [False] * 3
     assert trials[1].core_seconds > 60
+
+
+@pytest.mark.parametrize("has_scarce_steps", [False, True])
+def test_a_learner_that_starts_slowly_gets_a_free_core_where_steps_are_scarce(has_scarce_steps: bool) -> None:
+    curves = {"gradient": make_curve(math.log), "slow": make_curve(lambda seconds: 100.0 if seconds > 30 else -9.0)}
+    assert (get_level(race(curves, has_scarce_steps=has_scarce_steps)) > 50) == has_scarce_steps
+
+
+def test_the_user_is_told_once_of_a_trial_that_is_left_out_and_of_one_that_hangs() -> None:
+    runner = make_runner(make_rising_curves(3))
+    order = runner.scheduler.ask(0.0, 2)
+    said: list[str] = []
+    state = SimpleNamespace(ledger=runner.ledger, say=said.append, view=SimpleNamespace(warn=said.append))
+    state.plan = SimpleNamespace(facts=None)
+    announcer = Announcer(state, runner.scheduler)
+    announcer.report_decision(order)
+    runner.ledger.bracket.numbers.remove(3)
+    for delay in (1, 20, 30):
+        state.now = order.end + delay
+        announcer.report_decision(None)
+        announcer.report_delay(order.trial, order.end)
+    left_out, hanging = said
+    assert left_out.startswith("trial 3, gradient 2, is left out")
+    assert "trial 1, gradient 0, was to pause 20 s ago" in hanging

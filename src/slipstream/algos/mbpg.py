@@ -61,7 +61,7 @@ class Hyperparameters:
     """Largest standard deviation of the exploration noise, in half ranges of an action; the least is a tenth of it.
     The warm-up has twice as much, unless the policy corrects a controller."""
     action_limit: float = option(3.0, POSITIVE, fixed=True)
-    """Half the range of an action that has no bounds, around 0."""
+    """Half the range of an action that lacks a bound. The range lies around 0, or begins at its one bound."""
     trace_decay: float = option(0.75, FRACTION_BELOW_ONE, fixed=True)
     """Decay of the moving average of the observation's changes, which stands in for hidden states in the model."""
     find_exogenous: bool = option(True, fixed=True)
@@ -92,6 +92,7 @@ class Plant(NamedTuple, Generic[T]):
         low, high: the observed range.
         can_terminate: 1 if any episode has terminated, and else 0.
         terminal_reward: the mean reward of such a step, less the offset that standardizing takes from all later ones.
+        terminal_scale: the standard deviation of those rewards, by which they are standardized.
     """
 
     ratio: T
@@ -100,6 +101,7 @@ class Plant(NamedTuple, Generic[T]):
     high: T
     can_terminate: float
     terminal_reward: float
+    terminal_scale: float
 
 
 class Sequences(NamedTuple, Generic[T]):
@@ -186,11 +188,11 @@ class Losses:
         return (real.valid * smooth_l1(drift, MODEL_CORNER)).mean()
 
     def compute_reward_loss(self, outcomes: Tensor, rewards: Tensor, terminated: Tensor) -> Tensor:
-        """Fit the reward, and the termination by cross-entropy. An outcome is (next observation, d, action)."""
-        predicted, logit = self.nets.reward(outcomes).unbind(-1)
+        """Fit the usual and the terminal reward, and the termination. An outcome is (next observation, d, action)."""
+        usual, last, logit = self.nets.reward(outcomes).unbind(-1)
         logit = logit + TERMINATION_PRIOR
         cross_entropy = logit.logaddexp(logit.new_zeros(())) - terminated * logit
-        return ((1 - terminated) * smooth_l1(predicted - rewards, MODEL_CORNER) + cross_entropy).mean()
+        return (smooth_l1(usual.lerp(last, terminated) - rewards, MODEL_CORNER) + cross_entropy).mean()
 
     @compiled_twin("algos/compiled/mbpg.py")
     def compute_policy_loss(self, real: Sequences[Tensor], noise: Tensor) -> tuple[Tensor, Imagined[Tensor]]:
@@ -213,9 +215,9 @@ class Losses:
             outcomes.append(concatenate([z[:, :features], d, action])[None])
             saturation = saturation + (raw.abs() - 1).relu().square().sum(-1)
 
-        predicted, logit = self.nets.reward(concatenate(outcomes, 0)).unbind(-1)
+        usual, last, logit = self.nets.reward(concatenate(outcomes, 0)).unbind(-1)
         ends = plant.can_terminate * (logit + TERMINATION_PRIOR).sigmoid()
-        rewards = (1 - ends) * predicted + ends * plant.terminal_reward
+        rewards = (1 - ends) * usual + ends * (plant.terminal_reward + plant.terminal_scale * last)
         discounts = self.hyper.gamma * (1 - ends)
         weights = concatenate([z.new_ones(1, len(z)), discounts.cumprod(0)], 0)
         returns = (weights[:-1] * rewards).sum(0) + weights[-1] * self.estimate_value(z)

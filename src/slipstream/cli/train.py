@@ -109,7 +109,7 @@ def _print_budget_figures(s: Json) -> None:
     trials = len(s["attempts"])
     print(
         f"\n{s['steps']:,} steps of {trials} {'trial' if trials == 1 else 'trials'} in {s['seconds']:.1f} s: "
-        f"{s['steps_per_second']:,.0f} steps/s; the delivered policy has had {s['policy_steps']:,} steps"
+        f"{s['steps_per_second']:,.0f} steps/s; the best learned policy has had {s['policy_steps']:,} steps"
     )
     if s["solved_at"] is not None:
         print(f"solved: mean return {format_figure(s['mean_return'])} at step {s['solved_at']:,} of its trial")

@@ -17,6 +17,8 @@ from gymnasium.spaces import Box, Dict
 import slipstream as ss
 from slipstream.algos import mbpg
 from slipstream.learners.model_based.findings import read_findings
+from slipstream.learners.model_based.state import Count
+from slipstream.store.checkpoint import load_newest
 from slipstream.tools.report.write import report
 
 pytestmark = pytest.mark.trains
@@ -123,3 +125,37 @@ def test_a_copy_of_its_file_trains_by_its_own_losses(tmp_path: Path) -> None:
 def test_it_says_what_it_does_not_take(env: str, options: dict[str, Any], message: str, tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=message):
         ss.train(env, algorithm="mbpg", run=tmp_path, show="none", **options)
+
+
+class Exits(gym.Env):
+    """Leaving on one side pays 10, and on the other -10. An action of 12 stands still."""
+
+    observation_space = Box(-2, 2, (1,))
+    action_space = Box(10, np.inf, (1,))
+
+    def __init__(self, side: int = 1) -> None:
+        self.side = side
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        self.x = self.np_random.uniform(-0.7, 0.7)
+        self.time = 0
+        return np.float32([self.x]), {}
+
+    def step(self, action: np.ndarray) -> Any:
+        self.x += 0.15 * (float(action[0]) - 12)
+        self.time += 1
+        has_left = abs(self.x) > 1
+        reward = 10.0 * self.side * np.sign(self.x) if has_left else -0.1
+        return np.float32([self.x]), reward, has_left, self.time == 30, {}
+
+
+def test_it_tells_a_good_termination_from_a_bad_one_with_an_action_that_has_one_bound(tmp_path: Path) -> None:
+    algo = QUICK["algo"] | {"action_limit": 2.0, "warmup_steps": 1_000, "model_updates": 100, "horizon": 16}
+    run = ss.train(Exits, algorithm="mbpg", algo=algo, total_steps=3_000, run=tmp_path, show="none", verdict=False)
+    assert ss.evaluate(run, 40).mean > 4
+
+    resumed = ss.resume(tmp_path, total_steps=3_600, env_kwargs={"side": -1}, show="none")
+    counts = load_newest(tmp_path).arrays["optimizer.counts"].view(np.int64)
+    assert counts[Count.FIRST_STEP] == run.steps
+    assert ss.replay(tmp_path).steps == resumed.steps

@@ -43,7 +43,7 @@ def compute_everything(seed: int, kernels: library.Library | None) -> list[np.nd
     weights = Networks(*(size.sample_weights(rng) + 0.1 * sample(size.size) for size in sizes))
     weights.reward[-1] = 3  # so that terminations matter
     modelled = np.float32(sample(n) > -1)
-    plant = Plant(0.1 + abs(sample(n)) / 3, modelled, -1 - abs(sample(n)), 1 + abs(sample(n)), seed % 2, -3.0)
+    plant = Plant(0.1 + abs(sample(n)) / 3, modelled, -1 - abs(sample(n)), 1 + abs(sample(n)), seed % 2, -3.0, 2.0)
     changes, given, errors = sample(3, steps, count, n)
     valid = np.float32(sample(steps, count, 1) > -1)
     real = Sequences(sample(count, 2 * n + m), sample(steps, count, m), changes, given * (1 - modelled), errors, valid)

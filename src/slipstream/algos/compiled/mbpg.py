@@ -66,12 +66,14 @@ class CompiledGradients:
     def differentiate_reward(self, outcomes: Array, rewards: Array, terminated: Array) -> tuple[float, Array]:
         """See `Losses.compute_reward_loss`."""
         out = self.nets.reward.forward(outcomes, TO_WEIGHTS)
-        error = out[:, 0] - rewards
+        error = np.where(terminated, out[:, 1], out[:, 0]) - rewards
         size = np.sqrt(error * error + mbpg.MODEL_CORNER**2)
-        logit = out[:, 1] + mbpg.TERMINATION_PRIOR
-        losses = (1 - terminated) * size + np.logaddexp(logit, 0) - terminated * logit
-        out[:, 0] = (1 - terminated) * error / size
-        out[:, 1] = _compute_termination(out[:, 1]) - terminated
+        logit = out[:, 2] + mbpg.TERMINATION_PRIOR
+        losses = size + np.logaddexp(logit, 0) - terminated * logit
+        slope = error / size
+        out[:, 1] = terminated * slope
+        out[:, 0] = slope - out[:, 1]
+        out[:, 2] = _compute_termination(out[:, 2]) - terminated
         return float(losses.sum()) / len(out), self.nets.reward.backward_to_weights(outcomes, out / len(out))
 
     def differentiate_policy(self, real: Sequences[Array], noise: Array) -> tuple[float, Array, Imagined[Array]]:
@@ -83,17 +85,19 @@ class CompiledGradients:
         x, outcomes, saturation = self._roll_out(real.start, noise, real.given, real.errors)
         states = x[..., : self.state_size]
         rows = outcomes.reshape(steps * count, -1)
-        predicted, logit = nets.reward.forward(rows, TO_INPUTS).T.reshape(2, steps, count)
+        usual, last, logit = nets.reward.forward(rows, TO_INPUTS).T.reshape(3, steps, count)
         ends = plant.can_terminate * _compute_termination(logit)
-        rewards = (1 - ends) * predicted + ends * plant.terminal_reward
+        terminal = plant.terminal_reward + plant.terminal_scale * last
+        rewards = (1 - ends) * usual + ends * terminal
         discounts = gamma * (1 - ends)
         weights = np.concatenate([np.ones((1, count), np.float32), discounts.cumprod(0)])
         weights[weights < MIN_WEIGHT] = 0
         returns = accumulate_returns(rewards, discounts, nets.critic.forward(states[-1], TO_INPUTS)[:, 0] / (1 - gamma))
 
-        d_predicted = weights[:-1] * (ends - 1) / count
-        d_logit = d_predicted * ends * (plant.terminal_reward - predicted - gamma * returns[1:])
-        d_outcomes = nets.reward.backward_to_inputs(rows, np.stack([d_predicted.ravel(), d_logit.ravel()], 1))
+        d_usual = weights[:-1] * (ends - 1) / count
+        d_terminal = weights[:-1] * ends * (-plant.terminal_scale / count)
+        d_logit = d_usual * ends * (terminal - usual - gamma * returns[1:])
+        d_outcomes = nets.reward.backward_to_inputs(rows, np.stack([d_usual, d_terminal, d_logit], -1).reshape(-1, 3))
         d_last = nets.critic.backward_to_inputs(states[-1], weights[-1, :, None] / (count * (gamma - 1)))
         gradient = self._backpropagate(x, d_outcomes.reshape(outcomes.shape), d_last)
         loss = (mbpg.SATURATION_PENALTY * saturation - float(returns[0].sum())) / count

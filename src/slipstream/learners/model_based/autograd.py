@@ -30,7 +30,7 @@ class TorchGradients(Gradients):
             nets.append(partial(apply_layers, layers[-1], ACTIVATIONS[size.activation]))
         self.layers = Networks(*layers)
         ratio, modelled, low, high = map(from_numpy, plant[:4])
-        tensors = Plant(ratio, modelled, low, high, plant.can_terminate, plant.terminal_reward)
+        tensors = Plant(ratio, modelled, low, high, *plant[4:])
         self.losses: Losses = run.traits.Losses(run.algo, Networks(*nets), tensors)
 
     def predict_changes(self, start: Array, actions: Array, given: Array) -> Array:

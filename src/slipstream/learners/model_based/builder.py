@@ -5,12 +5,15 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from gymnasium.spaces import Box
+
 from slipstream.assembly.builder import Builder, Findings
 from slipstream.assembly.flat_network import FlatNetwork, Traits
 from slipstream.assembly.life import Life
 from slipstream.assembly.policy_kind import PolicyKind
 from slipstream.assembly.recorded_run import RecordedRun
 from slipstream.assembly.run_parts import RunParts
+from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import describe
 from slipstream.errors import ConfigError
@@ -44,6 +47,10 @@ class ModelBasedBuilder(Builder):
         described = describe(env)
         kernels = find_kernels(self.run)
         parts.path += f"; compiled kernels ({kernels.name}) learn" if kernels else "; torch learns"
+        parts.unused["normalize_observations"] = "normalize_observations has no effect: the policy always standardizes"
+        boxes = [leaf for leaf in list_leaves(described.action_space) if isinstance(leaf, Box)]
+        if all(find_bounded_components(box).all() for box in boxes):
+            parts.unused["algo.action_limit"] = "algo.action_limit has no effect: all actions have bounds"
         return replace(
             super().plan_layout(env, flat, traits, parts),
             optimizer=tuple(list_state_sizes(self.run, described).items()),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import defaultdict
 from dataclasses import dataclass
 
@@ -128,14 +127,17 @@ class Dataset:
         # Many environments call their time limit a termination.
         is_terminal = (steps["terminated"] > 0) & (steps["age"] < steps["age"].max())
         self.terminated = is_terminal.astype(np.float32)
-        last_reward = math.fsum(steps["reward"][is_terminal]) / max(1, int(is_terminal.sum()))
+        last = self.rewards[:-1][is_terminal].astype(np.float64) if is_terminal.any() else np.zeros(1)
+        self.rewards[:-1][is_terminal] = (last - last.mean()) / (last.std() or 1)
+        lost_offset = hyper.gamma / (1 - hyper.gamma) * scales.reward_mean / scales.reward
         self.plant = Plant(
             ratio=ratio,
             modelled=changes.any(0) * (1 - exogenous),
             low=np.minimum(next_obs.min(0), obs[firsts].min(0)),
             high=np.maximum(next_obs.max(0), obs[firsts].max(0)),
             can_terminate=float(is_terminal.any()),
-            terminal_reward=(last_reward - scales.reward_mean / (1 - hyper.gamma)) / scales.reward,
+            terminal_reward=float(last.mean()) - lost_offset,
+            terminal_scale=float(last.std()),
         )
 
     def sample_rows(self, rng: np.random.Generator, *shape: int) -> Array:

@@ -57,7 +57,9 @@ DECISIONS = (
         when=(~BOUNDED, when_unstated("algo.action_limit")),
         sets={"algo.action_limit": Formula("three times the size that the plant responds to", _choose_action_limit)},
         reason="the model is valid only for actions like those in its data",
-        note=lambda case: f"actions without bounds stay within ±{_choose_action_limit(case):g} (algo.action_limit)",
+        note=lambda case: (
+            f"an action that lacks a bound gets a range of {2 * _choose_action_limit(case):g} (algo.action_limit)"
+        ),
         algorithms=("mbpg",),
     ),
     Decision(

@@ -32,14 +32,13 @@ def compare_returns(
 ) -> tuple[float, float]:
     """Return the mean sum of the imagined rewards from these rows on, and that of the real ones.
 
-    Both last `horizon` steps, or as long as the real sequence. Terminal rewards count in neither.
+    Both last `horizon` steps, or as long as the real sequence. Terminal steps are left out, so `gradients` must be of
+    a plant that cannot terminate.
     """
     real = data.take_sequences(starts, hyper.horizon)
     rows = data.follow_rows(starts, hyper.horizon)
     is_counted = (rows >= 0) & (data.terminated[rows] == 0)
     _, _, imagined = gradients.differentiate_policy(real, np.zeros_like(real.actions))
-    survival = imagined.discounts / hyper.gamma if hyper.gamma else np.ones_like(imagined.discounts)
-    standardized = imagined.rewards - (1 - survival) * data.plant.terminal_reward
-    of_model = scales.reward * standardized + survival * scales.reward_mean
+    of_model = scales.reward * imagined.rewards + scales.reward_mean
     of_plant = scales.reward * data.rewards[rows] + scales.reward_mean
     return float(of_model[is_counted].sum()) / len(starts), float(of_plant[is_counted].sum()) / len(starts)

@@ -71,7 +71,7 @@ class Explorer:
         while True:
             obs = env.obs.flatten()
             action = self._choose_action(obs, noise)
-            step = env.step(self.policy.limit * action)
+            step = env.step(self.policy.centre + self.policy.limit * action)
             failures += step.failures
             if step.valid[0]:
                 break

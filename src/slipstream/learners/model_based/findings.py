@@ -10,7 +10,7 @@ from slipstream.assembly.builder import Findings
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run
 from slipstream.envs.description import Description, read_description
-from slipstream.learners.model_based.state import State
+from slipstream.learners.model_based.state import Count, State
 from slipstream.policies.linear_weights import name_features
 from slipstream.rollout import Array
 from slipstream.store import checkpoint
@@ -36,7 +36,7 @@ def read_findings(directory: Path) -> Findings:
     assert env is not None
     state = State(env, {name.removeprefix("optimizer."): array for name, array in loaded.arrays.items()})
     offset, factor = env.encoder.get_affine(slice(None), (-1,)) or (0.0, 1.0)
-    values = offset + state.prediction[:, : state.counts[1]].astype(np.float64) / factor
+    values = offset + state.prediction[:, : state.counts[Count.PREDICTED_STEPS]].astype(np.float64) / factor
     predictions = {
         name: values[..., index]
         for index, name in enumerate(name_features(run, env))

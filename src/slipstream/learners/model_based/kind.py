@@ -38,7 +38,7 @@ class Kind(LearnerKind):
     noise = ExplorationNoise.ACTIONS
     takes_init = False
     seeds_episodes = True
-    failure = "MBPG has failed here: the dynamics or the reward may not be smooth, or its noise may explore too little"
+    failure = "MBPG has not clearly beaten these baselines; it needs smooth dynamics, and rewards that its noise finds"
 
     def make_builder(self, run: Run) -> object:
         from slipstream.learners.model_based.builder import ModelBasedBuilder

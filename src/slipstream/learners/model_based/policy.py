@@ -1,4 +1,4 @@
-"""The kind of policy that `mbpg` learns: action = limit * tanh(MLP((observation - mean) / scale))."""
+"""The kind of policy that `mbpg` learns: action = centre + limit * tanh(MLP((observation - mean) / scale))."""
 
 from __future__ import annotations
 
@@ -37,10 +37,12 @@ class PolicyNetwork(NumpyNetwork):
         features = math.prod(env.shape)
         actions = env.head.outputs
         self.sizes = SkipMLP(features, run.algo.width, actions, "tanh")
-        counts = {"mlp": self.sizes.size, "mean": features, "scale": features, "limit": actions, "log_std": actions}
+        counts = {"mlp": self.sizes.size, "mean": features, "scale": features}
+        counts |= dict.fromkeys(("centre", "limit", "log_std"), actions)
         self.pieces, size = lay_out_parameters((name, (count,)) for name, count in counts.items())
         self.weights = np.zeros(size, np.float32)
-        self.mlp, self.mean, self.scale, self.limit, self.log_std = (each.view_in(self.weights) for each in self.pieces)
+        views = [piece.view_in(self.weights) for piece in self.pieces]
+        self.mlp, self.mean, self.scale, self.centre, self.limit, self.log_std = views
         self.layers = self.sizes.view_layers(self.mlp)
 
     def compute_unit_actions(self, obs: Array) -> Array:
@@ -50,7 +52,7 @@ class PolicyNetwork(NumpyNetwork):
 
     def act(self, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
         parameters = np.empty((len(obs), 2, len(self.limit)), np.float32)
-        parameters[:, 0] = self.limit * self.compute_unit_actions(obs)
+        parameters[:, 0] = self.centre + self.limit * self.compute_unit_actions(obs)
         parameters[:, 1] = self.log_std
         return parameters.reshape(len(obs), -1), state
 
@@ -84,11 +86,14 @@ class SkipMLPKind(PolicyKind):
     def initialize(self, flat: FlatNetwork, env: Environment, own_torso: bool) -> Traits:
         network = flat.network
         assert isinstance(network, PolicyNetwork)
-        leaves = list_leaves(describe(env).action_space)
-        is_bounded = np.concatenate([find_bounded_components(leaf) for leaf in leaves if isinstance(leaf, Box)])
+        leaves = [leaf for leaf in list_leaves(describe(env).action_space) if isinstance(leaf, Box)]
+        low = np.concatenate([leaf.low.ravel() for leaf in leaves])
+        high = np.concatenate([leaf.high.ravel() for leaf in leaves])
+        is_bounded = np.concatenate([find_bounded_components(leaf) for leaf in leaves])
         network.mlp[:] = network.sizes.sample_weights(np.random.default_rng(derive_seeds(self.run, Role.WEIGHTS, 0)))
         network.scale[:] = 1
         network.limit[:] = np.where(is_bounded, 1, self.run.algo.action_limit)
+        network.centre[:] = np.where(is_bounded, 0, np.clip(0, low + network.limit, high - network.limit))
         network.log_std[:] = [math.log(IMAGINED_NOISE * limit) for limit in network.limit.tolist()]
         return super().initialize(flat, env, own_torso)
 
@@ -112,5 +117,6 @@ class SkipMLPKind(PolicyKind):
         hidden = program.apply("tanh", program.apply_linear(x, first, first_bias[0]))
         hidden = program.apply("tanh", program.apply_linear(hidden, second, second_bias[0]))
         raw = program.apply_linear(program.join(hidden, x), np.vstack([last, skip]), last_bias[0])
-        means = program.apply("multiply", program.apply("tanh", raw), arrays["limit"])
+        deviations = program.apply("multiply", program.apply("tanh", raw), arrays["limit"])
+        means = program.apply("add", deviations, arrays["centre"])
         return program.join(means, program.add_constant(arrays["log_std"]))

@@ -19,12 +19,13 @@ class PolicyModule(nn.Module):
         self.mlp = nn.Parameter(torch.zeros(sizes.size))
         self.mean = nn.Parameter(torch.zeros(sizes.inputs))
         self.scale = nn.Parameter(torch.ones(sizes.inputs))
+        self.centre = nn.Parameter(torch.zeros(sizes.outputs))
         self.limit = nn.Parameter(torch.ones(sizes.outputs))
         self.log_std = nn.Parameter(torch.zeros(sizes.outputs))
 
     def forward(self, obs: Tensor, state: Tensor, starts: Tensor) -> tuple[tuple[Tensor, Tensor], Tensor]:
         """Compute the distribution parameters of `[T, B, ...]`; the values are 0."""
         x = (obs.flatten(2) - self.mean) / self.scale
-        means = self.limit * apply_layers(self.sizes.view_layers(self.mlp), torch.tanh, x).tanh()
+        means = self.centre + self.limit * apply_layers(self.sizes.view_layers(self.mlp), torch.tanh, x).tanh()
         parameters = torch.cat([means, self.log_std.expand_as(means)], -1)
         return (parameters, torch.zeros_like(means[..., 0])), state

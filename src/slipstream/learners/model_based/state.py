@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from enum import IntEnum
 
 import numpy as np
 
@@ -14,6 +15,15 @@ from slipstream.nets.skip_mlp import SkipMLP
 from slipstream.rollout import Array
 
 PREDICTED_STEPS = 64
+
+
+class Count(IntEnum):
+    """The index of each integer of the state."""
+
+    LAST_ROUND = 0  # the steps at that time
+    PREDICTED_STEPS = 1
+    ENVIRONMENT = 2  # the checksum of `env_kwargs`
+    FIRST_STEP = 3  # earlier ones had other `env_kwargs`
 
 
 def describe_transition(env: Description) -> np.dtype[np.void]:
@@ -35,7 +45,7 @@ def size_networks(run: Run, env: Description) -> Networks[SkipMLP]:
     state = 2 * features + actions
     return Networks(
         model=SkipMLP(state + actions + features, run.algo.model_width, features, "silu"),
-        reward=SkipMLP(state, run.algo.width, 2, "relu"),
+        reward=SkipMLP(state, run.algo.width, 3, "relu"),
         policy=SkipMLP(features, run.algo.width, actions, "tanh"),
         critic=SkipMLP(state, run.algo.width, 1, "silu"),
     )
@@ -46,7 +56,7 @@ def list_state_sizes(run: Run, env: Description) -> dict[str, int]:
     features = math.prod(env.shape)
     sizes = {
         "transitions": run.algo.capacity * describe_transition(env).itemsize // 4,
-        "counts": 4,
+        "counts": 2 * len(Count),
         "change_scale": features,
         "reward_moments": 2,
         "exogenous": features,
@@ -64,7 +74,7 @@ class State:
 
     Attributes:
         transitions: the replay buffer, a ring.
-        counts: the steps at the last round, and the length of `prediction`.
+        counts: see `Count`.
         reward_moments: the mean and the scale of the rewards.
         prediction: the real and the predicted observations of a sequence that the model had not seen.
     """
@@ -80,6 +90,5 @@ class State:
 
     def list_transitions(self, steps: int) -> Array:
         """List those that are kept after so many steps, the oldest first."""
-        if steps <= len(self.transitions):
-            return self.transitions[:steps]
-        return np.roll(self.transitions, -steps)
+        kept = self.transitions[:steps] if steps <= len(self.transitions) else np.roll(self.transitions, -steps)
+        return kept[self.counts[Count.FIRST_STEP] - steps :]

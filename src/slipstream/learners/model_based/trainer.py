@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from statistics import fmean
+from zlib import crc32
 
 import numpy as np
 
 from slipstream.algos.compiled.mbpg import accumulate_returns
 from slipstream.algos.mbpg import Imagined, Networks
+from slipstream.config.files import run_to_dict
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.description import Description
@@ -21,7 +24,7 @@ from slipstream.learners.model_based.diagnosis import compare_returns, measure_m
 from slipstream.learners.model_based.gradients import Gradients, choose_gradients
 from slipstream.learners.model_based.policy import IMAGINED_NOISE, PolicyNetwork
 from slipstream.learners.model_based.shared_steps import add_shared_steps
-from slipstream.learners.model_based.state import State, size_networks
+from slipstream.learners.model_based.state import Count, State, size_networks
 from slipstream.rollout import Array
 
 MODEL_SEQUENCES = 64
@@ -59,6 +62,16 @@ class Trainer:
         self.shared = self.state.transitions[:0]
         self.on_update: Callable[[], None] = lambda: None
         self.terms: dict[str, list[float]] = defaultdict(list)
+        self._forget_other_environment()
+
+    def _forget_other_environment(self) -> None:
+        """One model cannot fit the steps of different `env_kwargs`. Quick changes would leave it too few."""
+        counts = self.state.counts
+        checksum = crc32(json.dumps(run_to_dict(self.run)["env_kwargs"], sort_keys=True).encode())
+        has_learned = counts[Count.LAST_ROUND] - counts[Count.FIRST_STEP] >= self.hyper.warmup_steps
+        if checksum != counts[Count.ENVIRONMENT] and has_learned:
+            counts[Count.FIRST_STEP] = self.steps
+        counts[Count.ENVIRONMENT] = checksum
 
     @property
     def next_round(self) -> int:
@@ -66,7 +79,8 @@ class Trainer:
         due: int = self.hyper.warmup_steps
         if self.version:
             interval = self.hyper.round_steps
-            due += ((int(self.state.counts[0]) - due) // interval + 1) * interval
+            due += ((int(self.state.counts[Count.LAST_ROUND]) - due) // interval + 1) * interval
+            due = max(due, int(self.state.counts[Count.FIRST_STEP]) + interval)
         return min(due, self.run.total_steps)
 
     @property
@@ -92,14 +106,14 @@ class Trainer:
         self.terms.clear()
         data = self._prepare_data(rng)
         gradients = self.make_gradients(data.plant)
-        metrics = self._test_model(data, gradients, rng) if self.version else {}
+        metrics = self._test_model(data, rng) if self.version else {}
         decay = FINAL_RATE + max(0.0, 1 - self.steps / self.run.total_steps)
         self._fit_models(data, gradients, rng, decay * self.hyper.model_learning_rate)
         predicted = gradients.predict_changes(data.states, data.actions[None, :-1], data.given[None, :-1])
         data.errors[:-1] = data.changes[:-1] - predicted[0]
         self._improve_policy(data, gradients, rng, decay * self.hyper.learning_rate)
         self.version += 1
-        self.state.counts[0] = self.steps
+        self.state.counts[Count.LAST_ROUND] = self.steps
         return metrics | {name: fmean(values) for name, values in self.terms.items()}
 
     def _prepare_data(self, rng: np.random.Generator) -> Dataset:
@@ -109,7 +123,7 @@ class Trainer:
             raise RunFailed("every step has NaN or Inf in its observation or its reward, so no model can be fitted")
         if not self.version:
             self._initialize(dataset.measure_scales(steps), rng)
-        if self.steps <= len(state.transitions):  # later the probes are overwritten
+        if self.steps <= len(state.transitions) and not state.counts[Count.FIRST_STEP]:  # else the probes are gone
             state.exogenous[:] = dataset.find_exogenous_features(steps)
         return Dataset(self.hyper, add_shared_steps(steps, self.shared, self.scales), self.scales, state.exogenous)
 
@@ -122,12 +136,13 @@ class Trainer:
             if weights is not self.policy.mlp:
                 weights[:] = sizes.sample_weights(rng)
 
-    def _test_model(self, data: Dataset, gradients: Gradients, rng: np.random.Generator) -> dict[str, float]:
+    def _test_model(self, data: Dataset, rng: np.random.Generator) -> dict[str, float]:
         """Test the model on the steps since the last round, before it is fitted to them."""
         state = self.state
-        unseen = data.by_time[int(state.counts[0]) - self.steps :]
+        gradients = self.make_gradients(data.plant._replace(can_terminate=0.0))
+        unseen = data.by_time[int(state.counts[Count.LAST_ROUND]) - self.steps :]
         prediction = predict_sequence(data, gradients, self.scales, unseen)
-        state.counts[1] = length = prediction.shape[1]
+        state.counts[Count.PREDICTED_STEPS] = length = prediction.shape[1]
         state.prediction[:, :length] = prediction
         starts = rng.choice(unseen, self.hyper.rollouts)
         imagined, real = compare_returns(self.hyper, data, gradients, self.scales, starts)

@@ -22,10 +22,15 @@ class Announcer:
         self.scheduler = scheduler
         self.bracket = self.ledger.bracket
         self.overdue: set[int] = set()
+        self.admitted: set[int] = set()
 
     def report_decision(self, decision: Decision | None) -> None:
         """Report the end and the beginning of a bracket, and an early end of the race."""
         state = self.state
+        if self.bracket is not None:
+            for trial in self.ledger.get_trials(sorted(self.admitted - set(self.bracket.numbers))):
+                state.say(f"{trial}, is left out, as the first round is slower than planned")
+        self.admitted = set(self.ledger.bracket.numbers if self.ledger.bracket else ())
         if self.ledger.bracket is not self.bracket:
             if self.bracket is not None:
                 state.view.close()
@@ -63,6 +68,9 @@ class Announcer:
             self.state.view.say(f"  the time is too short for: {'; '.join(skipped)}")
         count = len(bracket.numbers)
         seconds = format_duration(self.scheduler.timetable.get_length(bracket))
+        if count == 1:
+            self.state.say(f"one trial trains for {seconds}")
+            return
         self.state.say(
             f"{count} trials race for {seconds}, {min(self.ledger.slots, count)} at a time; "
             f"each is validated on the same {self.ledger.validation.episodes} episodes"
@@ -70,10 +78,10 @@ class Announcer:
 
 
 def _describe_validation(trial: TrialRecord, has_played: bool, is_best: bool) -> str:
-    score = "no episode"
+    score = "no validation episode"
     if has_played and trial.score is not None:
         score = f"validation return {format_figure(trial.score)}"
     if has_played and trial.failed_episodes:
         score += f" ({trial.failed_episodes} of {trial.episodes} episodes failed)"
     line = f"{trial}: {score} after {trial.steps:,} steps"
-    return f"{line}; the best so far" if is_best else line
+    return f"{line}; the best so far" if is_best and has_played else line

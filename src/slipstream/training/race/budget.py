@@ -239,7 +239,7 @@ class TimeBudget:
         return self.candidates
 
     def _note_skip(self, name: str, why: str) -> None:
-        self.skipped.append(f"{name} is skipped: {why}")
+        self.skipped.append(f"the candidate {name!r} is skipped: {why}")
 
     def _make_rehearsal(self, candidates: dict[str, Json]) -> Proposer:
         """Make a proposer whose trials stay out of the real ledger."""

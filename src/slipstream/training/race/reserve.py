@@ -54,7 +54,8 @@ def _reserve_test(state: BudgetState, control: Control, usual: float, rest: floa
     if control.has_no_end:
         return max(usual, MAX_FRACTION * rest)
     duration = measure_duration(state.plan, control, policy_seconds)
-    wanted = min(max(usual, duration.estimate_seconds(POLICY_EPISODES)), TEST_FRACTION * rest - control.seconds)
+    most = min(TEST_FRACTION * state.ledger.seconds, MAX_FRACTION_OF_REST * rest) - control.seconds
+    wanted = min(max(usual, duration.estimate_seconds(POLICY_EPISODES)), most)
     least = min(duration.estimate_seconds(MIN_EPISODES), MAX_TEST_FRACTION * rest)
     return max(wanted, least)
 
