@@ -10,15 +10,14 @@ from torch import Tensor, from_numpy
 from slipstream.algos.mbpg import Imagined, Losses, Networks, Plant, Sequences
 from slipstream.config.machine import set_torch_threads
 from slipstream.config.run import Run
-from slipstream.learners.model_based.gradients import Gradients
 from slipstream.nets.skip_mlp import SkipMLP, apply_layers
 from slipstream.rollout import Array
 
 ACTIVATIONS = {"relu": torch.relu, "tanh": torch.tanh, "silu": torch.nn.functional.silu}
 
 
-class TorchGradients(Gradients):
-    """Its tensors share the memory of the weights."""
+class TorchGradients:
+    """See `gradients.Gradients`. Its tensors share the memory of the weights."""
 
     def __init__(self, run: Run, sizes: Networks[SkipMLP], weights: Networks[Array], plant: Plant[Array]) -> None:
         assert run.traits.Losses is not None
@@ -34,6 +33,7 @@ class TorchGradients(Gradients):
         self.losses: Losses = run.traits.Losses(run.algo, Networks(*nets), tensors)
 
     def predict_changes(self, start: Array, actions: Array, given: Array) -> Array:
+        """Predict the changes `[T, B, features]` under given actions."""
         z = from_numpy(start)
         changes = []
         with torch.no_grad():
@@ -43,21 +43,26 @@ class TorchGradients(Gradients):
         return torch.stack(changes).numpy()
 
     def estimate_values(self, states: Array) -> Array:
+        """Estimate V of `[N, Z]`."""
         with torch.no_grad():
             return self.losses.estimate_value(from_numpy(states)).numpy()
 
     def differentiate_model(self, real: Sequences[Array]) -> tuple[float, Array]:
+        """See `Losses.compute_model_loss`."""
         return _differentiate(self.losses.compute_model_loss(Sequences(*map(from_numpy, real))), self.layers.model)
 
     def differentiate_reward(self, outcomes: Array, rewards: Array, terminated: Array) -> tuple[float, Array]:
+        """See `Losses.compute_reward_loss`."""
         loss = self.losses.compute_reward_loss(*map(from_numpy, (outcomes, rewards, terminated)))
         return _differentiate(loss, self.layers.reward)
 
     def differentiate_policy(self, real: Sequences[Array], noise: Array) -> tuple[float, Array, Imagined[Array]]:
+        """See `Losses.compute_policy_loss`."""
         loss, imagined = self.losses.compute_policy_loss(Sequences(*map(from_numpy, real)), from_numpy(noise))
         return *_differentiate(loss, self.layers.policy), Imagined(*(each.detach().numpy() for each in imagined))
 
     def differentiate_critic(self, states: Array, targets: Array, weights: Array) -> tuple[float, Array]:
+        """See `Losses.compute_critic_loss`."""
         loss = self.losses.compute_critic_loss(*map(from_numpy, (states, targets, weights)))
         return _differentiate(loss, self.layers.critic)
 
