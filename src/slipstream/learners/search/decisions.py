@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from slipstream.config.step_cost import CostClass
 from slipstream.nets.small.blocks import AVERAGES
 from slipstream.nets.small.feedback import MAX_OUTPUTS
 from slipstream.planning.decisions.conditions import (
@@ -130,13 +129,6 @@ IDENTIFICATION_DECISIONS = (
         },
         reason="a linear model needs few steps, and its design is quadratic in the states",
         benchmark="learning.regulators",
-        algorithms=("lqr",),
-    ),
-    Decision(
-        "copies of LQR",
-        when=(When("steps are not negligible", lambda case: case.facts.cost_class > CostClass.NEGLIGIBLE),),
-        sets={"copies": 2},
-        reason="a batch saves nothing then, and each pause loses its open episodes",
         algorithms=("lqr",),
     ),
     Decision(
