@@ -41,8 +41,13 @@ class PolicyNetwork(NumpyNetwork):
         counts |= dict.fromkeys(("centre", "limit", "log_std"), actions)
         self.pieces, size = lay_out_parameters((name, (count,)) for name, count in counts.items())
         self.weights = np.zeros(size, np.float32)
-        views = [piece.view_in(self.weights) for piece in self.pieces]
-        self.mlp, self.mean, self.scale, self.centre, self.limit, self.log_std = views
+        views = {piece.name: piece.view_in(self.weights) for piece in self.pieces}
+        self.mlp = views["mlp"]
+        self.mean = views["mean"]
+        self.scale = views["scale"]
+        self.centre = views["centre"]
+        self.limit = views["limit"]
+        self.log_std = views["log_std"]
         self.layers = self.sizes.view_layers(self.mlp)
 
     def compute_unit_actions(self, obs: Array) -> Array:
