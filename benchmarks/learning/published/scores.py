@@ -1,4 +1,4 @@
-"""What a time budget delivers on seven published simulators, beside their authors' controllers.
+"""What a time budget delivers on eight published simulators, beside their authors' controllers.
 
     make published
     .venv-published/bin/python -m benchmarks.learning.published.scores [--sides base scratch PPO SAC] [--seconds 120]

@@ -24,9 +24,10 @@ class WithoutOptions(gym.Wrapper):
         return self.env.reset(seed=seed)
 
 
-def open_simulator(name: str) -> gym.Env:
+def open_simulator(name: str, is_scoring: bool = False) -> gym.Env:
     """Open a simulator with Gymnasium's interface."""
-    env = SIMULATORS[name].make()
+    simulator = SIMULATORS[name]
+    env = simulator.make_held_out() if is_scoring and simulator.make_held_out else simulator.make()
     if not isinstance(env, gym.Env):
         import shimmy
 
@@ -44,7 +45,7 @@ def _seed_global_generators(seed: int) -> None:
 def play_simulator(name: str, begin: Begin) -> list[float]:
     """Return the returns of the scoring episodes."""
     _seed_global_generators(0)
-    env = open_simulator(name)
+    env = open_simulator(name, is_scoring=True)
     returns = []
     for seed in range(FIRST_SEED, FIRST_SEED + SIMULATORS[name].episodes):
         _seed_global_generators(seed)

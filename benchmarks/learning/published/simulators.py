@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 import gymnasium as gym
 import numpy as np
+from benchmarks.learning.published.buildings import BatterySchedule, District, make_test_weeks
 
 os.environ.setdefault("MPLBACKEND", "Agg")
 os.environ.setdefault("SDL_VIDEODRIVER", "dummy")
@@ -184,6 +185,7 @@ class Simulator(NamedTuple):
     make: Callable[[], Any]
     controller: Callable[..., Any]
     episodes: int
+    make_held_out: Callable[[], Any] | None = None  # for the scoring episodes
 
 
 SIMULATORS = {
@@ -194,4 +196,5 @@ SIMULATORS = {
     "Helicopter": Simulator(make_helicopter, LQG, 30),
     "Fishery": Simulator(make_fishery, keep_escapement, 200),
     "Boiler": Simulator(make_boiler, PID, 20),
+    "Buildings": Simulator(District, BatterySchedule, 6, make_test_weeks),
 }
