@@ -54,9 +54,13 @@ def score_trial(trial: TrialRecord, episodes: int) -> None:
     trial.margin = margin if math.isfinite(margin) else ASSUMED_MARGIN * abs(trial.score or 0)
 
 
+def _list_pairs(first: Returns, second: Returns) -> list[tuple[float, float]]:
+    return [(a, b) for a, b in zip(first, second, strict=False) if a is not None and b is not None]
+
+
 def subtract_returns(first: Returns, second: Returns) -> Interval | None:
     """Estimate the mean difference on the episodes that both have completed; too few give a point."""
-    pairs = [(a, b) for a, b in zip(first, second, strict=False) if a is not None and b is not None]
+    pairs = _list_pairs(first, second)
     if not pairs:
         return None
     differences = [a - b if abs(a - b) > ROUNDING * abs(b) else 0.0 for a, b in pairs]
@@ -106,8 +110,7 @@ def beats_best_checkpoint(challenger: Returns, best_checkpoint: Returns, is_pref
 
 def _wins_every_episode(first: Returns, second: Returns) -> bool:
     """Tell a wide lead that an interval misses, as few episodes or diverged ones make that wide."""
-    pairs = [(a, b) for a, b in zip(first, second, strict=False) if a is not None and b is not None]
-    return all(a - b > ASSUMED_MARGIN * abs(b) for a, b in pairs)
+    return all(a - b > ASSUMED_MARGIN * abs(b) for a, b in _list_pairs(first, second))
 
 
 def is_undecided(challenger: Returns, best_checkpoint: Returns) -> bool:
@@ -139,7 +142,10 @@ def is_outclassed(trial: TrialRecord, by: TrialRecord, optimism: float) -> bool:
     gap = subtract_returns(by.returns, trial.returns)
     if gap is None:
         return trial.score is None and by.score is not None
-    return trial.gain is not None and gap.low > optimism * max(0.0, trial.gain)
+    least_gap = gap.low
+    if _wins_every_episode(by.returns, trial.returns):
+        least_gap = max(least_gap, min(a - b for a, b in _list_pairs(by.returns, trial.returns)))
+    return trial.gain is not None and least_gap > optimism * max(0.0, trial.gain)
 
 
 def choose_contenders(ranked: list[TrialRecord], places: int, optimism: float) -> list[TrialRecord]:
