@@ -41,6 +41,7 @@ nav:
       - guides/custom-environments.md
       - guides/time-budget.md
       - guides/verdict.md
+      - guides/yardstick.md
       - guides/controllers.md
       - guides/published-simulator.md
       - guides/external-simulators.md
@@ -106,6 +107,7 @@ nav:
       - reference/race.md
       - reference/fair-test.md
       - reference/statistics.md
+      - reference/scenarios.md
       - reference/platforms.md
       - What every policy can do: reference/policies.md
       - reference/kernels.md

@@ -137,6 +137,7 @@ def write_typed_options() -> str:
         "init": "object",
         "base": "object",
         "against": "object",
+        "scenarios": "object",
         "config": "str | PathLike[str]",
     }
     run["algo"] = "AlgoOptions | Mapping[str, object] | str | ModuleType"  # a custom algorithm has other names

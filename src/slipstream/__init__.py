@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
     from slipstream.evaluation.comparison import Comparison
     from slipstream.evaluation.evaluate import evaluate
+    from slipstream.evaluation.metric_results import MetricResult
     from slipstream.evaluation.result import Evaluation
     from slipstream.evaluation.verdict import Verdict
     from slipstream.examination.check import EnvCheck, check_env
@@ -60,6 +61,7 @@ _PLACES = {
     "linear_model": "policies.linear_model", "LinearModel": "policies.linear_model",
     "evaluate": "evaluation.evaluate", "Evaluation": "evaluation.result",
     "Verdict": "evaluation.verdict", "Comparison": "evaluation.comparison",
+    "MetricResult": "evaluation.metric_results",
     "judge": "tools.judge",
     "check_env": "examination.check", "EnvCheck": "examination.check",
     "export": "exporting.export", "Export": "exporting.export",
@@ -87,6 +89,7 @@ __all__ = [  # not client_app and server_app, which need Flower
     "Interrupted",
     "LinearModel",
     "LiveRun",
+    "MetricResult",
     "Policy",
     "Progress",
     "Replay",

@@ -138,6 +138,8 @@ class Rollout:
     bonus: Array | None = field(default=None, kw_only=True)
     # [T, B, width], see `Step.kept_info`
     kept_info: Array | None = field(default=None, kw_only=True)
+    # [T, B, constraints], for a replay buffer
+    costs: Array | None = field(default=None, kw_only=True)
     # [T, B], of each step in the loss, where some environments have contributed more steps than others
     weight: Array | None = field(default=None, kw_only=True)
     # `obs` on the learner's device, if it has been uploaded

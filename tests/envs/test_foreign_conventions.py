@@ -79,7 +79,9 @@ def test_the_old_gym_is_converted(tmp_path: Path, seeded: bool) -> None:
         reset = (lambda _, seed=None, options=None: (np.float32([0]), {})) if seeded else lambda _: np.float32([0])
 
         def step(self, action: int) -> Any:
-            return np.float32([action]), 3.0, True, *[False] * seeded, {}
+            return np.float32([action]), 3.0, True, *[False] * seeded, {"open": action}
 
     assert ss.train(Valve, total_steps=300, run=tmp_path, show="none", backend="thread").mean_return == 3
     assert sb3.PPO("MlpPolicy", Valve(), n_steps=64).learn(64).result.mean_return == 3
+    played = ss.evaluate(lambda obs, env: int(isinstance(env.unwrapped, Valve)), 1, env=Valve, metrics={"open": "sum"})
+    assert played.metrics["open"].mean == 1

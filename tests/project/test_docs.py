@@ -52,7 +52,7 @@ PACKAGE = ROOT / "src" / "slipstream"
 PAGES = ["README.md", *sorted(str(p.relative_to(ROOT)) for p in (ROOT / "docs").rglob("*.md"))]
 # These pages have their own tests.
 WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "modify-an-algorithm.md", "controllers.md", "tutorial.md")
-WORKED_EXAMPLES += ("published-simulator.md",)  # `benchmarks.learning.published` trains it, in another environment
+WORKED_EXAMPLES += ("published-simulator.md", "yardstick.md")  # benchmarks train these, in another environment
 STEPS = 1200
 LATER = {
     "controller.json",

@@ -279,3 +279,17 @@ def test_a_refinement_is_resumed_elsewhere_and_delivered_as_an_ordinary_run(
     assert cli.run(["replay", str(run)]) == 0
     assert cli.run(["export", str(run), "--format", "onnx"]) == 0
     assert cli.run(["report", str(run)]) == 0
+
+
+def test_a_trial_that_is_far_behind_in_both_of_two_episodes_is_outclassed() -> None:
+    leader = TrialRecord(1, "MBPG", {}, 1, score=-200.0, returns=[-190.0, -210.0], gain=0.0)
+    rival = TrialRecord(2, "XQC", {}, 1, score=-900.0, returns=[-600.0, -1200.0], gain=50.0)
+    assert standings.is_outclassed(rival, leader, 1.0)
+    assert not standings.is_outclassed(replace(rival, gain=500.0), leader, 1.0)
+    assert not standings.is_outclassed(rival, replace(leader, violation=0.9), 1.0)
+
+
+def test_a_feasible_trial_ranks_above_one_that_is_far_from_its_limit() -> None:
+    figures = [(900.0, 0.9), (800.0, 0.8), (500.0, 0.0)]
+    trials = [TrialRecord(n, "PPO", {}, 1, score=score, violation=excess) for n, (score, excess) in enumerate(figures)]
+    assert [trial.score for trial in standings.rank_trials(trials)] == [500, 800, 900]

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 import gymnasium as gym
 import numpy as np
+
 from benchmarks.learning.published.buildings import BatterySchedule, District, make_test_weeks
 
 os.environ.setdefault("MPLBACKEND", "Agg")

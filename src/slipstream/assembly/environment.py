@@ -13,12 +13,14 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.assembly.features import list_features
+from slipstream.assembly.metrics import make_meter
 from slipstream.config import arguments
 from slipstream.config.contracts import Critics
 from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.files import load_config
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.scenario_lists import list_scenarios
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs import registry
 from slipstream.envs.core import generators, instances, module_state, registrations
@@ -31,6 +33,7 @@ from slipstream.envs.families.multi_agent.rows import Agents, InputOptions
 from slipstream.envs.wrappers.delegate import strip_wrappers
 from slipstream.envs.wrappers.divergence import DivergenceLimit
 from slipstream.envs.wrappers.global_seeds import GlobalSeeds
+from slipstream.envs.wrappers.metrics import EpisodeMeter
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
 from slipstream.nets.torsos.kind import list_image_torsos
@@ -67,6 +70,7 @@ def build_request(
         first_index=objects.first_index + first,
         exclusive=bool(run.exclusive),
         max_rows=run.max_rows,
+        scenarios=list_scenarios(run, objects),
         discrete=find_algorithm(run.algorithm).by_value,
         former_signals=None if run.revised_traffic else _make_former_signals,
         revised_adapters=bool(run.revised_adapters),
@@ -120,8 +124,9 @@ def make_environment(
         or find_learner(run.algorithm).seeds_episodes
         or (training and run.group_size > 1),
     )
+    meter = make_meter(run, objects, training)
     if objects.stand_in is None:
-        asked = replace(asked, wrappers=_list_wrappers(run, objects, training))
+        asked = replace(asked, wrappers=_list_wrappers(run, objects, training, meter))
     if training and objects.stand_in is not None:
         asked = replace(asked, env=objects.stand_in, kwargs={})
     family = registry.find_family(asked.env)
@@ -132,6 +137,8 @@ def make_environment(
     if not training:
         asked = choose_env_indices(asked, run, objects, first)
     made: Environment = objects.opened or registry.make(asked)
+    if meter is not None and isinstance(made, Copies):
+        made.meter = meter
     if run.revised_adapters and isinstance(asked.env, instances.Instance) and not asked.env.borrowed:
         generators.seed_copies(sequence, list_single_environments(made))
     try:
@@ -154,12 +161,16 @@ def make_environment(
     return made
 
 
-def _list_wrappers(run: Run, objects: UserObjects, training: bool) -> dict[str, Callable[[Any], Any]]:
+def _list_wrappers(
+    run: Run, objects: UserObjects, training: bool, meter: EpisodeMeter | None
+) -> dict[str, Callable[[Any], Any]]:
     wrappers: dict[str, Callable[[Any], Any]] = {}
     if run.seed_globals:
         wrappers["seed_globals"] = GlobalSeeds
     if training and run.divergence_limit:
         wrappers["divergence_limit"] = partial(DivergenceLimit, limit=run.divergence_limit)
+    if meter is not None:
+        wrappers["metrics"] = meter.wrap
     wrappers |= objects.wrappers  # they see the actions that are executed, not the corrections
     for feature in list_features(run) if training else ():
         wrappers |= feature.list_training_wrappers(objects)

@@ -12,8 +12,10 @@ from slipstream.config.run import Run
 from slipstream.envs.core.goals import locate_goals
 from slipstream.envs.description import describe
 from slipstream.errors import ConfigError
+from slipstream.experience.lagrangian import count_lagrangian_sums
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.table_normalizer import TableNormalizer
+from slipstream.planning.learner_kind import find_learner
 
 
 def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
@@ -49,8 +51,10 @@ def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
 
 
 def get_moment_sizes(run: Run, env: Described) -> tuple[int, ...]:
-    """Return the sizes of a slot's moments: the observations of every network, then the rewards."""
-    return (*get_normalizer_sizes(make_normalizer(run, env)), *make_exploration(run, env).sizes)
+    """Return the sizes of a slot's moments: the observations of every network, the rewards, then others."""
+    has_multipliers = run.constraints and find_learner(run.algorithm).has_rollouts
+    multipliers = [count_lagrangian_sums(len(run.constraints))] if has_multipliers else []
+    return (*get_normalizer_sizes(make_normalizer(run, env)), *multipliers, *make_exploration(run, env).sizes)
 
 
 def get_normalizer_sizes(n: Normalizer | Normalizers) -> tuple[int, ...]:

@@ -22,6 +22,7 @@ from slipstream.experience import inference_client
 from slipstream.experience.collector import Collector, count_stacked_frames
 from slipstream.experience.compiled_steps import CompiledSteps
 from slipstream.experience.normalizer import Normalizer, Normalizers
+from slipstream.experience.penalties import Penalties
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.experience.replay_buffer.batches import Inserter, ReplayBatches
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer, describe_row
@@ -57,7 +58,7 @@ def get_ring_shapes(run: Run, source: Described, policy: AnyNetwork) -> tuple[Sh
 def describe_buffer_row(run: Run, env: Described, policy: AnyNetwork) -> tuple[Shapes, int]:
     """Return the arrays of a replay buffer row, and the number of frames in an observation."""
     arrays, stack = get_ring_shapes(run, env, policy)
-    return describe_row(arrays, stack, env.head.choices), stack
+    return describe_row(arrays, stack, env.head.choices, len(run.constraints)), stack
 
 
 def get_inference_shapes(run: Run, env: Described, policy: AnyNetwork) -> Shapes:
@@ -179,6 +180,8 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         warn=lambda text: context.log("warning", text),
         log_prob=network.distribution.log_prob if isinstance(network, Compiled) else None,
     )
+    if policy.lagrangian is not None:
+        collector.objective = Penalties(policy.lagrangian, vars(env)["meter"], context.numbers, run.has_replay)
     is_local = run.split.inference != "server" and run.explore != "ucb"
     if is_local and not run.waits_or_is_expensive and CompiledSteps.covers(collector, network):
         collector.compiled = CompiledSteps(collector, cast(Compiled, network))

@@ -8,7 +8,9 @@ from slipstream.assembly.features import list_features
 from slipstream.assembly.flat_network import AnyNetwork
 from slipstream.assembly.network import magnet_update, make_flat_network, target_update
 from slipstream.assembly.normalization import make_normalizer
+from slipstream.config.metrics import list_constraints
 from slipstream.config.run import Run, UserObjects
+from slipstream.experience.lagrangian import Lagrangian
 from slipstream.store.layout import Snapshot
 
 
@@ -23,6 +25,11 @@ class PolicyCopy:
         self.gradient = self.flat.gradient
         self.normalizer = make_normalizer(run, env)
         self.exploration = make_exploration(run, env)
+        self.lagrangian: Lagrangian | None = None
+        self.exploration_offset = self.normalizer.size  # in the statistics
+        if run.constraints:
+            self.lagrangian = Lagrangian(list_constraints(run), run.worker_count * run.copies * run.algo.rollout_steps)
+            self.exploration_offset += self.lagrangian.size
 
         self.target: AnyNetwork | None = None
         self.magnets: tuple[AnyNetwork, ...] = ()  # for `prepare`, where the loss gets a target
@@ -34,7 +41,7 @@ class PolicyCopy:
                 self.target = follower.network
             else:
                 self.magnets = (follower.network,)
-        self.snapshot = Snapshot(self.flat.weights, self.normalizer.size + self.exploration.size, followed)
+        self.snapshot = Snapshot(self.flat.weights, self.exploration_offset + self.exploration.size, followed)
 
         self.trainable = len(self.gradient)  # the weights from this offset on are frozen
         for feature in list_features(run):
@@ -43,4 +50,6 @@ class PolicyCopy:
     def use_statistics(self) -> None:
         """Normalize and explore with the statistics that were pulled with the weights."""
         self.normalizer.use(self.snapshot.moments)
-        self.exploration.use(self.snapshot.moments[self.normalizer.size :])
+        if self.lagrangian is not None:
+            self.lagrangian.use(self.snapshot.moments[self.normalizer.size :])
+        self.exploration.use(self.snapshot.moments[self.exploration_offset :])

@@ -6,16 +6,17 @@ from dataclasses import dataclass, field
 
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
-from slipstream.config.argument_types import Mapping, RunPath
+from slipstream.config.argument_types import Mapping, RunPath, parse_scenarios
 from slipstream.evaluation import traffic_baselines
-from slipstream.evaluation.comparison import Comparison
+from slipstream.evaluation.comparison import Comparison, describe_reduction
 from slipstream.evaluation.estimate import describe_interval, describe_seed
 from slipstream.evaluation.evaluate import evaluate
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.result import Evaluation, keep_evaluation
 from slipstream.watch.digits import format_figure
 
-MAX_SHOWN_INFOS = 20
+MAX_SHOWN_INFOS = 4
+MAX_SHOWN_ROWS = 40
 DATA = {"test": "the run's test data (evaluate_env_kwargs)", "training": "the environment of training"}
 
 
@@ -43,6 +44,12 @@ class Eval:
     """Environment arguments that override the run's."""
     training_data: bool = False
     """Play the data of training, where the run has test data (--evaluate-env-kwargs)."""
+    scenarios: str | None = None
+    """A YAML or CSV file of scenarios, each of which is played once; or the run's list train, validation or test."""
+    metrics: Mapping = field(default_factory=dict)
+    """Figures of an episode beside the run's own, such as '{cost: sum, power: max}'."""
+    constraints: Mapping = field(default_factory=dict)
+    """Limits on the means of metrics, such as '{cost: 10}'."""
     save: str | None = None
     """Save every step to this .csv or .npz file; `--init` and `--replay.demonstrations` read both."""
     baselines: bool = False
@@ -72,13 +79,17 @@ def run_command(arguments: list[str]) -> int:
         against=asked.against,
         base=asked.base,
         training_data=asked.training_data,
+        scenarios=asked.scenarios and parse_scenarios(asked.scenarios),
+        metrics=asked.metrics,
+        constraints=asked.constraints,
     )
-    if not (asked.env_kwargs or asked.training_data):  # the report shows it as the run's own
+    if not (asked.env_kwargs or asked.training_data or asked.scenarios):  # the report shows it as the run's own
         keep_evaluation(asked.run, evaluation)
     if asked.json:
         put(evaluation.to_dict())
     else:
         parts = [_format_returns(evaluation), _format_info(evaluation), _format_comparisons(evaluation)]
+        parts.append(_format_scenarios(evaluation) if asked.scenarios or evaluation.split else [])
         print("\n\n".join("\n".join(lines) for lines in parts if lines))
     return 0
 
@@ -88,9 +99,13 @@ def _format_returns(e: Evaluation) -> list[str]:
     player = f"{how}, checkpoint {e.checkpoint} ({e.steps:,} steps)" if e.checkpoint else f"controller {e.run}"
     spread = {"mean": e.mean, "std": e.std, "min": e.minimum, "max": e.maximum}
     lines = [f"{e.episodes} episodes, {player}"]
+    if e.feasible is not None:
+        lines[0] += "; feasible" if e.feasible else "; not shown to be feasible"
     if e.env_kwargs:
         lines.append("env     " + ", ".join(f"{name}={value}" for name, value in e.env_kwargs.items()))
-    if e.data:
+    if e.split:
+        lines.append(f"data    the {e.split} scenarios")
+    elif e.data:
         lines.append(f"data    {DATA[e.data]}")
     if e.remedy:
         lines.append(f"note    {e.remedy}")
@@ -116,6 +131,8 @@ def _format_returns(e: Evaluation) -> list[str]:
 
 
 def _format_info(e: Evaluation) -> list[str]:
+    if e.metrics:
+        return [f"{name}: {result}" for name, result in e.metrics.items()]
     rows = {}
     for name in list(e.info_ranges)[:MAX_SHOWN_INFOS]:
         rows[name] = e.info_ranges[name]
@@ -123,17 +140,27 @@ def _format_info(e: Evaluation) -> list[str]:
             rows[f"{name}, of {e.against.name}"] = e.against_info_ranges[name]
     lines = [
         f"info {name:<{max(map(len, rows))}}  "
-        + "  ".join(f"{key} {format_figure(value, 2)}" for key, value in row.items())
+        + "  ".join(f"{key} {format_figure(value, 2)}" for key, value in row.items() if key != "fraction")
+        + (f"  in the {100 * row['fraction']:.3g} % of the steps that have it" if "fraction" in row else "  in a step")
         for name, row in rows.items()
     ]
     if len(e.info_ranges) > MAX_SHOWN_INFOS:
-        lines.append("--json has the other numbers of info")
+        lines.append("--json has the other numbers of info, and --metrics chooses figures of an episode")
     return lines
+
+
+def _format_scenarios(e: Evaluation) -> list[str]:
+    rows = [list(e.scenarios[0]), *(list(row.values()) for row in e.scenarios[:MAX_SHOWN_ROWS])]
+    table = [[format_figure(cell) if isinstance(cell, float) else str(cell) for cell in row] for row in rows]
+    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+    lines = ["  ".join(map(str.ljust, cells, widths)).rstrip() for cells in table]
+    return [*lines, "--json has the other rows"] if len(e.scenarios) > MAX_SHOWN_ROWS else lines
 
 
 def _format_comparisons(e: Evaluation) -> list[str]:
     lines = [] if e.against is None else [str(e.against)]
-    lines += [_format_info_difference(name, row) for name, row in list(e.against_infos.items())[:MAX_SHOWN_INFOS]]
+    if not e.metrics:
+        lines += [_format_info_difference(name, row) for name, row in list(e.against_infos.items())[:MAX_SHOWN_INFOS]]
     if any("delay" in figures for figures in e.baselines.values()):
         return [*lines, traffic_baselines.format_table(e.baselines)]
     comparisons = {comparison.name: comparison for comparison in e.baseline_comparisons}
@@ -143,7 +170,7 @@ def _format_comparisons(e: Evaluation) -> list[str]:
 def _format_info_difference(name: str, row: dict[str, float | None]) -> str:
     mean, other, difference = (format_figure(row[key] or 0.0, 2) for key in ("mean", "other_mean", "difference"))
     interval = describe_interval(row["low"], row["high"]) or "no interval"
-    return f"  info {name}, mean of an episode: {mean} against {other}, difference {difference}, {interval}"
+    return f"  info {name}, {describe_reduction(row)}: {mean} against {other}, difference {difference}, {interval}"
 
 
 def _format_baseline(name: str, row: dict[str, float], comparison: Comparison | None) -> str:

@@ -14,7 +14,7 @@ import tyro
 
 from slipstream.cli.train_help import format_help
 from slipstream.config import hints
-from slipstream.config.argument_types import Mapping, OptionalEnvName
+from slipstream.config.argument_types import Mapping, OptionalEnvName, ScenarioLists
 from slipstream.config.facts import Access
 from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import read_request
@@ -68,6 +68,9 @@ def _make_options_class(hyper: type) -> type:
         "env": OptionalEnvName,
         "env_kwargs": Mapping,
         "evaluate_env_kwargs": Mapping,
+        "scenarios": ScenarioLists,
+        "metrics": Mapping,
+        "constraints": Mapping,
         "algo": hyper,
         "preset": bool,
         "run": str | None,

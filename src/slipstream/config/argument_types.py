@@ -6,6 +6,7 @@ from typing import Annotated, Any
 import tyro
 
 from slipstream.config.arguments import to_stored_form
+from slipstream.config.scenario_lists import normalize_scenarios
 from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError
 
@@ -36,3 +37,20 @@ def parse_yaml_option(kind: type, asked: str) -> Any:
 
 
 Mapping = Annotated[dict[str, Any], parse_yaml_option(dict, "a YAML mapping is needed, such as '{gravity: -5.0}'")]
+
+
+def parse_scenarios(text: str) -> object:
+    """Return the YAML of an argument that begins with a bracket; any other argument names a file or a split."""
+    return parse_yaml(text, "scenarios") if text.lstrip().startswith(("[", "{")) else text
+
+
+ScenarioLists = Annotated[
+    dict[str, Any],
+    tyro.constructors.PrimitiveConstructorSpec(
+        nargs=1,
+        metavar="FILE",
+        instance_from_str=lambda texts: normalize_scenarios(parse_scenarios(texts[0])),
+        is_instance=lambda lists: isinstance(lists, dict),
+        str_from_instance=lambda lists: [json.dumps(to_stored_form(lists))],
+    ),
+]

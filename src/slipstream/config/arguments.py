@@ -259,9 +259,9 @@ def _from_table(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
     return pandas.concat(columns, axis=1).set_axis(rows).set_axis(index(data["names"]), axis=1)
 
 
-def to_stored_form(kwargs: dict[str, Any]) -> Json:
+def to_stored_form(kwargs: dict[str, Any], option: str = "env_kwargs") -> Json:
     """Convert arguments for the configuration; a large or unstorable one is replaced by a reference."""
-    return {name: encode(_inline_or_reference(f"env_kwargs.{name}", value)) for name, value in kwargs.items()}
+    return {name: encode(_inline_or_reference(f"{option}.{name}", value)) for name, value in kwargs.items()}
 
 
 def _inline_or_reference(name: str, value: object) -> Any:

@@ -95,8 +95,9 @@ def run_to_dict(run: Run) -> Json:
             return {k: to_plain_data(v) for k, v in value.items()}
         return [to_plain_data(v) for v in value] if isinstance(value, list | tuple) else value
 
-    options = to_plain_data(dataclasses.asdict(dataclasses.replace(run, env_kwargs={}, evaluate_env_kwargs={})))
-    return {**options, **{name: arguments.to_stored_form(getattr(run, name)) for name in KWARGS}}
+    emptied: Json = {name: {} for name in KWARGS}
+    options = to_plain_data(dataclasses.asdict(dataclasses.replace(run, **emptied)))
+    return {**options, **{name: arguments.to_stored_form(getattr(run, name), name) for name in KWARGS}}
 
 
 def write_file(path: Path, data: bytes, durable: bool = True) -> None:

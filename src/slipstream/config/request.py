@@ -11,8 +11,10 @@ from types import ModuleType
 
 from slipstream.config import arguments as env_arguments
 from slipstream.config.files import read_config, run_from_dict, sample_schedules
+from slipstream.config.metrics import normalize_constraints, normalize_metrics
 from slipstream.config.registry import expand_a2c, get_hyperparameter_class, get_import_name, list_built_in_names
 from slipstream.config.run import Run
+from slipstream.config.scenario_lists import normalize_scenarios
 from slipstream.config.values import KWARGS, Json, coerce, flatten_options, nest_options, replace_aliases
 from slipstream.errors import ConfigError, abbreviate_value
 
@@ -67,11 +69,11 @@ def is_exclusive(options: Json) -> bool:
     return options.get("workers") == 1 and options.get("copies") == 1 and options.get("population", 1) == 1
 
 
-def expand_aliases(settings: Mapping[str, object]) -> Json:
+def expand_aliases(settings: Mapping[str, object], folder: Path = Path()) -> Json:
     """Return options by their dotted names, however they were spelled.
 
     `algo` names the algorithm unless it is a mapping, a module stands for its name, a2c is a3c under sync, and a
-    function of the remaining progress becomes a value with a schedule.
+    function of the remaining progress becomes a value with a schedule. Files of scenarios are read from `folder`.
 
     Raises:
         ConfigError: an option is given under two names.
@@ -84,6 +86,12 @@ def expand_aliases(settings: Mapping[str, object]) -> Json:
     if isinstance(groups.get("algo"), dict):
         groups["algo"] = sample_schedules(groups["algo"])
     options = {_normalize_name(name): value for name, value in flatten_options(groups).items()}
+    if "scenarios" in options:
+        options["scenarios"] = normalize_scenarios(options["scenarios"], folder)
+    if "metrics" in options:
+        options["metrics"] = normalize_metrics(options["metrics"], folder)
+    if "constraints" in options:
+        options["constraints"] = normalize_constraints(options["constraints"])
     if algorithm:
         options["algorithm"] = get_import_name(algorithm) if isinstance(algorithm, ModuleType) else algorithm
         options["algorithm"] = coerce(options["algorithm"], str, "algorithm")
@@ -124,14 +132,14 @@ def read_request(
     if config is not None and not isinstance(config, Run):
         raise ConfigError(
             f"options: {abbreviate_value(config)} is not a whole configuration (ss.Run). Give single options as "
-            "keywords, and the environment's arguments as env_kwargs; a wrapper can pass options to its reset"
+            "keywords, and the environment's arguments as env_kwargs; scenarios pass options to its reset"
         )
     arguments = expand_aliases(settings)
     file: Json = {}
     if (path := arguments.pop("config", None)) is not None:
         if not isinstance(path, str | os.PathLike):
             raise ConfigError(f"config: {abbreviate_value(path)} is not the path of a YAML file")
-        file = expand_aliases(read_config(Path(path)))
+        file = expand_aliases(read_config(Path(path)), Path(path).parent)
         if _is_whole_configuration(Path(path), file):
             file |= {"algorithm": arguments["algorithm"]} if "algorithm" in arguments else {}
             stored = _find_start(run_from_dict(nest_options(file)), Path(path).parent)

@@ -43,6 +43,10 @@ NO_VERDICT_EPISODES = "the verdict plays no episode; after training, use `slipst
 CAN_FORGET = excludes("run.obstacle_to_forgetting", "{run.obstacle_to_forgetting}")
 CLONES = requires("run.teacher", "init names no controller or log")
 NOT_GAUSSIAN = "it is for on-policy Gaussian policies"
+IS_RESET_HERE = (
+    excludes("run.env", "is not for an external environment", among=(EXTERNAL,)),
+    excludes("run.hierarchy.every", "is incompatible with hierarchy.every"),
+)
 MAX_LEARNERS = 2  # of a replay buffer, unless the user asks for more
 
 
@@ -228,6 +232,32 @@ class Run(Compatibility):
     )
     """Your own rule, with which the verdict compares the policy: a controller (`file.py:NAME`, or a function, class or
     object in Python), a run or a policy file. Training does not use it."""
+    scenarios: dict[str, Any] = option({}, group="evaluation", needs=IS_RESET_HERE, kw_only=True)
+    """Lists named train, validation and test, or a YAML or CSV file of them. A scenario has any of name, seed, options
+    (of `reset`) and env_kwargs. Only the verdict plays the test."""
+    metrics: dict[str, Any] = option({}, group="evaluation", needs=IS_RESET_HERE, fixed=True, kw_only=True)
+    """Figures of an episode by name: sum, mean, max, min or last of that key in `info`, `max(KEY)` and the like,
+    `within(KEY, LOW, HIGH)`, or a function of the finished environment (`file.py:NAME`)."""
+    constraints: dict[str, Any] = option(
+        {},
+        group="evaluation",
+        needs=(
+            *IS_RESET_HERE,
+            requires("run.traits.learner.takes_constraints", "is for {able}, not for {run.algorithm!r}"),
+            excludes("run.replay.hindsight", "needs replay.hindsight: none", among=("future", "final", "episode")),
+            excludes("run.algo.hindsight", "needs algo.hindsight: 0"),
+            excludes("run.replay.demonstrations", "is incompatible with replay.demonstrations, which have no costs"),
+            requires("run.population", "is incompatible with population, which selects by the return", among=(1,)),
+        ),
+        fixed=True,
+        kw_only=True,
+    )
+    """Upper limits on the means of metrics over episodes: a number, or `controller`; `>= 0.9` is a lower limit. A name
+    that is no metric stands for the sum of that key in `info`. Training itself violates them."""
+    controller_means: tuple[float, ...] = option((), documented=False, kw_only=True)
+    """The controller's mean of each constrained metric on the training data."""
+    test_scenarios: int = option(0, documented=False, kw_only=True)
+    """The length of the test's list, by which training keeps its distance from the limits."""
     normalize_observations: bool = option(False, group="environment", fixed=True, in_policy=True)
     """Standardize observations by their running mean and standard deviation."""
     normalize_epsilon: float = option(

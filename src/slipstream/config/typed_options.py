@@ -288,6 +288,9 @@ class TrainOptions(TypedDict, total=False):
     evaluate_patience: int
     verdict: bool | None
     against: object
+    scenarios: object
+    metrics: Mapping[str, object]
+    constraints: Mapping[str, object]
     normalize_observations: bool
     normalize_epsilon: float
     normalize_rewards: bool
@@ -327,6 +330,8 @@ class TrainOptions(TypedDict, total=False):
     processes_per_worker: int
     teacher: Literal["controller", "log"] | None
     cloning_steps: int
+    controller_means: Sequence[float]
+    test_scenarios: int
     observation_offset: Sequence[float]
     observation_scale: Sequence[float]
     explore_ranges: Sequence[float]

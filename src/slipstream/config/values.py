@@ -14,7 +14,8 @@ from typing import Any, Literal
 from slipstream.errors import ConfigError, abbreviate_value, unknown
 
 Json = dict[str, Any]  # plain values by name, as JSON and YAML hold them
-KWARGS = ("env_kwargs", "evaluate_env_kwargs")  # mappings of the user's, not groups of options
+# These are mappings of the user's, not groups of options.
+KWARGS = ("env_kwargs", "evaluate_env_kwargs", "scenarios", "metrics", "constraints")
 ALIASES = {  # other libraries' names that are accepted
     "num_envs": "copies",
     "n_envs": "copies",

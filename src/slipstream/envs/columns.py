@@ -56,7 +56,7 @@ def flatten_info(info: Mapping[Any, object], prefix: str = "") -> dict[str, Cell
     """Return the numbers and texts of an `info`; nested keys and the indices of short arrays are joined by slashes."""
     cells: dict[str, Cell] = {}
     for key, value in info.items():
-        if key in infos.LEFT_OUT:
+        if key in infos.NO_NUMBERS:
             continue
         if isinstance(value, np.ndarray | np.generic) and value.size <= MAX_INFO_ELEMENTS:
             value = value.item() if value.size == 1 else value.tolist()

@@ -70,6 +70,7 @@ class Description:
         relabels: it is goal-conditioned and can be asked for the rewards of other goals.
         info: shapes of the entries of `info` that are kept for `compute_reward`.
         plant: the environment's own spaces, where these are of a network that corrects a controller.
+        costs: of each step in training, one for each constraint.
     """
 
     observation_space: Space
@@ -87,6 +88,7 @@ class Description:
     info: dict[str, tuple[int, ...]] = field(default_factory=dict)
     team: Team | None = None
     plant: Description | None = None
+    costs: int = 0
 
     @property
     def outer(self) -> Description:
@@ -196,6 +198,7 @@ class Description:
             "team": None if self.team is None else _team_to_dict(self.team),
             **arguments.encode(plain),
             **({} if self.plant is None else {"plant": self.plant.to_dict()}),
+            **({"costs": self.costs} if self.costs else {}),
         }
 
     @staticmethod
@@ -208,6 +211,7 @@ class Description:
             head=_head_from_dict(data["head"]),
             team=None if data["team"] is None else _team_from_dict(data["team"]),
             plant=Description.from_dict(data["plant"]) if "plant" in data else None,
+            costs=data.get("costs", 0),
             **{name: arguments.decode(data[name]) for name in PLAIN},
         )
 
@@ -230,6 +234,7 @@ def describe(env: Any) -> Description:
             return Description(*each[0], team=team, **form)
         return Description(levels[1], levels[2], team=replace(team, levels=levels[0]), **form)
     kept = getattr(env, "kept_info", None)
+    meter = vars(env).get("meter")
     return Description(
         env.encoder.space,
         env.decoder.space,
@@ -242,6 +247,7 @@ def describe(env: Any) -> Description:
         relabels=has_goals(env) and hasattr(env, "envs"),
         info={} if kept is None else kept.shapes,
         plant=vars(env).get("plant"),
+        costs=0 if meter is None else len(meter.constraints),
         **form,
     )
 

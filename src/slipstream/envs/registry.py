@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -12,6 +12,7 @@ from typing import Any, NoReturn, cast
 import gymnasium
 import numpy as np
 
+from slipstream.config.scenario_lists import Scenario
 from slipstream.envs import external, factories
 from slipstream.envs.core import instances
 from slipstream.envs.core.instances import is_pettingzoo_env
@@ -28,6 +29,7 @@ from slipstream.envs.families.turn_based import aec, spiel
 from slipstream.envs.families.turn_based.alternating import Alternating, DeclaredGame
 from slipstream.envs.families.turn_based.game import TurnGame
 from slipstream.envs.families.turn_based.rows import Turns
+from slipstream.envs.wrappers.scenarios import ScenarioEnv
 from slipstream.envs.wrappers.time_limit import Shortened
 from slipstream.errors import ConfigError, EnvArgumentError
 from slipstream.rollout import Environment
@@ -62,6 +64,7 @@ class BatchRequest:
         max_rows: see `Run`.
         wrapping: makes the batch from single environments, in the place of their family.
         wrappers: are put around each single-agent environment, by the options that ask for them.
+        scenarios: among which the seed of each episode chooses.
         discrete: the algorithm needs discrete actions, which traffic can offer.
         former_signals: see `traffic.make`.
         revised_adapters: see `Run`.
@@ -84,6 +87,7 @@ class BatchRequest:
     single: bool = field(default=False, kw_only=True)
     wrapping: Wrapping | None = None
     wrappers: dict[str, Callable[[Any], Any]] = field(default_factory=dict, kw_only=True)
+    scenarios: Sequence[Scenario] = field(default=(), kw_only=True)
     discrete: bool = False
     former_signals: Callable[..., Any] | None = None
     outputs: Path | None = None
@@ -94,6 +98,11 @@ class BatchRequest:
     def name(self) -> str:
         """The environment's name in messages."""
         return self.env if isinstance(self.env, str) else get_env_name(self.env)
+
+    @property
+    def wrapper_options(self) -> list[str]:
+        """The options that need a wrapper around each single-agent environment."""
+        return [*self.wrappers, "scenarios"] if self.scenarios else list(self.wrappers)
 
 
 @dataclass(frozen=True)
@@ -157,13 +166,17 @@ def make(request: BatchRequest) -> Environment:
     family = find_family(request.env)
     if request.time_limit and not family.wraps:
         raise _make_time_limit_error(request)
-    if request.wrappers and not family.wraps:
+    if request.wrapper_options and not family.wraps:
         raise _make_wrapper_error(request)
-    made = make_single(request) if request.wrapping or request.wrappers else family.make(request)
+    made = make_single(request) if request.wrapping or request.wrapper_options else family.make(request)
     if isinstance(made, agents.Agents):
         made.counts_late = request.revised_adapters and not request.wrapping
     if isinstance(made, Copies):
         made.same_step = request.same_step
+        made.scenarios = request.scenarios
+    elif request.scenarios or "metrics" in request.wrappers:  # its agents are in tuples
+        made.close()
+        raise _make_wrapper_error(request)
     elif request.same_step:
         made.close()
         raise ConfigError(f"autoreset: same_step is for single Gymnasium environments, not for {request.name}")
@@ -183,7 +196,7 @@ def _make_time_limit_error(r: BatchRequest) -> ConfigError:
 
 
 def _make_wrapper_error(r: BatchRequest) -> ConfigError:
-    option = next(iter(r.wrappers))
+    option = r.wrapper_options[0]
     return ConfigError(f"{option}: is for single Gymnasium environments of one agent, other than Atari's; not {r.name}")
 
 
@@ -242,8 +255,9 @@ def _adapt_tuple_agents(r: BatchRequest, made: Any, factory: Factory) -> Environ
 
 def make_single(r: BatchRequest) -> Environment:
     """Environments that are made one by one; the first one tells whether they are multi-agent."""
-    one, first = agents.peek_first_environment(Distinct(find_factory(r.env), r.first_index, r.exclusive), r.kwargs)
-    if r.wrappers and (isinstance(first, gymnasium.vector.VectorEnv) or is_pettingzoo_env(first)):
+    kwargs = r.kwargs | r.scenarios[0].env_kwargs if r.scenarios else r.kwargs
+    one, first = agents.peek_first_environment(Distinct(find_factory(r.env), r.first_index, r.exclusive), kwargs)
+    if r.wrapper_options and (isinstance(first, gymnasium.vector.VectorEnv) or is_pettingzoo_env(first)):
         close(first)
         raise _make_wrapper_error(r)
     if isinstance(first, gymnasium.vector.VectorEnv):
@@ -262,6 +276,8 @@ def make_single(r: BatchRequest) -> Environment:
         one = Shortened(one, r.time_limit)
     if r.max_rows and not several:
         one = partial(_make_padded, one, r.max_rows)
+    if r.scenarios:
+        one = partial(ScenarioEnv, one, r.scenarios)
     for wrap in r.wrappers.values():
         one = partial(_make_wrapped, one, wrap)
     if r.wrapping:

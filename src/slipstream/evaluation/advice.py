@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
+from slipstream.assembly.metrics import list_missing_metrics
 from slipstream.assembly.user_objects import locate_callables
 from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.envs.controllers import is_controller
 from slipstream.errors import quote_shell_word
 from slipstream.evaluation.finished_run import FinishedRun
-from slipstream.evaluation.protocol.claims import TOLERATED_FAILURES
+from slipstream.evaluation.protocol.claims import MIN_EPISODES, TOLERATED_FAILURES
 from slipstream.evaluation.verdict import Verdict
 from slipstream.planning.learner_kind import find_learner
 from slipstream.policies.policy import exists_once
@@ -25,12 +27,23 @@ def advise(finished: FinishedRun, verdict: Verdict) -> str:
         return "A larger total_steps continues the run."
     if verdict.is_incomplete:
         return f"{suggest_test(finished.run, finished.objects, finished.directory)}."
+    if finished.run.constraints and not verdict.feasible:
+        return _advise_on_limits(finished, verdict)
     if verdict.delivers_base and verdict.overfits:
         return MORE_DATA
     if verdict.delivers_base:
         learned = quote_shell_word(finished.loaded.path)
         return f"{_suggest_budget(finished)}; `slipstream eval {learned}` measures the learned policy."
     return _warn(finished, verdict) or _judge_target(finished, verdict) or _recommend(finished, verdict)
+
+
+def _advise_on_limits(finished: FinishedRun, verdict: Verdict) -> str:
+    warning = "" if verdict.delivers_base else "Do not use this policy yet. "
+    if any(result.limit and result.note for result in verdict.metrics.values()):
+        return f"{warning}No limit is decided until its metric is measured in at least {MIN_EPISODES} whole episodes."
+    is_undecided = verdict.metrics and all(result.feasible is not False for result in verdict.metrics.values())
+    narrower = "; more test episodes narrow the interval" if is_undecided else ""
+    return f"{warning}{_suggest_budget(finished)}{narrower}."
 
 
 def suggest_test(run: Run, objects: UserObjects, directory: Path) -> str:
@@ -40,6 +53,8 @@ def suggest_test(run: Run, objects: UserObjects, directory: Path) -> str:
         lacking.append("base")
     if run.against and not (is_controller(run.against) or Path(run.against).is_absolute()):
         lacking.append("against")
+    if list_missing_metrics(run, UserObjects()):
+        lacking.append("metrics")
     command = f"slipstream judge {quote_shell_word(directory)}"
     if lacking:
         command = f"ss.judge({', '.join([repr(str(directory)), *(f'{name}=...' for name in lacking)])})"
@@ -56,6 +71,9 @@ def _warn(finished: FinishedRun, verdict: Verdict) -> str:
         return f"{better.name} is better ({format_figure(better.mean)}); `slipstream eval {path}` measures it."
     if verdict.overfits and not (verdict.beats_base or (finished.rules and _beats_rules(finished, verdict))):
         return MORE_DATA
+    if verdict.feasible:  # a higher return beyond the limits is no better
+        kept = [other for other in verdict.comparisons if other.name not in verdict.infeasible_players]
+        verdict = replace(verdict, comparisons=tuple(kept))
     lost = [other.name for other in verdict.comparisons if other.outcome == "worse" and other.name in finished.rules]
     if any(finished.rules[name].controller is not None for name in lost) and not finished.run.base:
         return "Do not use this policy yet. --base (base=) keeps your controller unless a correction beats it."
@@ -100,7 +118,7 @@ def _judge_target(finished: FinishedRun, verdict: Verdict) -> str:
 def _recommend(finished: FinishedRun, verdict: Verdict) -> str:
     if verdict.is_one_episode:
         return "Let the seed choose the episode, or give other data in --evaluate-env-kwargs."
-    if finished.rules and _beats_rules(finished, verdict) and verdict.fresh:
+    if (finished.rules or verdict.feasible) and _beats_rules(finished, verdict) and verdict.fresh:
         return f"{_suggest_improvement(finished, verdict)}; {_suggest_export(finished)}."
     if verdict.trend == "improving":
         return f"{_suggest_improvement(finished, verdict)}."
@@ -115,7 +133,9 @@ def _recommend(finished: FinishedRun, verdict: Verdict) -> str:
 
 
 def _beats_rules(finished: FinishedRun, verdict: Verdict) -> bool:
-    return set(finished.rules) <= {other.name for other in verdict.comparisons if other.outcome == "better"}
+    return set(finished.rules) - set(verdict.infeasible_players) <= {
+        other.name for other in verdict.comparisons if other.outcome == "better"
+    }
 
 
 def _suggest_improvement(finished: FinishedRun, verdict: Verdict) -> str:
@@ -144,6 +164,8 @@ def _suggest_budget(finished: FinishedRun) -> str:
 
 
 def _suggest_evaluation(finished: FinishedRun) -> str:
+    if finished.listed_episodes:
+        return "More test scenarios measure it better"
     option = "" if finished.run.has_start else " --baselines"
     return f"`slipstream eval {quote_shell_word(finished.directory)}{option} --episodes 1000` measures it better"
 

@@ -10,14 +10,25 @@ import numpy as np
 from slipstream.evaluation.comparison import Comparison
 from slipstream.evaluation.episodes import PlayedEpisode, list_completed
 from slipstream.evaluation.estimate import Estimate, estimate_player, fails_more_often
+from slipstream.evaluation.feasibility import measure_violation
 from slipstream.evaluation.finished_run import FinishedRun
-from slipstream.evaluation.fresh_episodes import CLONE, DETERMINISTIC, PEAK, PROVEN, SAMPLED
+from slipstream.evaluation.fresh_episodes import (
+    CLONE,
+    DETERMINISTIC,
+    PEAK,
+    PROVEN,
+    SAMPLED,
+    FreshEpisodes,
+    VerdictLimits,
+    list_own_players,
+)
 from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison
 from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.repeats import drop_repeats
 from slipstream.store import checkpoint
 
 FEW_EPISODES = 8
+VALIDATION_FRACTION = 0.3  # of the time of a verdict, which it adds to that
 MIN_SAMPLING_GAIN = 0.05  # of the larger return, for a policy to give up its deterministic actions
 MIN_SAMPLING_EFFECT = 0.1  # or of the standard deviation of its returns
 Episodes = Mapping[str, Sequence[PlayedEpisode]]
@@ -48,9 +59,53 @@ def _drop_later_cycles(played: Episodes) -> Episodes:
 
 
 def choose_policy(finished: FinishedRun, estimates: Mapping[str, Estimate], staging: Staging) -> str:
-    """Choose among deterministic actions, sampled actions, the peak of training and the clone."""
+    """Choose among deterministic actions, sampled actions, the peak of training and the clone; feasible ones first."""
     if DETERMINISTIC not in estimates:
         return CLONE
+    chosen = _choose_by_return(finished, estimates, staging)
+    if not finished.run.constraints:
+        return chosen
+    controller = next((estimates[name].episodes for name in finished.rules if name in estimates), [])
+    names = [name for name in (chosen, DETERMINISTIC, PEAK, CLONE, SAMPLED) if name in estimates]
+    return next(
+        (name for name in names if not measure_violation(finished.run, estimates[name].episodes, controller)), chosen
+    )
+
+
+def choose_on_validation(finished: FinishedRun, limits: VerdictLimits) -> tuple[str, Comparison | None]:
+    """Choose without the test scenarios, and find a better checkpoint; raises SlipstreamError if the play fails."""
+    own = list_own_players(finished)
+    if earlier := checkpoint.read_verdict(finished.loaded):  # of a race's validation, or of an earlier test
+        chosen = {CLONE: earlier["delivers_clone"], PEAK: earlier["peak_steps"], SAMPLED: not earlier["deterministic"]}
+        return next((name for name in own if chosen.get(name)), DETERMINISTIC), None
+    if len(own) == 1 and not finished.kept_policies:
+        return DETERMINISTIC, None
+    validation = FreshEpisodes(
+        finished, replace(limits, split="validation", seconds=VALIDATION_FRACTION * limits.seconds)
+    )
+    if validation.has_time:
+        validation.play_first_rounds()
+    if not list_completed(validation.played.episodes.get(DETERMINISTIC, [])):
+        return DETERMINISTIC, None
+    staging = validation.control.staging
+    estimates = estimate_players(finished, validation.played.episodes, staging)
+    name = choose_policy(finished, estimates, staging)
+    return name, find_better_checkpoint(finished, estimates, estimates[name], staging)
+
+
+def find_better_checkpoint(
+    finished: FinishedRun, estimates: Mapping[str, Estimate], own: Estimate, staging: Staging
+) -> Comparison | None:
+    """Find the best of the run's other checkpoints that beats its policy within the constraints."""
+    compared = [
+        replace(rank_policies(own, estimates[name], staging), name=name)
+        for name in finished.kept_policies
+        if name in estimates and not measure_violation(finished.run, estimates[name].episodes)
+    ]
+    return max((other for other in compared if other.outcome == "worse"), key=lambda other: other.mean, default=None)
+
+
+def _choose_by_return(finished: FinishedRun, estimates: Mapping[str, Estimate], staging: Staging) -> str:
     chosen = DETERMINISTIC
     if SAMPLED in estimates and not _is_cut_short(estimates[DETERMINISTIC], estimates[SAMPLED]):
         comparison = rank_policies(estimates[DETERMINISTIC], estimates[SAMPLED], staging)

@@ -9,7 +9,7 @@ from typing import Literal
 
 import numpy as np
 
-from slipstream.evaluation.episodes import PlayedEpisode
+from slipstream.evaluation.episodes import PlayedEpisode, list_completed
 from slipstream.evaluation.estimate import Estimate, describe_interval, keep_finite
 from slipstream.examination.seeding import Order
 from slipstream.rollout import Array
@@ -240,11 +240,16 @@ def _adjust_to_all_episodes(pairs: list[Pair], ours: Estimate) -> float:
 
 
 def compare_infos(ours: Estimate, theirs: Estimate, paired: bool) -> dict[str, dict[str, float | None]]:
-    """Compare each number of `info` by its mean in each episode: both players' means, and their difference."""
+    """Compare each number of `info` by its mean in a step: both players' means, and their difference.
+
+    A number that some steps lack, such as a violation, is compared by its sum in an episode, and has `is_sum`.
+    """
     compared = {}
-    for name in dict.fromkeys(name for episode in ours.episodes for name in episode.ranges):
-        own = _average_info(ours.episodes, name)
-        other = _average_info(theirs.episodes, name)
+    both = list_completed(ours.episodes + theirs.episodes)
+    for name in dict.fromkeys(name for episode in both for name in episode.ranges):
+        is_sum = any(name not in episode.ranges or episode.ranges[name][3] < episode.length for episode in both)
+        own = _reduce_info(ours.episodes, name, is_sum)
+        other = _reduce_info(theirs.episodes, name, is_sum)
         if not (own and other):
             continue
         difference = subtract_means(estimate_mean(list(own.values())), estimate_mean(list(other.values())))
@@ -257,9 +262,16 @@ def compare_infos(ours: Estimate, theirs: Estimate, paired: bool) -> dict[str, d
             "low": keep_finite(difference.low),
             "high": keep_finite(difference.high),
         }
+        if is_sum:
+            compared[name]["is_sum"] = True
     return compared
 
 
-def _average_info(episodes: Sequence[PlayedEpisode], name: str) -> dict[tuple[int, int], float]:
-    ranges = {episode.key: episode.ranges[name] for episode in episodes if name in episode.ranges}
-    return {key: total / count for key, (_, _, total, count) in ranges.items()}
+def _reduce_info(episodes: Sequence[PlayedEpisode], name: str, is_sum: bool) -> dict[tuple[int, int], float]:
+    ranges = {episode.key: episode.ranges.get(name, (0.0, 0.0, 0.0, 0)) for episode in list_completed(episodes)}
+    return {key: total if is_sum else total / count for key, (_, _, total, count) in ranges.items()}
+
+
+def describe_reduction(compared: dict[str, float | None]) -> str:
+    """Say what a row of `compare_infos` holds."""
+    return "sum of an episode" if compared.get("is_sum") else "mean of a step"

@@ -14,6 +14,8 @@ from zlib import crc32
 
 import numpy as np
 
+from slipstream.config.metrics import MetricValues
+from slipstream.config.scenario_lists import choose_scenario
 from slipstream.config.values import Json
 from slipstream.envs.columns import Cell
 from slipstream.envs.core.failures import EnvFailures
@@ -59,6 +61,8 @@ class PlayedEpisode:
         corrections: the same of a policy's corrections of its controller.
         was_clipped: its player is a controller whose actions have exceeded the bounds by its end.
         seconds: its part of the time of its round, if that had a deadline.
+        metrics: the user's.
+        scenario: its name in the user's list, if there is one.
     """
 
     key: tuple[int, int]
@@ -80,6 +84,8 @@ class PlayedEpisode:
     corrections: Ranges = field(default_factory=dict)
     was_clipped: bool = False
     seconds: float = 0.0
+    metrics: MetricValues = field(default_factory=dict)
+    scenario: str | None = None
 
     @property
     def has_raised(self) -> bool:
@@ -199,6 +205,7 @@ class EpisodeLoop:
             if copy in self.open:
                 episode = self._close_episode(copy)
                 episode.seed = seed
+                self._name_scenario(episode)
                 episode.error = error
                 failed.append(episode)
             self.totals[copy] = self.lengths[copy] = 0
@@ -247,6 +254,12 @@ class EpisodeLoop:
             self.open[copy] = PlayedEpisode((number, copy), (number, copy))
         return episode
 
+    def _name_scenario(self, episode: PlayedEpisode) -> None:
+        """Replace the seed that has chosen a scenario by the one that the environment has got."""
+        if scenarios := vars(self.env).get("scenarios"):
+            scenario, episode.seed = choose_scenario(scenarios, episode.seed or 0)
+            episode.scenario = scenario.name
+
     def _record_result(self, episode: PlayedEpisode, copy: int, step: Step) -> None:
         if isinstance(self.env, Agents):
             whole, *agents = self.env.get_open_returns(copy)
@@ -256,6 +269,9 @@ class EpisodeLoop:
             episode.success = float(step.success[copy])
         if "seeds" in vars(self.env):
             episode.seed = int(self.env.seeds[copy])
+        self._name_scenario(episode)
+        if vars(self.env).get("meter"):
+            episode.metrics = self.env.envs[copy].measure_episode()
         if not math.isfinite(episode.total):
             episode.error = NOT_FINITE
         episode.corrections = self.player.get_corrections(copy)

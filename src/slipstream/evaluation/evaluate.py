@@ -6,7 +6,7 @@ import functools
 import os
 import sys
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from numbers import Integral
@@ -22,7 +22,9 @@ from slipstream.assembly.user_objects import (
 )
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import use_one_thread
+from slipstream.config.metrics import list_metrics
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import (
@@ -37,11 +39,13 @@ from slipstream.envs.core.generators import GeneratorStates
 from slipstream.envs.description import Description
 from slipstream.envs.families.traffic import scenes
 from slipstream.errors import ConfigError, abbreviate_value
-from slipstream.evaluation import players, traces, traffic_baselines
+from slipstream.evaluation import players, traces, traffic_baselines, yardstick
 from slipstream.evaluation.comparison import Comparison, compare_infos
 from slipstream.evaluation.episodes import PlayedEpisode, list_completed, list_returns, require_completed
 from slipstream.evaluation.estimate import Estimate, estimate_player
+from slipstream.evaluation.feasibility import MetricJudge, are_feasible
 from slipstream.evaluation.layout import BASELINE_LENGTH_FACTOR, MIN_BASELINE_STEPS
+from slipstream.evaluation.metric_results import list_scenario_rows
 from slipstream.evaluation.observers import Details
 from slipstream.evaluation.player_setup import OURS, THEIRS, ControllerChanged, PlayerSetup, Schedule, sort_episodes
 from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison
@@ -49,6 +53,7 @@ from slipstream.evaluation.protocol.control import Control, join_controls
 from slipstream.evaluation.protocol.scenarios import DEFAULT_STREAMS, MAX_EPISODE_STEPS, Scenarios
 from slipstream.evaluation.repeats import do_copies_repeat
 from slipstream.evaluation.result import Evaluation, list_caveats, summarize_episodes, summarize_info
+from slipstream.evaluation.scenario_check import check_scenarios
 from slipstream.evaluation.verdict_file import read_horizon, read_scenarios
 from slipstream.examination.given_players import adopt_controller
 from slipstream.policies.corrected import find_base
@@ -56,10 +61,12 @@ from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, announce_steps, exists_once
 from slipstream.store import checkpoint
 from slipstream.watch.digits import format_figure
+from slipstream.watch.reader import read_json
 from slipstream.watch.wrong_behaviour import explain_evaluation_gap
 
 FIRST_PROGRESS_SECONDS = 5.0
 PROGRESS_SECONDS = 10.0
+SHARED_OPTIONS = ("env", "env_kwargs", "scenarios", "metrics", "constraints", "seed", "exclusive", "backend")
 Subject = str | os.PathLike[str] | Policy | Controller
 Arguments = ParamSpec("Arguments")
 
@@ -93,6 +100,9 @@ def evaluate(
     against: Subject | None = None,
     base: Controller | None = None,
     training_data: bool = False,
+    scenarios: object = None,
+    metrics: Mapping[str, object] | None = None,
+    constraints: Mapping[str, float | str] | None = None,
 ) -> Evaluation:
     """Evaluate a run's latest policy, a loaded one, or your own controller, in fresh environments.
 
@@ -116,7 +126,9 @@ def evaluate(
             policy and SUMO's controllers instead.
         against: a controller, a run or a policy that plays the same episodes, for a paired comparison.
         base: the controller of a run with `base`, if it cannot be imported.
-        training_data: leave out the run's `evaluate_env_kwargs`.
+        training_data: leave out the run's `evaluate_env_kwargs`, and play its training scenarios.
+        scenarios: a list or a file of scenarios, each of which is played once; or the name of one of the run's lists.
+        metrics, constraints: as in `train`, beside the run's own.
 
     Raises:
         ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved.
@@ -141,11 +153,16 @@ def evaluate(
         data = "" if asked.keys() & ours.run.evaluate_env_kwargs.keys() else "test"
     elif env is not None or (ours.policy is not None and ours.policy.file):
         data = ""
+    ours.run, split = yardstick.apply_scenarios(ours.run, ours.objects, scenarios, "train" if training_data else "test")
+    ours.run = yardstick.apply_metrics(ours.run, ours.objects, metrics, constraints)
+    episodes = yardstick.count_episodes(ours.run, ours.objects, episodes, scenarios is not None and not split)
+    if ours.run.scenarios and split != "train" and data == "training":
+        data = ""
     policy = ours.policy
     home = None if policy is None or policy.file else checkpoint.find_run_directory(policy.checkpoint)
-    scenarios = Scenarios(ours.run.seed) if home is None else read_scenarios(home, ours.run.seed)
+    seeds = Scenarios(ours.run.seed) if home is None else read_scenarios(home, ours.run.seed)
     if seed is not None:
-        scenarios = replace(scenarios, seed=run_from_dict({"seed": seed}, ours.run).seed)
+        seeds = replace(seeds, seed=run_from_dict({"seed": seed}, ours.run).seed)
     if home is not None and max_episode_steps == MAX_EPISODE_STEPS:
         max_episode_steps = read_horizon(home, ours.run.time_limit)
     theirs = None if against is None else _enter_opponent(against, ours, deterministic, torso)
@@ -154,7 +171,7 @@ def evaluate(
         traces.check_destination(file, ours.description)
     details = Details(ranges=True, trace_all=file is not None, trace_first=traces.MAX_PLOTTED_STEPS)
     schedule = replace(
-        _plan_episodes(ours, episodes, copies, max_episode_steps, details, scenarios),
+        _plan_episodes(ours, episodes, copies, max_episode_steps, details, seeds),
         paired=baselines or theirs is not None,
         outputs=home and home / "outputs" / "evaluation",
     )
@@ -164,6 +181,7 @@ def evaluate(
     needs_torch = any(side and side.policy and not side.policy.compiled for side in (ours, theirs))
     with use_one_thread(needs_torch=needs_torch), _keep_global_generators():
         with _show_progress(ours.name, [], schedule):
+            warnings = check_scenarios(ours.make_scheduler(schedule)) if scenarios is not None else []
             schedule = replace(schedule, control=_run_controls(ours, theirs, schedule))
         figures: dict[str, dict[str, float]] = {}
         if baselines and policy is not None and scenes.owns(ours.objects.env or ours.run.env):
@@ -188,12 +206,14 @@ def evaluate(
             baselines=figures,
             curves={"policy" if policy else ours.name: traces.extract_curves(played[OURS], ours.description)},
             data=data,
+            split=split,
         )
+        evaluation = _add_metrics(evaluation, ours, theirs, played, schedule, home)
         if baselines and not figures:
             evaluation = _add_baselines(evaluation, ours, schedule, estimate)
         if theirs is not None:
             evaluation = _add_opponent(evaluation, ours, estimate, theirs, played[THEIRS], schedule)
-    warnings = [schedule.control.objection, *list_caveats(evaluation)]
+    warnings += [schedule.control.objection, *list_caveats(evaluation)]
     if any(episode.was_clipped for episodes in played.values() for episode in episodes):
         warnings.append("the controller's actions have exceeded the bounds of the action space, and were clipped")
     if policy and data == "training" and not policy.usage.follows_base:
@@ -262,7 +282,7 @@ def _enter_opponent(
         ours.objects = theirs.objects  # both meet the same seeds, so their environments are made alike
         return theirs
     policy = subject if isinstance(subject, Policy) else load(subject, torso=torso)
-    shared: Json = {name: vars(ours.run)[name] for name in ("env", "env_kwargs", "seed", "exclusive", "backend")}
+    shared: Json = {name: vars(ours.run)[name] for name in SHARED_OPTIONS}
     if policy.needs_base or ours.run.base:
         ours.objects = replace(ours.objects, reads_environment=True)
     objects = replace(ours.objects, torso=policy.objects.torso, base=policy.objects.base, description=None)
@@ -375,6 +395,33 @@ def _add_opponent(
     )
 
 
+def _add_metrics(
+    evaluation: Evaluation,
+    ours: PlayerSetup,
+    theirs: PlayerSetup | None,
+    played: dict[str, list[PlayedEpisode]],
+    schedule: Schedule,
+    home: Path | None = None,
+) -> Evaluation:
+    """Add the user's metrics, and the rows of the scenarios."""
+    run = ours.run
+    if not (run.scenarios or run.metrics or run.constraints):
+        return evaluation
+    name = "policy" if ours.policy else ours.name
+    sides = {name: ours}
+    other = ""
+    if theirs is not None:
+        other = f"{theirs.name} of against" if theirs.name == name else theirs.name
+        sides[other] = theirs
+    estimates = {label: _estimate(side, played[side.role]) for label, side in sides.items()}
+    checks = replace(_list_checks(schedule), listed=count_listed_episodes(run, ours.objects, "train"))
+    is_learned = home is not None and ours.policy is not None and not ours.policy.usage.follows_base
+    summary = read_json(home / "summary.json") if home and is_learned else {}
+    results = MetricJudge(run, checks, estimates, home, summary).summarize(name, other)
+    rows = list_scenario_rows(list_metrics(run), {label: played[side.role] for label, side in sides.items()})
+    return replace(evaluation, metrics=results, feasible=are_feasible(results), scenarios=rows)
+
+
 def _add_baselines(evaluation: Evaluation, ours: PlayerSetup, schedule: Schedule, estimate: Estimate) -> Evaluation:
     assert ours.description is not None
     makers: dict[str, players.MakePlayer] = {players.RANDOM_PLAY: players.Player}
@@ -446,4 +493,5 @@ def measure(policy: Policy, options: Run, episodes: int, copies: int | None = No
     side = _enter_policy(policy, options, policy.objects, None)
     schedule = _plan_episodes(side, episodes, copies, MAX_EPISODE_STEPS, Details(ranges=True), Scenarios(options.seed))
     played = [episode for _, ended in side.play(schedule) for episode in ended]
-    return _summarize(side, played, _estimate(side, played), "", schedule)
+    evaluation = _summarize(side, played, _estimate(side, played), "", schedule)
+    return _add_metrics(evaluation, side, None, {OURS: played}, schedule)

@@ -14,6 +14,7 @@ import numpy as np
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import EXTERNAL, Run, UserObjects
+from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.config.values import Json
 from slipstream.envs import description
 from slipstream.errors import ConfigError
@@ -42,6 +43,16 @@ class FinishedRun:
         self.rules = Opponents(self.run, objects)
         self.base_name = self.rules.base_name
         self.init_name = self.rules.init_name
+
+    @cached_property
+    def listed_episodes(self) -> int:
+        """The scenarios that its test plays once each; 0 if their number is open."""
+        return count_listed_episodes(self.run, self.objects, "test")
+
+    @property
+    def has_test_data(self) -> bool:
+        """Whether its test has other data than training had."""
+        return bool(self.run.evaluate_env_kwargs or self.run.scenarios.keys() - {"train"})
 
     @property
     def final_policy(self) -> SavedPolicy:

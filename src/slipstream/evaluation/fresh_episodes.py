@@ -16,6 +16,7 @@ import numpy as np
 
 from slipstream.assembly.architecture import is_value_based
 from slipstream.config.files import run_from_dict
+from slipstream.config.scenario_lists import Split, count_listed_episodes
 from slipstream.config.step_cost import CostClass, classify_step_cost
 from slipstream.errors import ConfigError
 from slipstream.evaluation import players
@@ -45,6 +46,7 @@ PROVEN = "proven"
 BASELINE_EPISODES = 32  # random play and constant actions are far from a useful policy
 MANY_EPISODES = 1_000  # these show a catastrophe that happens once in 300 with a probability of 96 %
 MIN_SAMPLED_EPISODES, MIN_BASELINE_EPISODES = 8, 24  # of a process, below which those players are left out
+MOST_PLAYERS = 12  # with some reserve; the baselines must not keep the policy from the end of a list
 MIN_SECONDS = 0.3  # less would not even start the workers
 ASSURED_SECONDS = 1.0  # of the first rounds, which a slow start of the workers does not shorten
 CONTROL_FRACTION = 0.5  # of the time, for the episode of a control experiment
@@ -68,6 +70,8 @@ class VerdictLimits:
         validated_episodes: the most that a validation has played.
         episodes: the user asks for a test of so many scenarios; 0: the time decides.
         overtime: the further seconds that a test may take if `seconds` have held too few episodes for any claim.
+        split: the scenarios that are played.
+        chosen: the run's own player that a validation has chosen; empty: the test chooses.
     """
 
     seconds: float
@@ -81,6 +85,8 @@ class VerdictLimits:
     validated_episodes: int = 0
     episodes: int = 0
     overtime: float = 0.0
+    split: Split = "test"
+    chosen: str = ""
 
 
 def list_own_players(finished: FinishedRun) -> dict[str, players.StoredPolicy]:
@@ -101,21 +107,25 @@ def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota
     """List the players of the first rounds, the most important first."""
     run = finished.run
     own = list_own_players(finished)
+    if limits.chosen:
+        own = {name: make for name, make in own.items() if name in (DETERMINISTIC, limits.chosen)}
     makers: dict[str, players.MakePlayer] = {name: make for name, make in own.items() if name != SAMPLED}
     makers |= {name: rule.make for name, rule in finished.rules.items()}
     if (proof := finished.earlier_proof) is not None:  # it may be of another trial, with another encoding
         stored = players.StoredPolicy(run_from_dict(proof.state["config"]), finished.objects, proof, True)
         makers[PROVEN] = partial(players.ForeignPolicyPlayer, stored)
     makers |= own
-    makers |= {name: _make_player(finished, saved) for name, saved in finished.kept_policies.items()}
+    if not limits.chosen:
+        makers |= {name: _make_player(finished, saved) for name, saved in finished.kept_policies.items()}
     assert finished.env is not None
-    wanted = limits.episodes or POLICY_EPISODES
+    listed = count_listed_episodes(run, finished.objects, limits.split)
+    wanted = listed or limits.episodes or POLICY_EPISODES
     quotas = {name: Quota(make, wanted, PLOTTED) for name, make in makers.items()}
     episodes = _count_affordable_episodes(finished, limits)
-    if episodes < MIN_SAMPLED_EPISODES:
+    if episodes < MIN_SAMPLED_EPISODES and not limits.chosen:
         quotas = {name: quota for name, quota in quotas.items() if name not in (SAMPLED, *finished.kept_policies)}
     # Random actions may harm what is being fine-tuned, and scarce episodes say more of the policy and of the rules.
-    is_free = not (limits.episodes and finished.rules)
+    is_free = not (limits.episodes and finished.rules) and limits.split == "test" and episodes >= MOST_PLAYERS * listed
     if (limits.has_own_start or not run.has_start) and episodes >= MIN_BASELINE_EPISODES and is_free:
         few = min(wanted, BASELINE_EPISODES)
         quotas[players.RANDOM_PLAY] = Quota(players.Player, few)
@@ -158,7 +168,9 @@ class FreshEpisodes:
         self.horizon = MAX_EPISODE_STEPS
         self.control = Control()
         self.played = PlayedEpisodes()
-        widest = lay_out_test(finished.run, finished.objects, finished.rules, finished.directory, limits.parallel_runs)
+        widest = lay_out_test(
+            finished.run, finished.objects, finished.rules, finished.directory, limits.parallel_runs, limits.split
+        )
         self.scheduler = replace(
             widest,
             scenarios=choose_scenarios(finished, limits),
@@ -201,7 +213,9 @@ class FreshEpisodes:
 
     def _limit_steps(self, name: str) -> int:
         """A player that may never reach the end must leave the others their time. Its cut episodes prove nothing."""
-        is_tested = name in self.finished.rules or (name in (DETERMINISTIC, PROVEN) and self.finished.run.base)
+        run = self.finished.run
+        needs_whole = run.base or run.scenarios or run.constraints
+        is_tested = name in self.finished.rules or (name in (DETERMINISTIC, PROVEN, self.limits.chosen) and needs_whole)
         if is_tested and (self.limits.episodes or not self.control.has_no_end):
             return self.horizon
         affordable = self.limits.seconds / self.step_seconds / len(self.quotas) / 2 / self.scheduler.copies
@@ -243,7 +257,7 @@ class FreshEpisodes:
             steps = RECHECK_FRACTION * self.limits.seconds / self.step_seconds / scheduler.copies
             scheduler = replace(scheduler, reference=control.reference.shorten(max(MIN_RECHECKED_STEPS, int(steps))))
         position = 0
-        if control.staging.can_skip and not self.finished.run.evaluate_env_kwargs:
+        if control.staging.can_skip and not self.finished.has_test_data:
             position = self.limits.validated_episodes or scheduler.scenarios.first_position
         return replace(scheduler, scenarios=replace(scheduler.scenarios, first_position=position))
 
@@ -294,4 +308,6 @@ class FreshEpisodes:
         lengths = [episode.length for name in names for episode in self.played.episodes.get(name, ())]
         unfinished = max(self.played.unfinished.get(name, 0) for name in names)
         is_unfinished = unfinished > LONG_EPISODE_FACTOR * max(lengths, default=0)
-        return Checks(self.control.staging, self.horizon, self.control.objection, is_unfinished)
+        return Checks(
+            self.control.staging, self.horizon, self.control.objection, is_unfinished, self.finished.listed_episodes
+        )

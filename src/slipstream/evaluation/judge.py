@@ -11,8 +11,13 @@ from slipstream.config.run import EXTERNAL
 from slipstream.errors import RunFailed, SlipstreamError, abbreviate_value, quote_shell_word
 from slipstream.evaluation import players, traces
 from slipstream.evaluation.advice import advise
-from slipstream.evaluation.choice import choose_policy, estimate_players, rank_policies
-from slipstream.evaluation.comparison import Comparison
+from slipstream.evaluation.choice import (
+    choose_on_validation,
+    choose_policy,
+    estimate_players,
+    find_better_checkpoint,
+    rank_policies,
+)
 from slipstream.evaluation.corrections import summarize_corrections
 from slipstream.evaluation.episodes import require_completed
 from slipstream.evaluation.estimate import Estimate, estimate_returns, keep_finite
@@ -28,6 +33,7 @@ from slipstream.evaluation.fresh_episodes import (
     VerdictLimits,
     choose_scenarios,
 )
+from slipstream.evaluation.measured_test import MeasuredTest
 from slipstream.evaluation.proof import settle_proof
 from slipstream.evaluation.protocol.claims import MIN_EPISODES, Checks, Evidence, decide_comparison, is_decisive
 from slipstream.evaluation.protocol.staging import Staging
@@ -71,6 +77,8 @@ def pass_verdict(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
             _require_larger_test(finished, verdict)
         verdict = settle_proof(finished, verdict)
         verdict = replace(verdict, advice=advise(finished, verdict))
+    if finished.run.constraints and verdict.feasible is None:
+        verdict = replace(verdict, feasible=False)
     if verdict.seed is None:
         scenarios = choose_scenarios(finished, limits)
         verdict = replace(verdict, seed=scenarios.seed, first_position=scenarios.first_position)
@@ -97,8 +105,12 @@ def _require_larger_test(finished: FinishedRun, verdict: Verdict) -> None:
 def _measure_policy(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
     if not limits.refusal and finished.env is not None:
         try:
+            better = None
+            if "test" in finished.run.scenarios:
+                chosen, better = choose_on_validation(finished, limits)
+                limits = replace(limits, chosen=chosen)
             if verdict := _judge_with_overtime(finished, limits):
-                return verdict
+                return replace(verdict, better_checkpoint=verdict.better_checkpoint or better)
         except SlipstreamError as error:
             verdict = _judge_training_episodes(finished, _describe_failure(error))
             verdict = replace(verdict, is_incomplete=False)
@@ -109,7 +121,9 @@ def _measure_policy(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
 def _judge_with_overtime(finished: FinishedRun, limits: VerdictLimits) -> Verdict | None:
     """Repeat a test that a busy machine has slowed down. The first could not be won, so it was no second chance."""
     verdict = _judge_fresh_episodes(finished, limits)
-    is_too_short = verdict is None or (verdict.is_incomplete and verdict.played < MIN_EPISODES)
+    is_too_short = verdict is None or (
+        verdict.is_incomplete and verdict.played < (finished.listed_episodes or MIN_EPISODES)
+    )
     seconds = min(limits.overtime, OVERTIME_FACTOR * limits.seconds)
     if not is_too_short or seconds <= limits.seconds or limits.should_stop():
         return verdict
@@ -129,16 +143,18 @@ def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdi
     test.play_first_rounds()
     played = test.played
     staging = test.control.staging
-    if DETERMINISTIC not in played.episodes:
+    if not {DETERMINISTIC, limits.chosen or DETERMINISTIC} <= played.episodes.keys():
         return None
     estimates = estimate_players(finished, played.episodes, staging)
     if DETERMINISTIC not in estimates and CLONE not in estimates:
         require_completed(played.episodes[DETERMINISTIC], "the policy")
-    delivered = choose_policy(finished, estimates, staging)
+    delivered = limits.chosen or choose_policy(finished, estimates, staging)
+    require_completed(played.episodes[delivered], "the policy")
     tested = [delivered, *(name for name in (*finished.rules, PROVEN) if name in estimates)]
     is_worth_more = limits.reserved or len(tested) > 1 or estimates[delivered].catastrophe is not None
-    if is_worth_more and not played.leaks and not all(_has_met_all(estimates[name]) for name in tested):
-        test.play_further_rounds(tested, limits.episodes or MANY_EPISODES)
+    is_worth_more = is_worth_more and not all(_has_met_all(estimates[name]) for name in tested)
+    if (is_worth_more or finished.run.constraints or finished.listed_episodes) and not played.leaks:
+        test.play_further_rounds(tested, finished.listed_episodes or limits.episodes or MANY_EPISODES)
     if (mended := test.mend_leak()) is not None:
         return _judge_fresh_episodes(finished, mended)
     tested = [name for name in tested if name not in played.errors]
@@ -147,13 +163,15 @@ def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdi
     estimates = estimate_players(finished, working, staging)
     require_completed(played.episodes[delivered], "the policy")
     checks = test.list_checks(tested)
-    if PROVEN in estimates and _is_proof_better(finished, estimates, checks):
+    measured = MeasuredTest(finished, estimates, checks)
+    if PROVEN in estimates and _is_proof_better(measured):
         delivered = PROVEN
     verdict = summarize_fresh_episodes(finished, estimates, delivered, staging)
     verdict = _add_comparisons(verdict, finished, test, estimates, delivered, checks)
     verdict = _describe_test(verdict, finished, test, delivered)
+    verdict = measured.add_to_verdict(verdict, delivered)
     _keep_curves(finished, test, delivered)
-    return _test_against_base(verdict, finished, estimates, delivered)
+    return _test_against_base(verdict, measured, delivered)
 
 
 def _has_met_all(player: Estimate) -> bool:
@@ -162,12 +180,17 @@ def _has_met_all(player: Estimate) -> bool:
     return is_repeating and not any(episode.cut for episode in player.episodes)
 
 
-def _is_proof_better(finished: FinishedRun, estimates: Mapping[str, Estimate], checks: Checks) -> bool:
+def _is_proof_better(measured: MeasuredTest) -> bool:
     """The newer policy replaces a proven one only if it wins its own test, and has no lower return."""
-    if (base := estimates.get(finished.base_name)) is None:
+    estimates = measured.estimates
+    if (base := estimates.get(measured.finished.base_name)) is None:
         return True
-    newer, proven = (decide_comparison(Evidence(estimates[name], base, "", checks)) for name in (DETERMINISTIC, PROVEN))
-    return not newer.is_won or (proven.is_won and proven.difference > newer.difference)
+    newer, proven = (
+        decide_comparison(Evidence(estimates[name], base, "", measured.checks)) for name in (DETERMINISTIC, PROVEN)
+    )
+    if not measured.may_replace_base(DETERMINISTIC, newer):
+        return True
+    return measured.may_replace_base(PROVEN, proven) and proven.difference > newer.difference
 
 
 def _describe_test(verdict: Verdict, finished: FinishedRun, test: FreshEpisodes, delivered: str) -> Verdict:
@@ -195,10 +218,10 @@ def _keep_curves(finished: FinishedRun, test: FreshEpisodes, delivered: str) -> 
     traces.keep_curves(finished.directory, curves)
 
 
-def _test_against_base(
-    verdict: Verdict, finished: FinishedRun, estimates: Mapping[str, Estimate], learned: str
-) -> Verdict:
+def _test_against_base(verdict: Verdict, measured: MeasuredTest, learned: str) -> Verdict:
     """Deliver the controller of `base` unless the learned policy has beaten it."""
+    finished = measured.finished
+    estimates = measured.estimates
     name = finished.base_name
     if not name:
         return verdict
@@ -208,7 +231,7 @@ def _test_against_base(
         verdict = replace(verdict, proven_steps=finished.proof.state["steps"], deterministic_mean=newer)
     if name not in estimates:
         return verdict
-    if next(other for other in verdict.comparisons if other.name == name).is_won:
+    if measured.may_replace_base(learned, next(other for other in verdict.comparisons if other.name == name)):
         return replace(verdict, beats_base=True)
     of_base = _summarize_estimate(estimates[name])
     figures = {key: vars(of_base)[key] for key in ("mean", "margin", "low", "high", "catastrophe")}
@@ -252,7 +275,7 @@ def summarize_fresh_episodes(
         worst_seed=own.worst.seed if staging.repeats_by_seed and own.worst.is_repeatable else None,
         seeds=_list_seeds(own) if staging.repeats_by_seed else (),
         training_mean=_find_distant_training_mean(finished, own, estimates),
-        better_checkpoint=_find_better_checkpoint(finished, estimates, own, staging),
+        better_checkpoint=find_better_checkpoint(finished, estimates, own, staging),
     )
     if delivered == PEAK and finished.peak is not None:
         return replace(verdict, peak_steps=finished.peak.state["steps"])
@@ -275,7 +298,7 @@ def _find_distant_training_mean(
     sampled = estimates.get(SAMPLED)
     if run.time_limit or not last:
         return None
-    if run.evaluate_env_kwargs:
+    if finished.has_test_data:
         is_distant = is_far_below(own.returns * own.played if len(own.returns) == 1 else own.returns, last)
         if finished.base_returns and (base := estimates.get(finished.base_name)) is not None:
             base_loss = np.mean(finished.base_returns) - base.interval.mean
@@ -285,17 +308,6 @@ def _find_distant_training_mean(
     else:
         is_distant = is_far_below(last, sampled.returns) or is_far_below(sampled.returns, last)
     return float(np.mean(last)) if is_distant else None
-
-
-def _find_better_checkpoint(
-    finished: FinishedRun, estimates: Mapping[str, Estimate], own: Estimate, staging: Staging
-) -> Comparison | None:
-    compared = [
-        replace(rank_policies(own, estimates[name], staging), name=name)
-        for name in finished.kept_policies
-        if name in estimates
-    ]
-    return max((other for other in compared if other.outcome == "worse"), key=lambda other: other.mean, default=None)
 
 
 def _add_comparisons(
@@ -341,7 +353,7 @@ def _add_comparisons(
 
 def _list_earlier_returns(finished: FinishedRun, name: str) -> Sequence[float]:
     """List a player's returns from before training, if they are of the same data."""
-    if finished.run.evaluate_env_kwargs:
+    if finished.has_test_data:
         return []
     if name == players.RANDOM_PLAY and not finished.run.time_limit:
         return finished.random_returns
@@ -349,7 +361,9 @@ def _list_earlier_returns(finished: FinishedRun, name: str) -> Sequence[float]:
 
 
 def _judge_training_episodes(finished: FinishedRun, reason: str) -> Verdict:
-    is_incomplete = bool(finished.rules) and finished.run.env != EXTERNAL
+    is_incomplete = (
+        bool(finished.rules or finished.run.constraints or finished.run.scenarios) and finished.run.env != EXTERNAL
+    )
     if not finished.last_returns:
         return Verdict(reason=f"no training episode has ended and {reason}", is_incomplete=is_incomplete)
     own = estimate_returns(finished.last_returns, finished.earlier_returns)

@@ -12,6 +12,7 @@ from slipstream.assembly.environment import find_spare_index
 from slipstream.assembly.user_objects import find_unsendable
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.scenario_lists import Split, select_split
 from slipstream.envs.controllers import is_copyable
 from slipstream.errors import SlipstreamError
 from slipstream.evaluation.observers import Details
@@ -34,10 +35,17 @@ CONTROL_SLOWNESS = 3  # times the limit of its episode, after which a control ex
 
 
 def lay_out_test(
-    run: Run, objects: UserObjects, opponents: Opponents, directory: Path | None, parallel_runs: int = 1
+    run: Run,
+    objects: UserObjects,
+    opponents: Opponents,
+    directory: Path | None,
+    parallel_runs: int = 1,
+    split: Split = "test",
 ) -> Scheduler:
-    """Return the widest scheduler of the test data, which opens no more environments than training."""
-    run = replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
+    """Return the widest scheduler of a split, which opens no more environments than training."""
+    run = select_split(run, split)
+    if split == "test":
+        run = replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
     objects = replace(objects, spare_index=find_spare_index(run, directory))
     environments = run.worker_count * run.copies * parallel_runs
     if exists_once(run, objects) or not all(map(is_copyable, opponents.controllers.values())):

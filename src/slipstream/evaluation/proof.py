@@ -56,11 +56,13 @@ def _has_replaced(verdict: Verdict, proven: Verdict, finished: FinishedRun) -> b
     has_played = bool(verdict.proven_steps) or finished.earlier_proof is None
     if comparison is None or not (verdict.fresh and has_played):
         return False
-    if comparison.outcome == "worse":
+    if comparison.outcome == "worse" and verdict.base not in proven.infeasible_players:
+        return True
+    if any(result.feasible is False for result in verdict.metrics.values()):
         return True
     assert finished.proof is not None
     before = finished.proof.state["config"]
-    has_other_data = not all(are_same(before.get(name), finished.state["config"].get(name)) for name in KWARGS)
+    has_other_data = not all(are_same(before.get(name, {}), finished.state["config"].get(name, {})) for name in KWARGS)
     return not verdict.is_incomplete and (has_other_data or verdict.played >= proven.played)
 
 

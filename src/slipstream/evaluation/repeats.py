@@ -19,6 +19,11 @@ def count_distinct(episodes: Sequence[PlayedEpisode]) -> int:
     return len({episode.checksum for episode in episodes})
 
 
+def is_listed(episodes: Sequence[PlayedEpisode]) -> bool:
+    """Tell whether each episode is another scenario of the user's list, and so counts whatever it repeats."""
+    return len(episodes) > 1 and len({episode.scenario for episode in episodes}) == len(episodes)
+
+
 def is_one_episode(episodes: Sequence[PlayedEpisode]) -> bool:
     """Tell whether a player has met one episode, again and again."""
     return len(episodes) > 1 and count_distinct(episodes) == 1
@@ -36,6 +41,8 @@ def do_copies_repeat(episodes: Sequence[PlayedEpisode]) -> bool:
 
 def drop_repeats(episodes: Sequence[PlayedEpisode]) -> list[PlayedEpisode]:
     """Keep one of the episodes that the copies of an environment share, and one turn of a cycle."""
+    if is_listed(episodes):
+        return sorted(episodes, key=lambda episode: episode.key)
     kept = sorted(episodes, key=lambda episode: episode.origin)
     if do_copies_repeat(kept):
         kept = list({episode.origin[0]: episode for episode in reversed(kept)}.values())[::-1]

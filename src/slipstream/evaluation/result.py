@@ -15,6 +15,7 @@ from slipstream.config.values import Json
 from slipstream.evaluation.comparison import Comparison
 from slipstream.evaluation.episodes import PlayedEpisode, list_completed, list_returns
 from slipstream.evaluation.estimate import Estimate, Rate, keep_finite
+from slipstream.evaluation.metric_results import MetricResult
 from slipstream.evaluation.repeats import count_distinct
 from slipstream.evaluation.traces import Curves, keep_curves
 from slipstream.store import checkpoint
@@ -40,7 +41,8 @@ class Evaluation:
         loops: episodes that did not terminate, and in which most observations repeated earlier ones.
         warning: tells of failed and repeated episodes, and of a policy that is far below its returns in training.
         infos: the last `info` of each episode, as JSON holds it, in the order of `returns`; empty for one that was cut.
-        info_ranges: the `min`, `mean` and `max` of each number in `info`, over all steps.
+        info_ranges: the `min`, `mean` and `max` of each number in `info`, over the steps that have it; `fraction` is
+            theirs, unless it is 1.
         against: the paired comparison, if one was asked for; `against_info_ranges` are the other side's.
         curves: the first episode of each side, by column, as the report plots it.
         low, high: the 95 % interval of the mean; None for too few episodes.
@@ -50,14 +52,18 @@ class Evaluation:
         successes: the count behind `success_rate`, with its interval.
         worst_seed: that of the episode with the `minimum`; None if that seed alone may not repeat it.
         catastrophe: the worst rare return of this evaluation or of training, for which the interval is widened.
-        against_infos: for each number in `info`, its `mean` in an episode, the other side's `other_mean`, and their
-            `difference` with the interval `low` to `high`.
+        against_infos: for each number in `info`, its `mean` in a step, the other side's `other_mean`, and their
+            `difference` with the interval `low` to `high`. With `is_sum` some steps lack it, and these are sums.
         env_kwargs: the arguments of the environment, as text.
         data: `test` if the run's `evaluate_env_kwargs` are among them, `training` if they are those of training, and
             else empty.
         seed: the seed of the scenarios.
         remedy: what the control experiment has found, and how the episodes were made fair; empty if nothing.
         baseline_comparisons: the comparison with each of the `baselines` that has a return.
+        metrics: each of the user's by its name.
+        feasible: whether every constraint is shown to be met; None without any.
+        scenarios: with scenarios or metrics, a row for each episode and player; `pandas.DataFrame` takes them.
+        split: the list of the run's scenarios that was played, if any.
     """
 
     run: str
@@ -100,6 +106,10 @@ class Evaluation:
     seed: int | None = None
     remedy: str = ""
     baseline_comparisons: list[Comparison] = field(default_factory=list)
+    metrics: dict[str, MetricResult] = field(default_factory=dict)
+    feasible: bool | None = None
+    scenarios: list[Json] = field(default_factory=list, repr=False)
+    split: str = ""
 
     def to_dict(self) -> Json:
         """Return the fields as a JSON-compatible dict, without the curves."""
@@ -144,7 +154,7 @@ def summarize_episodes(
         first_error=estimate.first_error,
         successes=successes,
         worst_seed=estimate.worst.seed
-        if len(estimate.episodes) == len(played) and estimate.worst.is_repeatable
+        if len(estimate.episodes) == len(played) and estimate.worst.is_repeatable and estimate.worst.scenario is None
         else None,
         catastrophe=estimate.catastrophe,
     )
@@ -172,11 +182,13 @@ def list_caveats(evaluation: Evaluation) -> list[str]:
 
 
 def summarize_info(episodes: Sequence[PlayedEpisode]) -> dict[str, dict[str, float]]:
-    """Compute the minimum, mean and maximum of each number in `info`, over all steps."""
+    """Compute the minimum, mean and maximum of each number in `info`, over the steps that have it."""
     summary = {}
     for name in dict.fromkeys(name for episode in episodes for name in episode.ranges):
         lows, highs, sums, counts = zip(*(e.ranges[name] for e in episodes if name in e.ranges), strict=True)
         summary[name] = {"min": float(min(lows)), "mean": sum(sums) / sum(counts), "max": float(max(highs))}
+        if sum(counts) < (steps := sum(episode.length for episode in episodes)):
+            summary[name]["fraction"] = sum(counts) / steps
     return summary
 
 

@@ -1,6 +1,6 @@
 """Plays the policies of several runs on the same scenarios, so that their returns can be compared in pairs.
 
-The scenarios are of the training environment, and have other seeds than those of a verdict.
+The scenarios are the user's for validation, or else of training. They have other seeds than those of a verdict.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 
 from slipstream.assembly.user_objects import find_unsendable
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.scenario_lists import select_split
 from slipstream.evaluation import choice, judge
 from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.finished_run import FinishedRun
@@ -60,7 +61,7 @@ class Validation:
         self.episodes = episodes
         self.staging = staging or Staging()
         self.scheduler = Scheduler(
-            run,
+            select_split(run, "validation"),
             objects,
             Scenarios(episodes.seed, episodes.processes * episodes.copies, validation_width=episodes.copies),
             episodes.processes,

@@ -9,6 +9,7 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from slipstream.config.values import Json
 from slipstream.evaluation.comparison import ONE_EPISODE, Comparison
 from slipstream.evaluation.estimate import Rate, describe_interval, describe_seed
+from slipstream.evaluation.metric_results import MetricResult
 from slipstream.evaluation.trend import Trend
 from slipstream.examination.seeding import Order
 from slipstream.watch.digits import format_figure
@@ -33,7 +34,7 @@ NOTABLE_ASYMMETRY = 1.2  # the ratio of an interval's two sides from which both 
 
 @dataclass(frozen=True)
 class Verdict:
-    """The measured quality of a run's policy; `print` shows it in at most four lines.
+    """The measured quality of a run's policy; `print` shows it in at most four lines, and one for each metric.
 
     Attributes:
         mean: the mean return; None if there is none to report.
@@ -74,6 +75,13 @@ class Verdict:
         proven_steps: those of a policy that has won an earlier test, if the figures are of it; else 0. It stays
             delivered if `beats_base`, and otherwise its proof is withdrawn.
         seeds: of `reset` in the episodes of `mean`, if they repeat them; a deployment can be checked on these.
+        metrics: those of the learned policy by their names, beside the controller's.
+        feasible: whether the learned policy is shown to meet every constraint; None without any.
+        infeasible_players: those of the `comparisons` that are shown to violate a constraint.
+        scenarios: a row for each of the user's scenarios and each player; `pandas.DataFrame` takes them.
+        split, choice_split: the lists of scenarios that the test and the choices have played; empty for none.
+        listed: the length of the test's list, if it has several scenarios.
+        worst_scenario: the name of that of `worst_return`.
     """
 
     mean: float | None = None
@@ -123,6 +131,14 @@ class Verdict:
     is_incomplete: bool = False
     proven_steps: int = 0
     seeds: tuple[int, ...] = field(default=(), repr=False)
+    metrics: dict[str, MetricResult] = field(default_factory=dict, hash=False)
+    feasible: bool | None = None
+    infeasible_players: tuple[str, ...] = ()
+    scenarios: list[Json] = field(default_factory=list, hash=False, repr=False)
+    split: str = ""
+    choice_split: str = ""
+    listed: int = 0
+    worst_scenario: str = ""
 
     @property
     def delivers_base(self) -> bool:
@@ -132,7 +148,7 @@ class Verdict:
     @property
     def overfits(self) -> bool:
         """Whether the learned policy does far worse on the test data than in training."""
-        return bool(self.env_kwargs) and self.training_mean is not None
+        return (bool(self.env_kwargs) or self.split in ("validation", "test")) and self.training_mean is not None
 
     @property
     def is_one_episode(self) -> bool:
@@ -155,9 +171,17 @@ class Verdict:
                 known[name] = kind(**known[name])
         known |= {name: tuple(value) for name, value in known.items() if isinstance(value, list)}
         known["corrections"] = {name: tuple(figures) for name, figures in known.get("corrections", {}).items()}
+        known["metrics"] = {name: MetricResult(**result) for name, result in known.get("metrics", {}).items()}
+        known["scenarios"] = list(known.get("scenarios", ()))
         return cls(**known)
 
     def __str__(self) -> str:
+        *first, advice = self._describe_returns().split("\n")
+        metrics = [f"{name}: {result}" for name, result in _label_metrics(self).items()]
+        lines = [_describe_infeasibility(self), *first, *metrics, _describe_yardstick(self)]
+        return "\n".join([*filter(None, lines), advice])
+
+    def _describe_returns(self) -> str:
         if self.delivers_base:
             return _describe_delivered_base(self)
         if self.mean is None:
@@ -188,6 +212,8 @@ def summarize_verdict(verdict: Verdict, policy: str, columns: int) -> str:
         cautions = _join_sentences(cautions, _describe_repeats(verdict), _describe_gap_to_training(verdict))
         figure += f" in {_describe_fresh_episodes(verdict)}"
         comparison = f"the learned policy ({format_figure(verdict.learned_mean or 0.0)}) has not beaten it"
+        if verdict.feasible is False:
+            comparison += " within the limits"
         if withheld := _get_base_comparison(verdict).withheld:
             comparison += f", as {withheld}"
     else:
@@ -198,12 +224,48 @@ def summarize_verdict(verdict: Verdict, policy: str, columns: int) -> str:
         comparison = _summarize_comparisons(verdict)
     steps = verdict.advice.removesuffix(".").split("; ")
     next_step = next((step for step in steps if "slipstream export" in step), steps[0])
-    rows = {"policy": policy, "return": figure, "compared": comparison, "next": next_step}
+    cautions = _join_sentences(_describe_infeasibility(verdict), cautions, _describe_yardstick(verdict))
+    metrics = [("metric", f"{name}: {result}") for name, result in _label_metrics(verdict).items()]
+    rows = [("policy", policy), ("return", figure), ("compared", comparison), *metrics, ("next", next_step)]
     lines = [textwrap.fill(cautions, columns), ""] if cautions else []
-    for name, text in rows.items():
+    for name, text in rows:
         wrapper = textwrap.TextWrapper(columns, f"{name:<10}", " " * 10, break_long_words=False, break_on_hyphens=False)
         lines += wrapper.wrap(text)
     return "\n".join(lines)
+
+
+def _label_metrics(verdict: Verdict) -> dict[str, MetricResult]:
+    owner = " of the learned policy" if verdict.delivers_base else ""
+    return {name + owner: result for name, result in verdict.metrics.items()}
+
+
+def _describe_infeasibility(verdict: Verdict) -> str:
+    rules = " and ".join(name for name in verdict.rules if name in verdict.infeasible_players)
+    if verdict.feasible:
+        return f"The policy is feasible, whereas {rules} violates a limit." if rules else ""
+    if verdict.feasible is None:
+        return ""
+    unmet = [
+        f"the limit of {name} is {each.status}"
+        for name, each in verdict.metrics.items()
+        if each.limit and not each.feasible
+    ]
+    text = f"No feasible policy was found: {', and '.join(unmet) or 'the limits were not tested'}."
+    return f"{text} {rules[0].upper()}{rules[1:]} violates a limit." if rules else text
+
+
+def _describe_yardstick(verdict: Verdict) -> str:
+    """Say which lists were missing, and what a limit does not promise."""
+    sentences = []
+    if verdict.split in ("train", "validation"):
+        sentences.append(
+            f"There is no test list, so these figures are of the {verdict.split} scenarios, which flatter it."
+        )
+    if verdict.split and verdict.choice_split != "validation":
+        sentences.append("There is no validation list, so every choice used the training data.")
+    if verdict.feasible:
+        sentences.append("A limit on the mean is no guarantee for one episode.")
+    return _join_sentences(*sentences)
 
 
 def _list_cautions(verdict: Verdict) -> str:
@@ -234,7 +296,8 @@ def _get_base_comparison(verdict: Verdict) -> Comparison:
 
 
 def _describe_delivered_base(verdict: Verdict) -> str:
-    first = f"{verdict.base.capitalize()[:1]}{verdict.base[1:]} is delivered unchanged, as no policy has beaten it."
+    kind = "policy" if verdict.feasible is None else "feasible policy"
+    first = f"{verdict.base.capitalize()[:1]}{verdict.base[1:]} is delivered unchanged, as no {kind} has beaten it."
     if verdict.proven_steps:
         first += f" The policy of step {verdict.proven_steps:,} has lost its proof in this test."
     if verdict.base_mean is None:
@@ -258,7 +321,7 @@ def _describe_delivered_base(verdict: Verdict) -> str:
 
 def _describe_defeat(verdict: Verdict) -> str:
     lost = [other for other in verdict.comparisons if other.name in verdict.rules and other.outcome == "worse"]
-    if not lost:
+    if not lost or (verdict.feasible and lost[0].name in verdict.infeasible_players):
         return ""
     how = ": every episode is worse than all of that player's" if lost[0].is_separated else ""
     return f"The policy loses to {lost[0].name}{how}."
@@ -345,12 +408,19 @@ def _describe_fresh_episodes(verdict: Verdict) -> str:
     if verdict.cut_at:
         notes.append(f"cut at {verdict.cut_at:,} steps")
     text = _count_episodes(verdict.episodes, kind)
+    if verdict.listed:
+        text = f"the {verdict.listed} {verdict.split} scenarios"
+        if verdict.episodes < verdict.listed:
+            text = f"{verdict.episodes} of {text}"
+    elif verdict.split:
+        text += f" of the {verdict.split} scenario"
     return f"{text} ({', '.join(notes)})" if notes else text
 
 
-def _describe_player(other: Comparison) -> str:
+def _describe_player(other: Comparison, verdict: Verdict) -> str:
     failures = f"; {other.failures} of its episodes failed" if other.failures else ""
-    return f"{other.name} ({format_figure(other.mean)}{failures})"
+    limits = "; infeasible" if other.name in verdict.infeasible_players else ""
+    return f"{other.name} ({format_figure(other.mean)}{failures}{limits})"
 
 
 def _describe_comparisons(verdict: Verdict) -> str:
@@ -358,9 +428,9 @@ def _describe_comparisons(verdict: Verdict) -> str:
     by_reason: dict[str, list[str]] = {}
     for other in sorted(verdict.comparisons, key=lambda other: other.outcome, reverse=True):
         if other.withheld:
-            by_reason.setdefault(other.withheld, []).append(_describe_player(other))
+            by_reason.setdefault(other.withheld, []).append(_describe_player(other, verdict))
         else:
-            by_relation.setdefault(other.relation, []).append(_describe_player(other))
+            by_relation.setdefault(other.relation, []).append(_describe_player(other, verdict))
     sentences = []
     if by_relation:
         clauses = [f"{relation} {' and '.join(names)}" for relation, names in by_relation.items()]
@@ -393,7 +463,7 @@ def _describe_risks(verdict: Verdict) -> str:
     if verdict.successes is not None and not verdict.is_one_episode:
         sentences.append(f"It succeeds in {verdict.successes}.")
     if verdict.worst_return is not None and verdict.episodes > 1:
-        seed = describe_seed(verdict.worst_seed)
+        seed = f" (scenario {verdict.worst_scenario})" if verdict.listed else describe_seed(verdict.worst_seed)
         sentences.append(f"The worst episode returns {format_figure(verdict.worst_return)}{seed}.")
     if verdict.catastrophe is not None and verdict.low is not None:
         if verdict.catastrophe == verdict.worst_return:

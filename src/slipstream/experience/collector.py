@@ -40,6 +40,12 @@ class Accelerator(Protocol):
     def play(self, first: int) -> tuple[int, BegunStep | None]: ...
 
 
+class Objective(Protocol):
+    """Changes the rewards that are learned from, and returns them with statistics of its own; see `penalties.py`."""
+
+    def shape_rewards(self, rollout: Rollout, reward_scale: float) -> tuple[Array, Array]: ...
+
+
 class Timer(Protocol):
     """Books the time of the environments; see `store/timing.py`."""
 
@@ -136,6 +142,7 @@ class Collector:
         self.returns, self.lengths = np.zeros(B), np.zeros(B, np.int64)
         self.discounted = np.zeros(B)
         self.compiled: Accelerator | None = None
+        self.objective: Objective | None = None
         self.obs, self.mask = env.reset()
 
     def collect(self, version: int, stopped: Callable[[], bool]) -> Rollout | None:
@@ -317,6 +324,9 @@ class Collector:
         if self.reward_clip:  # clipped for learning only; reported returns are raw
             earned = np.clip(earned, -1, 1)
             r.reward[:] = earned
+        of_objective = np.zeros(0)
+        if self.objective is not None:
+            earned, of_objective = self.objective.shape_rewards(r, self.reward_scale)
         # The reward scale is estimated from the clipped rewards.
         # Values bootstrap past a time limit, so the returns that a support must hold continue there too.
         over = r.terminated if self.normalizer.support else ended
@@ -333,7 +343,7 @@ class Collector:
         if self.reward_scale != 1:
             r.reward *= np.float32(self.reward_scale)
         obs = r.obs[self.stack - 1 :] if self.raw is None else self.raw
-        r.moments = np.concatenate([statistics, self.selector.after_rollout(r, obs, self.numbers)])
+        r.moments = np.concatenate([statistics, of_objective, self.selector.after_rollout(r, obs, self.numbers)])
 
     def _include(self, r: Rollout, statistics: Array) -> None:
         """Normalize a rollout by statistics that include it."""

@@ -56,6 +56,7 @@ class LearnerKind(ABC):
     takes_init = True
     """It can start from a trained policy."""
     takes_tables = False
+    takes_constraints = False
     seeds_episodes = False
     """It resets its environments one by one, so they are not vectorized."""
     keeps_best_policy = False

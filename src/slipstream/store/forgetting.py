@@ -39,7 +39,7 @@ class Forgetting:
 
     Attributes:
         horizon: the largest count that the statistics have when further samples are merged into them.
-        observations, returns: the sizes of their statistics, of which a slot's moments consist.
+        observations, returns: the sizes of their statistics. The rest of a slot's moments are plain sums.
         readers: all layers that read normalized features. Without any, the observations' statistics do not forget.
         value: the bounds of the weights and of the bias of the value's last layer.
     """
@@ -64,8 +64,10 @@ class Forgetting:
             self._merge_observations(moments[:middle], new[:middle], weights)
         elif middle:
             merge(moments[:middle], new[:middle])
+        end = middle + self.returns
         if self.returns:
-            self._merge_returns(moments[middle:], new[middle:], weights)
+            self._merge_returns(moments[middle:end], new[middle:end], weights)
+        moments[end:] += new[end:]
 
     def _merge_observations(self, moments: Vector, new: Vector, weights: NDArray[np.float32]) -> None:
         is_first = not moments[0]

@@ -12,6 +12,7 @@ from slipstream.store.layout import MAX_NAMES, NAME_BYTES, Word
 from slipstream.store.parameters import Store
 
 INFO = "info/"  # the prefix of metrics from `info`; all others are loss terms
+MULTIPLIER = "multiplier_"  # the prefix of a constraint's Lagrange multiplier, among those terms
 FOR_INFO = MAX_NAMES - 64  # the rest is kept for loss terms
 
 

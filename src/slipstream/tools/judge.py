@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from numbers import Integral
 from pathlib import Path
 
+from slipstream.assembly.metrics import explain_missing_metrics, list_missing_metrics
 from slipstream.assembly.user_objects import capture_modules, load_user_objects, override_env_kwargs
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import EXTERNAL, LocalValue, Run, UserObjects
+from slipstream.config.scenario_lists import select_split
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import Controller, name_controller
@@ -24,6 +26,7 @@ from slipstream.evaluation.layout import POLICY_EPISODES
 from slipstream.evaluation.proof import secure_proof
 from slipstream.evaluation.protocol.claims import MIN_EPISODES
 from slipstream.evaluation.verdict import Verdict
+from slipstream.evaluation.yardstick import apply_metrics, count_episodes
 from slipstream.examination.given_players import name_base, name_opponent
 from slipstream.policies.corrected import check_same_base, find_base
 from slipstream.policies.policy import exists_once
@@ -44,6 +47,7 @@ def judge(
     torso: Callable[..., object] | None = None,
     base: Controller | None = None,
     against: object = None,
+    metrics: Mapping[str, object] | None = None,
     show: str = "auto",
 ) -> Verdict:
     """Test a run's newest policy against its controller, and keep the new verdict. A correction that wins is delivered.
@@ -51,8 +55,8 @@ def judge(
     Args:
         run: a run directory, or the result of `train`.
         episodes: of each player. Default: 100, or as few as 12 if they take minutes; never fewer than the run's
-            complete test had.
-        env, torso, base, against: those of the run, where they cannot be imported.
+            complete test had. A list of scenarios is played once.
+        env, torso, base, against, metrics: those of the run, where they cannot be imported.
         show: `none` prints nothing.
 
     Raises:
@@ -77,6 +81,11 @@ def judge(
     if options.base and (described := read_description(loaded.state["parts"])) is not None:
         check_same_base(options, objects, described.outer)
     override_env_kwargs(options, objects, directory)
+    if apply_metrics(options, objects, metrics, None).metrics != options.metrics:
+        raise ConfigError("metrics: are not the run's; `eval` measures any")
+    if missing := list_missing_metrics(options, objects):
+        raise ConfigError(f"metrics: {explain_missing_metrics(missing)}")
+    episodes = count_episodes(select_split(options, "test"), objects, episodes, is_given=False)
     objects = capture_modules(options, objects)
     summary = _read_summary(directory)
     tested = count_tested_episodes(loaded, checkpoint.read_proof(directory))

@@ -16,7 +16,7 @@ from gymnasium.vector import VectorEnv
 from slipstream.assembly.features import list_features
 from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
 from slipstream.config.argument_values import are_same
-from slipstream.config.arguments import External
+from slipstream.config.arguments import External, separate_arguments
 from slipstream.config.env_indices import count_open_envs
 from slipstream.config.facts import Facts
 from slipstream.config.files import load_config, run_from_dict
@@ -60,6 +60,7 @@ from slipstream.training.session.conclusion import TIME_FRACTION
 from slipstream.training.session.first_control import control_before_training, describe_single_test, refuse_unfair_test
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory, store_inputs
+from slipstream.training.session.yardstick import UNSAFE_TRAINING, prepare_yardstick
 from slipstream.watch.reader import read_metrics
 
 
@@ -156,6 +157,7 @@ def finalize_plan(plan: Plan, objects: UserObjects, launcher: Launcher | None) -
 
 def open_plan(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | None, segments: Segments) -> Pending:
     """Give a final plan its run directory and its first segment."""
+    plan = prepare_yardstick(plan, objects)
     options = plan.run
     is_new = not (run and Path(run).exists())
     if not parse_duration(options.time_budget):  # a budget makes its own, whose time it counts
@@ -164,6 +166,8 @@ def open_plan(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | No
     directory = make_directory(options, run)
     store_inputs(directory, options, objects)
     if segments.show in ("auto", "plain"):
+        if options.constraints:
+            print(UNSAFE_TRAINING, flush=True)
         for feature in list_features(options):
             if line := feature.announce(objects):
                 print(line, flush=True)
@@ -199,7 +203,7 @@ def repeat_request(
     if ledger is not None and (seconds := parse_duration(request.stated.get("time_budget", 0))) > ledger.seconds:
         _raise_budget(directory, ledger, seconds)
     if ledger is not None and not ledger.finished:
-        decided = ("time_budget", "init", *KWARGS)
+        decided = ("time_budget", "init", "env_kwargs", "evaluate_env_kwargs")
         changes = {name: value for name, value in request.stated.items() if name not in decided}
     else:
         changes = requeue.find_changes(directory, request)
@@ -230,7 +234,7 @@ def reopen_run(
         settings["against"], given = name_opponent(settings["against"], given)
     base = settings.pop("base", None)
     ledger = read_ledger(directory)
-    asks_for_time = set(settings) == {"time_budget"} and parse_duration(settings["time_budget"])
+    asks_for_time = set(settings) - {"metrics"} == {"time_budget"} and parse_duration(settings["time_budget"])
     if ledger is not None and (not ledger.finished or (asks_for_time and _can_go_on(directory, ledger))):
         objects = replace(load_user_objects(run, env, torso), against=given.against)
         objects = _restore_base(base, objects, restore_inputs(ledger)[0].stated.get("base", ""))
@@ -371,6 +375,8 @@ def _reopen_budget(
         objects = replace(objects, env=None)
     env = objects.env or request.env
     named = (env if isinstance(env, str) else registry.get_env_name(env)).rpartition(":")[2]
+    for name in settings.keys() & set(KWARGS):  # those that the run could not store are given again
+        settings[name] = request.stated.get(name, {}) | separate_arguments(settings[name], objects.arguments, name)
     changes = [name for name, value in settings.items() if not are_same(value, request.stated.get(name))]
     if named != request.env.rpartition(":")[2]:
         changes.append("env")

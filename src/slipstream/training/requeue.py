@@ -8,6 +8,7 @@ import warnings
 from dataclasses import replace
 from pathlib import Path
 
+from slipstream.assembly.user_objects import separate_large_arguments
 from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.request import Request
 from slipstream.config.user_objects import UserObjects
@@ -67,7 +68,7 @@ def get_finished_result(directory: Path, settings: Json, objects: UserObjects, e
     ended_early = state["solved_at"] is not None or (directory / "budget.json").exists()
     if state["steps"] < total and (not ended_early or total != old.total_steps):
         return None
-    new = run_from_dict(nest_options(settings), old)
+    new = separate_large_arguments(run_from_dict(nest_options(settings), old), objects)
     # The same class may be given as an object, by its module or by its file.
     if env is not None and env.rpartition(":")[2] != old.env.rpartition(":")[2]:
         new = replace(new, env=env if objects.env else registry.find(env))

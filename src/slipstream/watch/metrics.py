@@ -18,6 +18,7 @@ from slipstream.store.layout import Header
 from slipstream.store.named_numbers import INFO, list_names
 from slipstream.store.parameters import Store
 from slipstream.watch.budget import sum_phase_seconds
+from slipstream.watch.episode_metrics import PREFIX, EpisodeMetrics
 
 RECENT_EPISODES = 2_000  # in which a verdict looks for catastrophes; they show one of 1 in 500 in 98 % of runs
 MEANS = {
@@ -72,6 +73,7 @@ class Episodes:
     each: dict[str, deque[float]] = field(default_factory=dict)  # and these of each agent
     told: bool = False  # whether a callback receives each episode
     ended: list[tuple[Any, ...]] = field(default_factory=list)  # then: return, length, steps, worker, success, info
+    metrics: EpisodeMetrics | None = None
 
     def poll(self, store: Store, target: float | None) -> None:
         """Read the episodes that have ended since the last poll, and record when the target was first reached."""
@@ -95,8 +97,11 @@ class Episodes:
                 if not opponent:
                     continue
                 self.against.append((abs(int(opponent)), total))
-            if self.told:
+            if self.told or self.metrics:
                 info = json.loads(episode_ring.read_info(store, int(worker), int(index)) or "{}")
+            if self.metrics:
+                self.metrics.add(info)
+            if self.told:
                 self.ended.append(
                     (float(total), int(length), int(steps), int(worker), _to_optional_bool(success), info)
                 )
@@ -114,7 +119,8 @@ class Episodes:
                 self.returns.popleft()
                 self.lengths.popleft()
             full = len(self.returns) == self.window
-            if full and target is not None and self.solved_at is None and self.mean >= target:
+            is_reached = full and target is not None and self.solved_at is None and self.mean >= target
+            if is_reached and (self.metrics is None or self.metrics.are_within_limits()):
                 self.solved_at, self.solved_after = int(steps), when
 
     def get_agent_returns(self) -> dict[str, float]:
@@ -177,6 +183,8 @@ class Meter:
             out["length_interval"] = float(np.mean(e.new_lengths))
         returns, named = e.new_of, store.all_named.copy()
         out |= {f"return_of_{name}": mean for name, mean in e.get_agent_returns().items()}
+        if e.metrics:
+            out |= {PREFIX + name: mean for name, mean in e.metrics.compute_means().items()}
         if total[Counter.LEARNED]:
             out |= {name: float(total[c] / learned) for name, c in MEANS.items()}
         out |= self._average_named_metrics((named - self.named).sum(0))

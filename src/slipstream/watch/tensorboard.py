@@ -85,6 +85,7 @@ SOME_TAGS = {  # where there is a learner or server, a GPU, a target network, re
 EACH = {  # one for each anchor, each agent, each number that environments say of themselves
     "pool_score_": "pool/score_",
     "return_of_": "episode/return_of_",
+    "metric_": "metrics/",
     "info_": "environment/",
 }
 

@@ -10,6 +10,7 @@ from typing import Any, TextIO
 
 from slipstream.config.values import Json
 from slipstream.watch.digits import format_figure
+from slipstream.watch.episode_metrics import select_episode_metrics
 
 BARS = "▁▂▃▄▅▆▇█"
 MAX_TERMS = 6  # of the loss that fit a line
@@ -87,6 +88,8 @@ class Plain:
         )
         if m["return_episodes"] and "length" in m:
             mean += f"  length {format_number(m['length'])}"
+        for name, value in select_episode_metrics(m).items():
+            mean += f"  {fit_to_stream(name, self.stream)} {format_figure(value)}"
         if "success_rate" in m:
             mean += f"  success {100 * m['success_rate']:.0f} %"
         print(
@@ -125,6 +128,7 @@ class Live:
 
     def show(self, m: Json, last: bool = False) -> None:
         """Draw the metrics of a look."""
+        from rich.markup import escape
         from rich.table import Table
 
         if m["return_episodes"]:
@@ -157,8 +161,11 @@ class Live:
             rows.insert(3, ("success", f"{100 * m['success_rate']:.1f} % of episodes"))
         if m["return_episodes"] and "length" in m:
             rows.insert(3, ("length", f"{format_number(m['length'])} steps an episode"))
+        if metrics := select_episode_metrics(m):
+            figures = (f"{name} {format_figure(value)}" for name, value in metrics.items())
+            rows.insert(3, ("metrics", escape("   ".join(figures))))
         if m.get("terms"):
-            rows.append(("loss", "   ".join(f"{name} {m[name]:.3g}" for name in m["terms"][:MAX_TERMS])))
+            rows.append(("loss", "   ".join(f"{escape(name)} {m[name]:.3g}" for name in m["terms"][:MAX_TERMS])))
         if "reads_overlapped_share" in m:
             rows.insert(4, ("torn reads", f"at most {100 * m['reads_overlapped_share']:.2f} % (hogwild: by design)"))
         for name, text in rows:

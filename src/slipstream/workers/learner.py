@@ -41,6 +41,8 @@ class Learner:
             self.env = self.opened
         self.policy = PolicyCopy(run, objects, self.env, learns=True)
         self.source: RolloutQueue | ReplayBatches = make_source(context, store, self.env, self.policy.network)
+        if isinstance(self.source, ReplayBatches):
+            self.source.memory.lagrangian = self.policy.lagrangian
         self.gradients = Gradients(context, self.policy, self.env)
         self.late = normalizes_late(run)
         self.forgetting = store.layout.forgetting if run.forgets else None

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 from gymnasium import Wrapper, spaces
 
+from slipstream.config.metrics import INFO_KEY
 from slipstream.config.values import Json
 from slipstream.envs.core.spaces import Space, count_features, list_leaves
 from slipstream.errors import ConfigError, abbreviate_value
@@ -20,6 +21,7 @@ NUMBERS = (int, float, np.integer, np.floating, np.bool_)  # bool is an int
 SUCCESS = ("is_success", "success")
 MASK = "action_mask"
 LEFT_OUT = ("TimeLimit.truncated", MASK, "final_info", "final_obs", "final_observation", "terminal_observation")
+NO_NUMBERS = (*LEFT_OUT, INFO_KEY)  # of a step
 MAX_DEPTH = 8  # levels of nested dictionaries that are read
 MAX_VALUE_LENGTH = 256  # elements of an array, or characters of a text, in an episode's last `info`
 
@@ -49,7 +51,7 @@ class Infos:
                 self._add(f"{prefix}{name}", number, 1.0)
                 if name in SUCCESS and not prefix:
                     self._record_success(np.array([copy]), np.float32(number))
-            elif isinstance(value, dict) and name not in LEFT_OUT and prefix.count("/") < MAX_DEPTH:
+            elif isinstance(value, dict) and name not in NO_NUMBERS and prefix.count("/") < MAX_DEPTH:
                 self.add(copy, value, f"{prefix}{name}/")
 
     def add_batch(self, info: dict[str, Any], rows: Array, prefix: str = "") -> None:

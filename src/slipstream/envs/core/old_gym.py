@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import importlib
 import inspect
 from typing import Any
@@ -28,4 +29,12 @@ def convert_old_gym(env: Any) -> Any:
     shimmy, seeded = importlib.import_module("shimmy"), "seed" in inspect.signature(env.unwrapped.reset).parameters
     if not (seeded or hasattr(env, "seed")):  # Shimmy calls it, and gym 0.26 has removed the default
         env.seed = lambda seed: None
-    return (shimmy.GymV26CompatibilityV0 if seeded else shimmy.GymV21CompatibilityV0)(env=env)
+    vars(env.unwrapped).setdefault("gym_env", env)  # released programs reach it as `env.unwrapped.gym_env`
+    return _derive_adapter(shimmy.GymV26CompatibilityV0 if seeded else shimmy.GymV21CompatibilityV0)(env=env)
+
+
+@functools.cache
+def _derive_adapter(adapter: type) -> Any:
+    """Let `unwrapped` be the user's own object. The name is part of a run's fingerprint."""
+    members = {"unwrapped": property(lambda self: self.gym_env.unwrapped), "__module__": __name__}
+    return type(adapter.__name__, (adapter,), members)

@@ -8,13 +8,15 @@ from __future__ import annotations
 import threading
 import traceback
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 
+from slipstream.config.scenario_lists import Scenario
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, instances, open_envs, snapshot
+from slipstream.envs.core.costs import CostMeter, move_cost_to_info
 from slipstream.envs.core.failures import HEARTBEAT, EnvFailures
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
@@ -34,9 +36,8 @@ OTHER_THREAD = (
     "its class or a function that makes it, or step it yourself and ask ss.Agent for the actions."
 )
 WITH_COST = (
-    "env: step returned more than 5 values, as a safe-RL environment does with its cost. No algorithm here takes a "
-    "constraint: in a wrapper, subtract a multiple of the cost from the reward, put it into info['cost'] to get it as "
-    "a metric, and return (obs, reward, terminated, truncated, info)"
+    "env: step returned a cost as a sixth value, which a wrapper around it does not take; give the environment's "
+    "class, or a function that makes it without Gymnasium's wrappers, as safety_gymnasium.make does"
 )
 
 
@@ -204,6 +205,8 @@ class Copies:
     agents = 1  # rows of each environment
     same_step = False  # a finished one is reset at once instead
     group_size = 1  # so many neighbours begin their episodes together with one seed; the first to finish wait
+    scenarios: Sequence[Scenario] = ()  # among which each seed chooses
+    meter: CostMeter | None = None
 
     def __init__(
         self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, parts: bool = False
@@ -388,8 +391,8 @@ class Copies:
     def _read_result(self, b: int, result: Any) -> tuple[float, bool, bool]:
         """Check and store what an environment's `step` returned, and return its reward and its two end flags."""
         if not isinstance(result, (tuple, list)) or len(result) != 5:
-            if isinstance(result, tuple | list) and len(result) == 6:
-                raise ConfigError(WITH_COST)
+            if (converted := move_cost_to_info(result)) is not result:
+                return self._read_result(b, converted)
             returned = f"{len(result)} values" if isinstance(result, tuple | list) else type(result).__name__
             raise ConfigError(f"env: {OLD_API.format(f'step returned {returned}')}")
         obs, reward, terminated, truncated, info = result

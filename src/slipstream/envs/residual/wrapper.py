@@ -8,6 +8,7 @@ from typing import Any
 from slipstream.config.options import Residual
 from slipstream.envs.controllers import ControlledEpisode, Situation
 from slipstream.envs.core import infos
+from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.spaces import make_action_decoder
 from slipstream.envs.residual.forms import make_form
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped, strip_wrappers
@@ -32,13 +33,16 @@ class Corrected(Delegate):
     def reset(self, **arguments: object) -> Reset:
         """Begin an episode."""
         obs, info = self.env.reset(**arguments)
+        if strip_wrappers(self.env) is not self._own:  # a scenario has constructed another
+            self._own = strip_wrappers(self.env)
+            self._ask_for_mask = infos.find_mask_method(self.env)
         self._episode = ControlledEpisode(self._controller, self._decoder)
         return self._observe(obs, info, is_final=False)
 
     def step(self, action: object) -> Stepped:
         """Execute the controller's action with this correction."""
         corrected = self._form.correct(self._episode, self._situation, action)
-        obs, reward, terminated, truncated, info = self.env.step(corrected)
+        obs, reward, terminated, truncated, info = move_cost_to_info(self.env.step(corrected))
         seen, info = self._observe(obs, info, terminated or truncated)
         return seen, reward, terminated, truncated, info
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.wrappers.delegate import Delegate, Stepped
 
 
@@ -18,5 +19,5 @@ class DivergenceLimit(Delegate):
 
     def step(self, action: object) -> Stepped:
         """Step the environment."""
-        obs, reward, terminated, truncated, info = self.env.step(action)
+        obs, reward, terminated, truncated, info = move_cost_to_info(self.env.step(action))
         return obs, reward, terminated, truncated or bool(np.abs(obs).max() > self.limit), info

@@ -6,8 +6,10 @@ import random
 
 import numpy as np
 
+from slipstream.envs.core.fingerprint import list_layers
 from slipstream.envs.seeding import get_global_generators
 from slipstream.envs.wrappers.delegate import Delegate, Reset
+from slipstream.envs.wrappers.scenarios import ScenarioEnv
 
 
 class GlobalSeeds(Delegate):
@@ -15,9 +17,15 @@ class GlobalSeeds(Delegate):
 
     global_seed: int | None = None
 
+    def __init__(self, env: object) -> None:
+        super().__init__(env)
+        self._chooser = next((layer for layer in list_layers(env) if isinstance(layer, ScenarioEnv)), None)
+
     def reset(self, **arguments: object) -> Reset:
         """Begin an episode."""
         if isinstance(seed := arguments.get("seed"), int | np.integer):
+            if self._chooser is not None:
+                _, seed = self._chooser.open_scenario(int(seed))  # first, as a constructor may draw too
             _seed_globals(int(seed))
             self.global_seed = int(seed)
         return self.env.reset(**arguments)  # type: ignore[no-any-return]

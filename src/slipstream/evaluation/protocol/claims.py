@@ -18,7 +18,8 @@ CUT = "episodes were cut before their end"
 TOO_FEW = "too few episodes were played"
 NO_CONTROL = "the time did not allow the control experiment"
 CHANGED = "the episodes have changed the controller, and no time was left to give each its own process"
-LACKS_OF_TIME = (UNFINISHED, CUT, TOO_FEW, NO_CONTROL, CHANGED)
+PART_OF_LIST = "the time allowed only a part of the scenarios"
+LACKS_OF_TIME = (PART_OF_LIST, UNFINISHED, CUT, TOO_FEW, NO_CONTROL, CHANGED)
 
 
 @dataclass(frozen=True)
@@ -30,12 +31,14 @@ class Checks:
         horizon: the steps at which an episode may be cut: the user's time limit, or those of one that never ends.
         objection: why the control experiment has found no fair staging.
         is_unfinished: see `UNFINISHED`.
+        listed: the scenarios of the user's list, all of which a claim needs; 0 without one.
     """
 
     staging: Staging | None = None
     horizon: int = 0
     objection: str = ""
     is_unfinished: bool = False
+    listed: int = 0
 
 
 @dataclass(frozen=True)
@@ -85,6 +88,8 @@ def is_decisive(comparison: Comparison, evidence: Evidence) -> bool:
     if comparison.is_won or comparison.outcome == "worse":
         return True
     reasons = {comparison.withheld, evidence.checks.objection}
+    if evidence.checks.listed:
+        return evidence.ours.played >= evidence.checks.listed and (reasons - {TOO_FEW}).isdisjoint(LACKS_OF_TIME)
     return reasons.isdisjoint(LACKS_OF_TIME) and evidence.ours.played >= count_decisive_episodes(
         evidence.checks.staging
     )
@@ -111,6 +116,8 @@ def _find_objection(evidence: Evidence, outcome: Outcome, difference: Difference
         return NO_TEST
     if checks.objection:
         return checks.objection
+    if evidence.ours.played < checks.listed:
+        return PART_OF_LIST
     winner, loser = evidence.ours, evidence.theirs
     winner_name = "the policy"
     if outcome == "worse":

@@ -6,6 +6,8 @@ scenarios form streams, so they do not depend on the number of environments that
 
 from __future__ import annotations
 
+import itertools
+import math
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -31,6 +33,8 @@ CONTROL_SEEDS = 2**20 + 1
 CONSTRUCTOR_SEEDS = 2**20 + 2
 TURN_SEEDS = 2**20 + 3
 CONTROLLER_SEEDS = 2**20 + 4
+LISTED_SEEDS = 2**20 + 5
+GOLDEN_SECTION = 0.382
 
 
 class Share(NamedTuple):
@@ -88,9 +92,10 @@ class Scenarios:
 
     def seed_copies(self, env: Environment, shares: Sequence[Share]) -> None:
         """Let the next resets of each copy begin the scenarios of its share, unless the batch is vectorized."""
+        count = len(vars(env).get("scenarios", ()))
         if has_own_generators(env):
             for copy, share in enumerate(shares):
-                vars(env)["rngs"][copy] = self._make_generator(share)
+                vars(env)["rngs"][copy] = ListedSeeds(self, share, count) if count else self._make_generator(share)
 
     def _make_generator(self, share: Share) -> np.random.Generator:
         if self.validation_width:
@@ -107,3 +112,23 @@ class Scenarios:
         while count in by_index:
             count += 1
         return [by_index[index] for index in range(count)]
+
+
+class ListedSeeds:
+    """Stands for a stream's generator. Its seeds choose the user's scenarios in their order.
+
+    A validation may have time for only the first ones, so its order spreads them over the list.
+    """
+
+    def __init__(self, scenarios: Scenarios, share: Share, count: int) -> None:
+        self.scenarios = scenarios
+        self.indices = itertools.count(scenarios.get_index(share.key), scenarios.streams)
+        self.count = count
+        strides = itertools.count(math.ceil(GOLDEN_SECTION * count) if scenarios.validation_width else 1)
+        self.stride = next(stride for stride in strides if math.gcd(stride, count) == 1)
+
+    def integers(self, high: int) -> int:
+        """Return the next seed."""
+        index = next(self.indices)
+        own = np.random.default_rng(self.scenarios.derive_own_seeds(LISTED_SEEDS, index)).integers(high)
+        return int(own) * self.count + index * self.stride % self.count

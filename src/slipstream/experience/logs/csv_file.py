@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import csv
 import io
 import itertools
@@ -13,6 +12,7 @@ from pathlib import Path
 
 import numpy as np
 
+from slipstream.config.csv_text import decode_csv
 from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.experience.logs.column_names import ExpectedColumns
 from slipstream.rollout import Array
@@ -38,7 +38,7 @@ def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array
     """
     if (size := file.stat().st_size) > MAX_BYTES:
         raise ConfigError(f"it has {size >> 20:,} MiB, and the limit is {MAX_BYTES >> 20} MiB")
-    text = _decode_text(file.read_bytes())
+    text = decode_csv(file.read_bytes())
     delimiter, titles, header = _find_header(text, expected)
     places = expected.locate(header)
     rows = _read_rows(text, delimiter, titles, header, set(places.values()))
@@ -57,21 +57,6 @@ def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array
         for name, column in cells.items()
     }
     return columns, np.array(lines)
-
-
-def _decode_text(data: bytes) -> str:
-    if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")):
-        raise ConfigError("it is a workbook or an archive; save it as plain CSV, or pass a pandas DataFrame")
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        text = data.decode("utf-16", "replace")
-    elif b"\0" in data[:2]:
-        text = data.decode("utf-16-le" if data[0] else "utf-16-be", "replace")
-    else:
-        try:
-            text = data.decode("utf-8-sig")
-        except UnicodeDecodeError:
-            text = data.decode("cp1252", "replace")
-    return text.replace(SEPARATOR, "").replace("\ufeff", "").rstrip("\x1a")
 
 
 def _find_header(text: str, expected: ExpectedColumns) -> tuple[str, int, list[str]]:

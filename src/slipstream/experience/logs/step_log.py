@@ -14,6 +14,7 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.spaces import make_observation_encoder
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped
 from slipstream.rollout import Array
@@ -46,7 +47,7 @@ class StepLog(Delegate):
     def step(self, action: Any) -> Stepped:
         """Make a step."""
         chosen = np.array(action)  # the environment may change it in place
-        result: Stepped = self.env.step(action)
+        result: Stepped = move_cost_to_info(self.env.step(action))
         obs, reward, terminated, truncated, _ = result
         self._add(obs, chosen, reward, TERMINATION if terminated else STEP)
         if terminated or truncated:

@@ -17,6 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.values import Json
+from slipstream.experience.lagrangian import Lagrangian, penalize_rewards
 from slipstream.experience.replay_buffer.flags import BEGINS, FLIP, STARTS, TERMINATED, TRUNCATED, VALID, WAITS
 from slipstream.experience.replay_buffer.redistribute import redistribute
 from slipstream.rollout import Array, Batch, Rollout, Shapes, Source, allocate_aligned, stacked
@@ -29,7 +30,7 @@ TURNS = 3  # in an actor's counters: whether any agent has waited for its turn
 HEAD, STEPS, MOMENTS = 4, 5, 6  # in the journal, after the four numbers of a `Source`; the last as float64
 
 
-def describe_row(arrays: Shapes, stack: int, mask: int) -> Shapes:
+def describe_row(arrays: Shapes, stack: int, mask: int, costs: int = 0) -> Shapes:
     """Derive the shapes and dtypes of a buffer row from a rollout's arrays; `mask` is the number of actions."""
     made: Shapes = {name: (arrays[name][0][1:], arrays[name][1]) for name in ("obs", "action", "reward")}
     columns = made["reward"][0]
@@ -38,6 +39,8 @@ def describe_row(arrays: Shapes, stack: int, mask: int) -> Shapes:
     made["version"] = ((), np.dtype(np.int64))  # of the policy that acted
     if arrays["state"][0][1]:  # the hidden state, stored in the first row of each rollout
         made["state"] = arrays["state"]
+    if costs:
+        made["costs"] = ((*columns, costs), np.dtype(np.float32))
     if "kept_info" in arrays:
         made["kept_info"] = (arrays["kept_info"][0][1:], arrays["kept_info"][1])
     return made
@@ -66,6 +69,7 @@ class ReplayBuffer:
         self.store, self.row, self.stack, self.planar = store, row, stack, planar
         self.actors, self.rows = store.layout.actors, store.layout.replay[0]
         self.columns, self.row_bytes = row["reward"][0][0], sum(_count_bytes(*v) for v in row.values())
+        self.lagrangian: Lagrangian | None = None
         memory, at = store.replay
         # rows written, and environment steps among them, of each actor; a line each
         self.numbers = np.frombuffer(memory, np.int64, 16 * self.actors, at).reshape(self.actors, 16)
@@ -129,6 +133,8 @@ class ReplayBuffer:
         if "state" in f:
             f["state"][head % rows] = r.state
         f["action"][at], f["reward"][at], f["version"][at] = r.action, r.reward, r.version
+        if "costs" in f:
+            f["costs"][at] = r.costs
         if "kept_info" in f:
             f["kept_info"][at] = r.kept_info
         f["mask"][at] = True if r.mask is None else r.mask
@@ -206,6 +212,13 @@ class ReplayBuffer:
         """Return the flat index of a transition's cell."""
         return (actor * self.rows + row % self.rows) * self.columns + column
 
+    def read_rewards(self, cells: Array) -> Array:
+        """Return the rewards of cells, less their costs by the present multipliers."""
+        rewards: Array = self.flat["reward"][cells]
+        if self.lagrangian is None:
+            return rewards
+        return penalize_rewards(rewards, self.flat["costs"][cells], self.lagrangian.weights)
+
     def gather(
         self, cells: NDArray[np.int64], heads: NDArray[np.int64], steps: int, gamma: float, weight: Array
     ) -> Batch:
@@ -222,7 +235,7 @@ class ReplayBuffer:
             at = self.get_cell_index(actor, row, column)
             flags = self.flat["flags"][at]
             alive &= ((flags & VALID) > 0) & (row < heads[actor])
-            reward += np.where(alive, discount * self.flat["reward"][at], 0).astype(np.float32)
+            reward += np.where(alive, discount * self.read_rewards(at), 0).astype(np.float32)
             onward = np.where(flags & FLIP, -gamma, gamma) * ((flags & TERMINATED) == 0)
             before, discount = discount, np.where(alive, discount * onward, discount).astype(np.float32)
             row += alive

@@ -42,7 +42,7 @@ def gather(
     joined = np.ones_like(known)
     joined[1:] = known[:-1] | waits[:-1] | starts[1:]
     known &= np.logical_and.accumulate(joined)
-    earned, terminated = memory.flat["reward"][at], (flags & TERMINATED) > 0
+    earned, terminated = memory.read_rewards(at), (flags & TERMINATED) > 0
     lands = np.broadcast_to(np.arange(1, len(at) + 1)[:, None], at.shape)
     if waits.any():
         earned, lands, terminated, over = merge_steps_into_turns(earned, lands, terminated, over, waits)

@@ -14,6 +14,7 @@ from slipstream.config.values import Json
 from slipstream.envs.core import snapshot
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import describe
+from slipstream.experience.lagrangian import describe_outcome
 from slipstream.learners.model_based.policy import PolicyNetwork
 from slipstream.learners.model_based.state import describe_transition
 from slipstream.rollout import Array, Saved, Step
@@ -49,6 +50,8 @@ class Explorer:
         seed_worker(run, objects, seeds, env)
         assert isinstance(env, Copies)
         env.same_step = False
+        if env.meter is not None and env.meter.constraints:
+            env.meter.keep_costs()
         self.env = env
         self.description = describe(env)
         self.policy = PolicyNetwork(run, self.description)
@@ -82,11 +85,20 @@ class Explorer:
         if step.terminated[0] and not np.isfinite(next_obs).all():
             next_obs = obs
         place = position.age, position.probe, *self.identity, position.serial, version
-        self.transition[0] = obs, next_obs, action[0], step.reward[0], step.terminated[0], *place
         position.serial += 1
         position.age += 1
         position.total += float(step.reward[0])
+        costs = self._read_costs(step)
+        self.transition[0] = obs, next_obs, action[0], step.reward[0], step.terminated[0], *place, *costs
         return step
+
+    def _read_costs(self, step: Step) -> tuple[object, ...]:
+        meter = self.env.meter
+        if meter is None or not meter.constraints:
+            return ()
+        info = (step.last_infos or {}).get(0, {})
+        outcome = describe_outcome(meter.constraints, self.position.total, self.position.age, info)
+        return meter.take_costs(step.valid[None])[0, 0], outcome
 
     def _begin_episode(self) -> None:
         position = self.position

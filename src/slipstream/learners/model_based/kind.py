@@ -37,6 +37,7 @@ class Kind(LearnerKind):
     )
     noise = ExplorationNoise.ACTIONS
     takes_init = False
+    takes_constraints = True
     seeds_episodes = True
     failure = "MBPG has not clearly beaten these baselines; it needs smooth dynamics, and rewards that its noise finds"
 

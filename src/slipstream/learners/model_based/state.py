@@ -11,6 +11,7 @@ import numpy as np
 from slipstream.algos.mbpg import Networks
 from slipstream.config.run import Run
 from slipstream.envs.description import Description
+from slipstream.experience.lagrangian import count_lagrangian_sums
 from slipstream.nets.skip_mlp import SkipMLP
 from slipstream.rollout import Array
 
@@ -31,11 +32,13 @@ def describe_transition(env: Description) -> np.dtype[np.void]:
 
     `serial` counts the steps of a worker's incarnation, and `age` those of an episode. `probe` numbers the first
     episodes, of which 2k - 1 and 2k share a seed, and is 0 afterwards. `version` is that of the policy.
+    With constraints it has its `costs`, and an `outcome` for the Lagrangian, which is NaN unless an episode ends.
     """
     features = (math.prod(env.shape),)
     numbers = [("obs", "f4", features), ("next_obs", "f4", features), ("action", "f4", (env.head.outputs,))]
     counts = ("terminated", "age", "probe", "worker", "incarnation", "serial", "version")
-    return np.dtype([*numbers, ("reward", "f4"), *((name, "i4") for name in counts)])
+    constrained = [("costs", "f4", (env.costs,)), ("outcome", "f4", (2 + env.costs,))] if env.costs else []
+    return np.dtype([*numbers, ("reward", "f4"), *((name, "i4") for name in counts), *constrained])
 
 
 def size_networks(run: Run, env: Description) -> Networks[SkipMLP]:
@@ -62,6 +65,8 @@ def list_state_sizes(run: Run, env: Description) -> dict[str, int]:
         "exogenous": features,
         "prediction": 2 * PREDICTED_STEPS * features,
     }
+    if env.costs:
+        sizes["lagrangian"] = 2 * count_lagrangian_sums(env.costs)
     for name, network in size_networks(run, env)._asdict().items():
         sizes[f"{name}_adam"] = 2 * network.size + 1
         if name != "policy":

@@ -13,10 +13,12 @@ import numpy as np
 from slipstream.algos.compiled.mbpg import accumulate_returns
 from slipstream.algos.mbpg import Imagined, Networks
 from slipstream.config.files import run_to_dict
+from slipstream.config.metrics import list_constraints
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.description import Description
 from slipstream.errors import RunFailed
+from slipstream.experience.lagrangian import IMMEDIATE_GAINS, Lagrangian, penalize_rewards
 from slipstream.learners.model_based import dataset
 from slipstream.learners.model_based.adam import Adam
 from slipstream.learners.model_based.dataset import Dataset, Scales
@@ -26,6 +28,7 @@ from slipstream.learners.model_based.policy import IMAGINED_NOISE, PolicyNetwork
 from slipstream.learners.model_based.shared_steps import add_shared_steps
 from slipstream.learners.model_based.state import Count, State, size_networks
 from slipstream.rollout import Array
+from slipstream.store.named_numbers import MULTIPLIER
 
 MODEL_SEQUENCES = 64
 MODEL_STEPS = 4
@@ -121,11 +124,30 @@ class Trainer:
         steps = dataset.keep_finite_steps(state.list_transitions(self.steps))
         if not len(steps):
             raise RunFailed("every step has NaN or Inf in its observation or its reward, so no model can be fitted")
+        if self.run.constraints:
+            steps = self._penalize_steps(steps)
         if not self.version:
             self._initialize(dataset.measure_scales(steps), rng)
         if self.steps <= len(state.transitions) and not state.counts[Count.FIRST_STEP]:  # else the probes are gone
             state.exogenous[:] = dataset.find_exogenous_features(steps)
         return Dataset(self.hyper, add_shared_steps(steps, self.shared, self.scales), self.scales, state.exogenous)
+
+    def _penalize_steps(self, steps: Array) -> Array:
+        """Update the multipliers by the new episodes, and relabel all steps, to which the reward model is fitted."""
+        sums = self.state.arrays["lagrangian"].view(np.float64)
+        lagrangian = Lagrangian(list_constraints(self.run), 0, IMMEDIATE_GAINS)
+        count = self.steps - int(self.state.counts[Count.LAST_ROUND])
+        outcomes = steps["outcome"][-count:]
+        lagrangian.use(sums)
+        sums += lagrangian.gather(0, outcomes[np.isfinite(outcomes).all(1)].tolist())
+        lagrangian.use(sums)
+        sums += lagrangian.gather(count, [])
+        lagrangian.use(sums)
+        for name, multiplier in lagrangian.multipliers.items():
+            self.terms[MULTIPLIER + name].append(multiplier)
+        penalized = steps.copy()
+        penalized["reward"] = penalize_rewards(steps["reward"], steps["costs"], lagrangian.weights)
+        return penalized
 
     def _initialize(self, scales: Scales, rng: np.random.Generator) -> None:
         self.policy.mean[:] = scales.mean

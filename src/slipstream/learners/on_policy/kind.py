@@ -27,6 +27,7 @@ class Kind(LearnerKind):
     decisions = list_decisions(*PPO_DECISIONS, *SHORT_ROLLOUT_DECISIONS)
     noise = ExplorationNoise.POLICY
     has_rollouts = True
+    takes_constraints = True
     trains_network = True
     takes_tables = True
     race_profiles = (POLICY_GRADIENT, RECURRENT, TABLES)

@@ -24,6 +24,7 @@ class Kind(LearnerKind):
     decisions = list_decisions(*OFF_POLICY_DECISIONS)
     noise = ExplorationNoise.POLICY
     has_rollouts = True
+    takes_constraints = True
     trains_network = True
     race_profiles = (
         RaceProfile(

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 
 import numpy as np
 
+from slipstream.config.metrics import Metric, MetricValues
 from slipstream.rollout import Array
 
 
@@ -24,6 +26,7 @@ class Purpose(IntEnum):
 
 
 PURPOSES = 8  # room for them in a batch's identity
+MISSING = -1e308  # no metric has this value
 
 
 @dataclass
@@ -57,6 +60,7 @@ class BatchEpisode:
         is_cut: it has not ended by itself.
         moments: those of the policy's inputs, if the batch is for the units; see `space.count_moment_rows`. In an
             identification, the rows of its `Recording`.
+        metrics: the user's, in their order; `MISSING` where `info` never had the key.
     """
 
     batch: int
@@ -65,6 +69,12 @@ class BatchEpisode:
     length: int
     is_cut: bool = False
     moments: Array | None = None
+    metrics: tuple[float, ...] = ()
+
+    def name_metrics(self, metrics: Sequence[Metric]) -> MetricValues:
+        """Return its metrics by their names."""
+        values = [None if value == MISSING else value for value in self.metrics]
+        return {metric.name: value for metric, value in zip(metrics, values, strict=False)}
 
 
 @dataclass
@@ -73,8 +83,7 @@ class News:
 
     metrics: dict[str, float] = field(default_factory=dict)
     line: str = ""
-    returns: Array = field(default_factory=lambda: np.zeros(0))
-    lengths: Array = field(default_factory=lambda: np.zeros(0))
+    episodes: list[BatchEpisode] = field(default_factory=list)
 
 
 class Results:
@@ -92,6 +101,11 @@ class Results:
     def list_episodes(self) -> list[BatchEpisode]:
         """List the episodes of a complete batch in their order."""
         return [self.episodes[index] for index in range(self.batch.episodes)]
+
+    def list_episodes_of(self, policy: int) -> list[BatchEpisode]:
+        """List one policy's episodes."""
+        seeds = len(self.batch.seeds)
+        return [self.episodes[policy * seeds + index] for index in range(seeds)]
 
     def get_lengths(self) -> Array:
         """Return the steps `[policies, seeds]`."""

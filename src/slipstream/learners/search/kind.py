@@ -50,6 +50,7 @@ class Kind(LearnerKind):
             )
             self.decisions = EVOLUTION_DECISIONS
             self.takes_tables = True
+            self.takes_constraints = True
 
     def make_builder(self, run: Run) -> object:
         from slipstream.learners.search.builder import SearchBuilder
@@ -119,6 +120,8 @@ class Kind(LearnerKind):
 
     def check_candidate(self, plan: Plan, actions: str, is_corrected: bool) -> None:
         facts = plan.facts
+        if self.identifies and plan.run.constraints:
+            raise ConfigError("it takes no constraints")
         if self.identifies and plan.request.fixed.get("net.core") == "none":
             raise ConfigError("its window is a memory, which net.core rules out")
         if self.identifies and facts and (facts.features > MAX_FEATURES or facts.dimensions > MAX_ACTIONS):

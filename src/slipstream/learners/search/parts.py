@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.config.metrics import list_metrics
 from slipstream.config.run import Run
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
@@ -72,6 +73,7 @@ class BoardShape:
         jobs: the most episodes that one worker is given at a time.
         main_policies: the first rows of weights; those of a test follow, and then one for each worker's audit.
         inputs, rows: the most of `BatchEpisode.moments`.
+        result_fields: of an episode, with its metrics.
     """
 
     workers: int
@@ -80,18 +82,20 @@ class BoardShape:
     weights: int
     inputs: int
     rows: int
+    result_fields: int = RESULT_FIELDS
 
     @staticmethod
     def from_run(run: Run, env: Description) -> BoardShape:
         """A batch of environments has as many jobs in reserve; a single one has none, as it may be the slowest."""
         jobs = 2 * run.copies - 1
         weights = count_own_weights(run, env)
+        fields = RESULT_FIELDS + len(list_metrics(run))
         if run.traits.design_feedback is not None:
             width = math.prod(env.shape) + env.head.outputs + 1
-            return BoardShape(run.worker_count, jobs, run.algo.rivals + 1, weights, width, recording.MAX_ROWS)
+            return BoardShape(run.worker_count, jobs, run.algo.rivals + 1, weights, width, recording.MAX_ROWS, fields)
         inputs = SmallKind(run).lay_out_blocks(env).inputs
         return BoardShape(
-            run.worker_count, jobs, state.count_main_policies(run), weights, inputs, count_moment_rows(inputs)
+            run.worker_count, jobs, state.count_main_policies(run), weights, inputs, count_moment_rows(inputs), fields
         )
 
     @property
@@ -107,4 +111,4 @@ class BoardShape:
     @property
     def message_size(self) -> int:
         """The size of a count, of so many results, and of the moments of the last."""
-        return 1 + MESSAGE_EPISODES * RESULT_FIELDS + self.rows * self.inputs
+        return 1 + MESSAGE_EPISODES * self.result_fields + self.rows * self.inputs

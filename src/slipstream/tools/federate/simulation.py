@@ -104,6 +104,9 @@ def federate(
     made = plan.run
     if made.time_budget:
         raise ConfigError("time_budget: is not for federated learning, which ends after its rounds")
+    for name in ("scenarios", "metrics", "constraints"):
+        if vars(made)[name]:
+            raise ConfigError(f"{name}: are not for federated learning, whose clients have client_env_kwargs")
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
     os.environ.setdefault("RAY_worker_niceness", "0")  # Ray's default of 15 starves the devices on a busy machine
     from slipstream.tools.federate.client import make_client_app

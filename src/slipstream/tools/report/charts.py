@@ -16,6 +16,7 @@ from slipstream.errors import SlipstreamError
 from slipstream.evaluation.traces import PLOT_FILE
 from slipstream.tools.report.run_files import RunFiles, read_options_without_imports
 from slipstream.watch.budget import WHAT, budget
+from slipstream.watch.episode_metrics import PREFIX
 from slipstream.watch.intervals import bootstrap_iqm
 from slipstream.watch.iqm import compute_iqm
 from slipstream.watch.reader import read_json
@@ -125,6 +126,18 @@ def list_run_specific_charts(runs: Sequence[RunFiles]) -> tuple[list[Lines], lis
     about = "Each point is a mean over many steps; single steps reach further."
     return losses, [
         Lines(f"info-{i}", f"Mean {c[5:].replace('_', ' ')}", "", {c: c[5:]}, about=about) for i, c in enumerate(said)
+    ]
+
+
+def list_metric_charts(runs: Sequence[RunFiles]) -> list[Lines]:
+    """List the charts of the user's metrics in training."""
+    names = {
+        column: column.removeprefix(PREFIX) for r in runs for column in r.metrics.columns if column.startswith(PREFIX)
+    }
+    about = "The mean of the last training episodes, with exploration."
+    return [
+        Lines(f"metric-{index}", name, "in an episode", {column: name}, about=about)
+        for index, (column, name) in enumerate(names.items())
     ]
 
 

@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING
 
 from slipstream.config.source_files import hide_folders
 from slipstream.config.values import Json
-from slipstream.evaluation.comparison import Comparison
+from slipstream.evaluation.comparison import Comparison, describe_reduction
+from slipstream.evaluation.metric_results import MetricResult
 from slipstream.tools.report import charts
 from slipstream.tools.report.charts import Chart, Groups
 from slipstream.tools.report.family import draw_family_tree
@@ -30,6 +31,7 @@ from slipstream.watch.reader import read_json
 HERE = Path(__file__).parent
 VIDEO_BYTES = 1_500_000  # a larger video is named, not embedded
 LOG_LINES = 20
+MAX_SCENARIO_ROWS = 60
 DASH, MINUS = "\N{EN DASH}", "\N{MINUS SIGN}"
 e = html.escape
 WORK = {
@@ -197,9 +199,11 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
 
     terms, said_in_info = charts.list_run_specific_charts(runs)
     budget = read_json(first.directory / "budget.json") if len(runs) == 1 else {}
+    if len(runs) == 1:
+        add_chart_section("scenarios", "Scenarios", [], _render_scenarios(first))
     add_chart_section("attempts", "Trials", [make_race_chart(budget)], _list_trials(budget))
     learning = "Learning of the delivered trial" if len(budget.get("attempts", ())) > 1 else "Learning"
-    add_chart_section("learning", learning, make_line_charts(charts.LEARNING))
+    add_chart_section("learning", learning, make_line_charts([*charts.LEARNING, *charts.list_metric_charts(runs)]))
     if len(runs) == 1 and (tree := draw_family_tree(first.directory)):
         add("population", "Population", render_part("family", tree))
     if len(runs) == 1:
@@ -269,6 +273,19 @@ def _show_verdict(left: RunFiles) -> str:
     return f'<div class="verdict">{"".join(f"<p>{text}</p>" for text in paragraphs)}</div>' if lines else ""
 
 
+def _render_scenarios(left: RunFiles) -> str:
+    """Tabulate the verdict's row of each scenario and player."""
+    rows = left.summary.get("verdict", {}).get("scenarios", []) if left.state == "finished" else []
+    if not rows:
+        return ""
+    cells = [
+        [str(cell) if isinstance(cell, str | int) else format_number(cell) for cell in row.values()]
+        for row in rows[:MAX_SCENARIO_ROWS]
+    ]
+    rest = f"<p>verdict.json has all {len(rows):,} rows.</p>" if len(rows) > len(cells) else ""
+    return render_part("played", render_table(list(rows[0]), cells, "Scenarios") + rest)
+
+
 def _list_trials(state: Json) -> str:
     """Tabulate the trials of a time budget, and the user's rules."""
     rows = [
@@ -276,7 +293,7 @@ def _list_trials(state: Json) -> str:
             f"{trial['number']}: {trial['name']}" + (" (delivered)" if trial["number"] == state["best"] else ""),
             format_number(trial["steps"]),
             format_duration(trial["seconds"]),
-            trial["failure"] or format_number(trial["score"]),
+            trial["failure"] or format_number(trial["score"]) + (" (infeasible)" if trial.get("violation") else ""),
         ]
         for trial in state.get("attempts", [])
         if trial["steps"] or trial["failure"]
@@ -328,12 +345,17 @@ def _show_evaluation_details(evaluation: Json) -> str:
     text = "".join(f"<p>Warning: {e(line)}.</p>" for line in str(evaluation.get("warning", "")).splitlines())
     if against:
         text += f"<p>The policy is {e(str(Comparison(**against)))}.</p>"
+    if metrics := evaluation.get("metrics"):
+        return text + "".join(f"<p>{e(f'{name}: {MetricResult(**result)}')}.</p>" for name, result in metrics.items())
     differences = [
-        [name, *(format_number(row[key]) for key in ("mean", "other_mean", "difference", "low", "high"))]
+        [
+            f"{name}, {describe_reduction(row)}",
+            *(format_number(row[key]) for key in ("mean", "other_mean", "difference", "low", "high")),
+        ]
         for name, row in evaluation.get("against_infos", {}).items()
     ]
     if against and differences:
-        head = ["info, mean of an episode", "policy", against["name"], "difference", "95 % from", "to"]
+        head = ["info", "policy", against["name"], "difference", "95 % from", "to"]
         text += render_table(head, differences, "Differences in info")
     sides |= {f", of {against['name']}": evaluation["against_info_ranges"]} if against else {}
     rows = [
@@ -342,7 +364,9 @@ def _show_evaluation_details(evaluation: Json) -> str:
         for side, ranges in sides.items()
         if name in ranges
     ]
-    return text + (render_table(["info, over all steps", "minimum", "mean", "maximum"], rows, "Info") if rows else "")
+    return text + (
+        render_table(["info, over the steps that have it", "minimum", "mean", "maximum"], rows, "Info") if rows else ""
+    )
 
 
 def _render_headline_figures(left: RunFiles, budget: Json) -> str:

@@ -89,6 +89,10 @@ def search(
     asked = ["--algo", options.algo] if options.algo else []
     budget = ["--total-steps", str(options.total_steps)] if options.total_steps else []
     provided = resolve([options.env, *asked, *more, *budget])
+    if provided.constraints or "validation" in provided.scenarios:
+        raise ConfigError(
+            "search: ranks by the return of training; --time-budget takes constraints and a validation list"
+        )
     cluster = provided.cluster
     provided = dataclasses.replace(provided, cluster="")  # trials are distributed, not their workers
     template = dataclasses.replace(

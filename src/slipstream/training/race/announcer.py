@@ -81,6 +81,8 @@ def _describe_validation(trial: TrialRecord, has_played: bool, is_best: bool) ->
     score = "no validation episode"
     if has_played and trial.score is not None:
         score = f"validation return {format_figure(trial.score)}"
+        score += "".join(f", {name} {format_figure(mean)}" for name, mean in trial.metrics.items())
+        score += " (not safely within the limits)" if trial.violation else ""
     if has_played and trial.failed_episodes:
         score += f" ({trial.failed_episodes} of {trial.episodes} episodes failed)"
     line = f"{trial}: {score} after {trial.steps:,} steps"

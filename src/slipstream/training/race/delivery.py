@@ -85,7 +85,7 @@ def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects,
             complete_run(again) == trained
             and request.config is None
             and request.preset
-            and not (objects.arguments or objects.clone)
+            and not (objects.arguments or objects.clone or trained.scenarios or trained.controller_means)
         )
     options.pop("time_budget", None)
     options.pop("against", None)

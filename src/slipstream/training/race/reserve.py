@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import math
+
+from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.evaluation.layout import POLICY_EPISODES
 from slipstream.evaluation.protocol.claims import MIN_EPISODES
 from slipstream.evaluation.protocol.control import Control
@@ -38,6 +41,9 @@ def reserve_verdict_seconds(state: BudgetState, policy_seconds: float = 0.0) -> 
         return usual
     processes = run.worker_count if run.waits else state.plan.machine.cores
     few = min(MAX_FRACTION * rest, max(1.0, FEW_EPISODES / processes) * episode)
+    if listed := count_listed_episodes(run, state.objects, "test"):  # its control experiment takes about two more
+        opening = state.plan.facts.open_seconds if state.plan.facts else 0.0
+        few = min(MAX_WHOLE_FRACTION * rest, (2 + math.ceil(listed / processes)) * episode + opening + START_SECONDS)
     return max(usual, few, min(MAX_WHOLE_FRACTION * rest, 2 * episode))
 
 
@@ -54,6 +60,8 @@ def _reserve_test(state: BudgetState, control: Control, usual: float, rest: floa
     if control.has_no_end:
         return max(usual, MAX_FRACTION * rest)
     duration = measure_duration(state.plan, control, policy_seconds)
+    if listed := count_listed_episodes(state.plan.run, state.objects, "test"):
+        return min(SAFETY * duration.estimate_seconds(listed) + MIN_SECONDS, MAX_TEST_FRACTION * rest)
     most = min(TEST_FRACTION * state.ledger.seconds, MAX_FRACTION_OF_REST * rest) - control.seconds
     wanted = min(max(usual, duration.estimate_seconds(POLICY_EPISODES)), most)
     least = min(duration.estimate_seconds(MIN_EPISODES), MAX_TEST_FRACTION * rest)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from dataclasses import replace
 
+from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError, TooManyCopies
 from slipstream.training.callbacks import ChangeRefused
@@ -86,7 +87,9 @@ class RaceRunner:
             decision = self.logged.ask(state.now, self._count_idle_cores())
             if ledger.bracket is not None and ledger.bracket is not bracket:
                 seconds = self.scheduler.timetable.get_length(ledger.bracket)
-                ledger.validation = size_validation_set(state.plan.run, state.plan.facts, ledger, seconds)
+                run = state.plan.run
+                listed = count_listed_episodes(run, state.objects, "validation") if "validation" in run.scenarios else 0
+                ledger.validation = size_validation_set(run, state.plan.facts, ledger, seconds, listed)
             self.announcer.report_decision(decision)
             match decision:
                 case Train():

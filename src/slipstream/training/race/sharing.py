@@ -38,12 +38,19 @@ def can_share_steps(state: BudgetState) -> bool:
     is_single = facts.agents == 1 and not (facts.game or facts.vector_size)
     is_wrappable = registry.find_family(state.objects.env or run.env).wraps
     is_off_policy = facts.actions == "categorical" or (facts.actions == "gaussian" and facts.bounded)
-    return is_plain and is_single and is_wrappable and is_off_policy and not (run.cluster or run.max_rows)
+    return (
+        is_plain
+        and is_single
+        and is_wrappable
+        and is_off_policy
+        and not (run.cluster or run.max_rows or run.constraints)
+    )
 
 
 def add_step_log(state: BudgetState, source: int = 0) -> UserObjects:
     """Return the objects of a trial's training, or of a validation, whose environments log their steps."""
-    if not can_share_steps(state):
+    is_held_out = not source and "validation" in state.plan.run.scenarios
+    if is_held_out or not can_share_steps(state):
         return state.objects
     with suppress(OSError):
         _locate_log(state).mkdir(parents=True, exist_ok=True)

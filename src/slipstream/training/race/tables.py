@@ -10,6 +10,7 @@ from slipstream.watch.digits import format_figure
 from slipstream.watch.terminal import format_duration
 
 MAX_ROWS, MAX_COLUMNS = 12, 5
+INFEASIBLE = "(infeasible)"  # at its last validation
 MAX_NAME = 36  # characters, so that a row fits into 80 columns
 
 
@@ -23,6 +24,7 @@ def format_live_table(ledger: Ledger, bracket: Bracket, running: dict[int, int],
         mark = "*" if trial.number == ledger.best else " "
         steps = running.get(trial.number, trial.steps)
         score = "" if trial.score is None else format_figure(trial.score)
+        score = f"{INFEASIBLE} {score}" if trial.violation else score
         state = "training" if trial.number in running else _describe_state(trial, bracket)
         rows.append((f"{mark}{trial.number:>2} {trial.name}", f"{steps:,}" if steps else "", score, state))
     rows += [(f"    {name}", "", format_figure(score), "") for name, score in ledger.rules.items()]
@@ -56,6 +58,7 @@ def format_standings(ledger: Ledger, bracket: Bracket) -> str:
     for trial in trials[:MAX_ROWS]:
         mark = "*" if trial.number == ledger.best else " "
         rows.append([f"{mark}{trial.number:>2} {trial.name}", *_list_cells(trial, times)])
+        rows[-1][0] += f" {INFEASIBLE}" if trial.violation else ""
     for name, score in ledger.rules.items():
         rows.append([f"    {name}", *[format_figure(score)] * columns])
     first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))

@@ -212,7 +212,7 @@ class Trainer:
 
         own = Callbacks(on_checkpoint=lambda *_: self.on_checkpoint(trial))
         if state.ledger.is_race or state.ledger.is_piloting:
-            own.refused_changes["env_kwargs"] = INCOMPARABLE
+            own.refused_changes["env_kwargs"] = own.refused_changes["scenarios"] = INCOMPARABLE
         return Trial(
             f"trial {trial.number}",
             replace(run, total_steps=self._plan_total_steps(trial, order.slices)),

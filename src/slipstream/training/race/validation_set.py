@@ -22,10 +22,16 @@ CALL_SECONDS = 1e-4  # of a step of all copies, beyond their own cost
 SLOWNESS = 3  # times the planned time, which a slower network or longer episodes may take
 START_SECONDS = 2.0  # of the workers, which may import torch
 ENDLESS_EPISODES = 4
+LISTED_FRACTION = 0.05  # of a bracket, for the user's validation list
 
 
-def size_validation_set(run: Run, facts: Facts | None, ledger: Ledger, bracket_seconds: float) -> ValidationSet:
-    """Choose as many whole episodes as a small part of a bracket allows. A later bracket adds to those of the last."""
+def size_validation_set(
+    run: Run, facts: Facts | None, ledger: Ledger, bracket_seconds: float, listed: int = 0
+) -> ValidationSet:
+    """Choose as many whole episodes as a small part of a bracket allows. A later bracket adds to those of the last.
+
+    `listed` is the length of the user's validation list, which is played once if the time allows.
+    """
     is_scarce = facts is not None and facts.cost_class > CostClass.NEGLIGIBLE
     seconds = float(np.clip(BRACKET_FRACTION * bracket_seconds, MIN_SECONDS, MAX_SECONDS))
     processes = min(run.worker_count, MAX_PROCESSES) if run.waits else 1
@@ -44,6 +50,10 @@ def size_validation_set(run: Run, facts: Facts | None, ledger: Ledger, bracket_s
         affordable = int(FEW_EPISODES_FRACTION * bracket_seconds / (length * copies * ledger.step_seconds))
         rounds = max(rounds, min(affordable, math.ceil(FEW_EPISODES / copies / processes)))
         seconds = max(seconds, rounds * length * step_seconds)
+    if length and listed:
+        affordable = int(LISTED_FRACTION * bracket_seconds / (length * copies * ledger.step_seconds))
+        rounds = max(rounds, min(affordable, math.ceil(listed / copies / processes)))
+        seconds = max(seconds, rounds * length * step_seconds)
     max_steps = max(1, min(MAX_EPISODE_STEPS, max(2 * length, 2 * steps) if length else steps))
     limit = SLOWNESS * max(seconds, 2 * length * step_seconds) + START_SECONDS
     if is_scarce:
@@ -51,4 +61,4 @@ def size_validation_set(run: Run, facts: Facts | None, ledger: Ledger, bracket_s
         max_steps = max(max_steps, min(MAX_EPISODE_STEPS, int(longest / step_seconds)))
         limit = max(limit, 2 * longest) + (facts.open_seconds if facts else 0.0)
     episodes = 1 if ledger.is_one_episode else max(1, rounds) * copies * processes
-    return ValidationSet(run.seed, episodes, processes, copies, max_steps, limit)
+    return ValidationSet(run.seed, min(episodes, listed or episodes), processes, copies, max_steps, limit)

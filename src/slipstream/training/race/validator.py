@@ -12,11 +12,15 @@ from statistics import fmean
 from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.environment import find_spare_index
 from slipstream.config.files import load_config
+from slipstream.config.metrics import list_constraints, list_metrics
+from slipstream.config.scenario_lists import select_split
 from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
 from slipstream.errors import SlipstreamError, format_one_line
 from slipstream.evaluation.episodes import PlayedEpisode, list_returns
+from slipstream.evaluation.feasibility import measure_violation
 from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.metric_results import list_values
 from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.repeats import is_one_episode
 from slipstream.evaluation.validation import Validation, ValidationSet
@@ -38,6 +42,7 @@ class Validator:
         self.ledger = state.ledger
         self.has_told_of_cut = False
         self.staging: Staging | None = None
+        self.of_controller: list[PlayedEpisode] = []
         self.staging_lock = threading.Lock()
 
     def validate(self, order: Validate, summary: Json) -> Validated:
@@ -51,6 +56,8 @@ class Validator:
         is_partial = state.runner.stopping.is_set() and len(episodes) < self._get_episodes().episodes
         are_whole = bool(episodes) and not any(episode.cut for episode in episodes)
         episode_seconds = fmean(episode.seconds for episode in episodes) if are_whole else 0.0
+        violation = measure_violation(finished.run, episodes, self._play_limiting_controller(finished, len(episodes)))
+        values = {metric.name: list_values(metric, episodes) for metric in list_metrics(finished.run)}
         ended = state.now
         rules = self._play_rules(finished) if order.with_rules and not state.is_stopping else {}
         return Validated(
@@ -64,6 +71,8 @@ class Validator:
             verdict_seconds=reserve_verdict_seconds(state, episode_seconds),
             rules=rules,
             rule_seconds=state.now - ended,
+            violation=violation,
+            metrics={name: fmean(own) for name, own in values.items() if own},
         )
 
     def list_burdens(self, directory: Path) -> list[str]:
@@ -87,12 +96,13 @@ class Validator:
         """
         with self.staging_lock:
             control = self.state.control
-            if self.staging is None and control is not None and control.holds_for(finished.run):
+            run = select_split(finished.run, "validation")
+            if self.staging is None and control is not None and control.holds_for(run):
                 self.staging = control.staging
             if self.staging is not None:
                 return []
             own = self._open_validation(finished).run_control(finished)
-            if not own.holds_for(finished.run):  # the time has ended, and the next validation tries again
+            if not own.holds_for(run):  # the time has ended, and the next validation tries again
                 return []
             self.staging = own.staging
             if own.staging.remedy:
@@ -125,6 +135,15 @@ class Validator:
             return []
         self._tell_of_cut(episodes)
         return episodes
+
+    def _play_limiting_controller(self, finished: FinishedRun, episodes: int) -> list[PlayedEpisode]:
+        """Return the episodes of the controller whose metrics are limits, if there is one."""
+        is_needed = any(each.is_relative for each in list_constraints(finished.run))
+        if is_needed and finished.rules and len(self.of_controller) < episodes:
+            with suppress(SlipstreamError):
+                make = next(iter(finished.rules.values())).make
+                self.of_controller = self._open_validation(finished).play(make, self.of_controller)
+        return self.of_controller
 
     def _play_rules(self, finished: FinishedRun) -> dict[str, float]:
         """Score the user's players, for the display alone. The verdict reports one that cannot play."""

@@ -14,6 +14,7 @@ from slipstream.config.facts import Facts
 from slipstream.config.files import load_config, write_file
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.config.values import Json
 from slipstream.errors import Interrupted, RunFailed
 from slipstream.evaluation.finished_run import FinishedRun, find_refusal
@@ -41,13 +42,19 @@ def allot_seconds(result: Result, control: Control | None = None) -> float:
     run = load_config(result.directory / "config.yaml")
     least = 0.0
     is_trial = round(result.steps_per_second * result.seconds) < MIN_JUDGED_STEPS
-    if run.against or (result.solved_at is not None and not is_trial):
+    if (
+        run.against
+        or run.scenarios
+        or run.metrics
+        or run.constraints
+        or (result.solved_at is not None and not is_trial)
+    ):
         least = CLOSE_SECONDS
     elif not is_trial:
         least = SHORT_RUN_SECONDS
     for feature in list_features(run):
         least = max(least, feature.get_least_verdict_seconds())
-    if Opponents(run, result.given):
+    if _needs_test(result, run):
         needed = _estimate_test_seconds(result, run, control)
         least = max(least, needed if needed <= max(MAX_TEST_SECONDS, result.seconds) else 0.0)
     return max(TIME_FRACTION * result.seconds, least)
@@ -57,15 +64,19 @@ def allot_overtime(result: Result, control: Control | None) -> float:
     """Return `VerdictLimits.overtime`, which only a run without a limit of time has, for a test that should fit."""
     run = load_config(result.directory / "config.yaml")
     most = max(MAX_TEST_SECONDS, result.seconds)
-    if run.limits.max_seconds or not Opponents(run, result.given):
+    if run.limits.max_seconds or not _needs_test(result, run):
         return 0.0
     return most if _estimate_test_seconds(result, run, control) <= most else 0.0
+
+
+def _needs_test(result: Result, run: Run) -> bool:
+    return bool(Opponents(run, result.given) or run.scenarios or run.constraints)
 
 
 def _estimate_test_seconds(result: Result, run: Run, control: Control | None) -> float:
     """Estimate the time of the least scenarios that decide a test. Without a control experiment, it includes one."""
     policy_seconds = result.summary.get("step_seconds", 0.0) * result.summary.get("mean_length", 0.0)
-    scenarios = MIN_EQUAL_EPISODES
+    scenarios = max(MIN_EQUAL_EPISODES, count_listed_episodes(run, result.given, "test"))
     if control is None:
         control = Control(episode_seconds=policy_seconds)
         scenarios += 2

@@ -8,9 +8,13 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+import numpy as np
+
 from slipstream.assembly.environment import seed_worker
 from slipstream.config.env_indices import assign_env_indices, count_evaluation_copies
+from slipstream.config.metrics import list_constraints
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.scenario_lists import count_listed_episodes, select_split
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
@@ -34,21 +38,34 @@ def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
     if run.backend == "process":
         lower_priority(NICENESS)
     objects = replace(objects, first_index=objects.first_index + assign_env_indices(run)["evaluation"])
-    options = replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
+    options = replace(select_split(run, "validation"), env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
+    episodes = run.evaluate_episodes
+    if "validation" in run.scenarios:
+        episodes = count_listed_episodes(run, objects, "validation") or episodes
     seed_worker(run, objects, derive_seeds(run, Role.EVALUATION, 1))
     copies = count_evaluation_copies(run) if run.max_envs else None
-    evaluation = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, run.evaluate_episodes, copies)
+    evaluation = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, episodes, copies)
     checkpoint.write_file(into, json.dumps(evaluation.to_dict()).encode())
 
 
-def _is_better(result: Json, best: Json) -> bool:
+def _measure_violation(run: Run, result: Json) -> float:
+    violation = 0.0
+    for constraint in list_constraints(run):
+        values = np.array(
+            [row[constraint.metric.name] for row in result["scenarios"] if row["return"] is not None], float
+        )
+        violation += constraint.measure_violation(float(values.mean()), float(values.std()))
+    return violation
+
+
+def _is_better(run: Run, result: Json, best: Json) -> bool:
     """Compare two evaluations by their failures first, as their means are of the other episodes."""
     if best.get("failures"):  # one that an earlier version has stored has none
         own = Rate(**result["failures"])
         other = Rate(**best["failures"])
         if fails_more_often(own, other) or fails_more_often(other, own):
             return own.fraction < other.fraction
-    return bool(result["mean"] > best["mean"])
+    return (-_measure_violation(run, result), result["mean"]) > (-_measure_violation(run, best), best["mean"])
 
 
 class PeriodicEvaluation(Service):
@@ -146,12 +163,15 @@ class PeriodicEvaluation(Service):
         if result["success_rate"] is not None:
             self.pending[-1]["evaluation_success_rate"] = result["success_rate"]
         best = context.best_evaluation
-        if best is None or _is_better(result, best):
+        if best is None or _is_better(context.run, result, best):
             context.best_evaluation, self.worse, note = result, 0, "the best so far"
             self._keep(policy, result)
         else:
             self.worse, note = self.worse + 1, f"best: {format_figure(best['mean'])}"
         figures = f"{format_figure(result['mean'])} over {result['episodes']} episodes"
+        for name, metric in result["metrics"].items():
+            if metric["mean"] is not None:
+                figures += f", {name} {format_figure(metric['mean'])}"
         if result["failures"]["count"]:
             figures += f", and {result['failures']['count']} more failed, first with {result['first_error']}"
         context.view.say(f"evaluation at step {result['steps']:,}: {figures} ({note})")
@@ -162,7 +182,7 @@ class PeriodicEvaluation(Service):
         """Compare with the training returns only at the end, as an early deterministic policy is often stuck."""
         context, run = self.context, self.context.run
         env = context.parts.description
-        if env is None or run.evaluate_env_kwargs or result["steps"] < run.total_steps:
+        if env is None or run.evaluate_env_kwargs or "validation" in run.scenarios or result["steps"] < run.total_steps:
             return
         if warning := compare_with_training(Evaluation(**result), run, env, context.meter.episodes.returns):
             context.warn(warning)
@@ -177,7 +197,7 @@ class PeriodicEvaluation(Service):
 
     def _stop_reason(self) -> str | None:
         run, best = self.context.run, self.context.best_evaluation
-        is_clean = best is not None and not best.get("first_error")
+        is_clean = best is not None and not (best.get("first_error") or _measure_violation(run, best))
         if best is not None and is_clean and run.evaluate_target is not None and best["mean"] >= run.evaluate_target:
             return f"an evaluation reached {format_figure(best['mean'])} (evaluate_target {run.evaluate_target:g})"
         if run.evaluate_patience and self.worse >= run.evaluate_patience:

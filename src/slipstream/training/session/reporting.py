@@ -73,6 +73,9 @@ class Reporting:
         context = self.context
         for name, text in self.health.poll(metrics):
             context.log("warning", text, alarm=name)
+        if context.meter.episodes.metrics and context.loaded is None:
+            for text in context.meter.episodes.metrics.take_warnings():
+                context.log("warning", text)
         full = bool(context.store.control[Word.DISK_FULL])
         if full and not self.disk_full:
             context.say(f"the disk of {context.directory} is full: training waits for room for its recording", "error")

@@ -14,6 +14,7 @@ from slipstream.assembly.builder import make_builder, make_policy_kind
 from slipstream.config.files import write_file
 from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json
+from slipstream.evaluation.feasibility import EXTREMES, summarize_extremes
 from slipstream.evaluation.verdict import Verdict
 from slipstream.store.counters import Counter
 from slipstream.training.session.context import Context
@@ -116,6 +117,9 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
     }
     if isinstance(context.stop_reason, StopCause):
         summary["stop_cause"] = context.stop_reason.name
+    if episodes.metrics:
+        summary["mean_metrics"] = episodes.metrics.compute_means()
+        summary[EXTREMES] = summarize_extremes(episodes.metrics)
     summary["step_seconds"] = context.step_seconds
     summary["mean_length"] = statistics.fmean(episodes.lengths or [0])
     summary["work_seconds"] = _sum_work_seconds(context)

@@ -111,7 +111,7 @@ def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -
     # `changes` are against config.yaml, which is ahead of the checkpoint if the last segment was killed early.
     since = list_differences(run_from_dict(loaded.state["config"]), context.run)
     options = {change.partition(":")[0] for change in (*changes, *since)}
-    context.episodes_restart = bool(options & {"env_kwargs", "time_limit"})
+    context.episodes_restart = bool(options & {"env_kwargs", "time_limit", "scenarios"})
     if context.previous is None and not context.episodes_restart:
         objects = locate_callables(context.objects)
         unknown = "env" in objects and not (context.directory / "given.json").exists() and not before.get("fingerprint")

@@ -28,6 +28,7 @@ from slipstream.training.session.services import make_pool, make_services
 from slipstream.training.session.start import Start
 from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.watch import terminal
+from slipstream.watch.episode_metrics import EpisodeMetrics
 from slipstream.watch.log import Log
 from slipstream.watch.metrics import Meter
 from slipstream.watch.trackers import Outcome
@@ -155,6 +156,8 @@ class Session:
         )
         context.meter = Meter(context.store, run.target_window)
         context.meter.episodes.agents = context.parts.agents
+        if run.metrics or run.constraints:
+            context.meter.episodes.metrics = EpisodeMetrics(run)
         who = f"{run.workers} actors" if run.processes.has_learner else f"{run.update}, {run.workers} workers"
         title = f"{run.env}  {shorten_name(run.algorithm)}, {who} x {run.copies} environments"
         self.checkpointing, self.reporting = Checkpointing(context), Reporting(context)

@@ -8,11 +8,13 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.metrics import CHOICE_ERRORS, TRAINING_ERRORS, list_constraints
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.learners.search.batches import EpisodeBatch, News, Purpose, Results
 from slipstream.learners.search.evolution import calibration
 from slipstream.learners.search.evolution.failures import MAX_KEPT, Failures
+from slipstream.learners.search.evolution.feasibility import measure_metrics, measure_violations, rank_feasible_first
 from slipstream.learners.search.evolution.incumbent import MAX_SEEDS, Incumbent
 from slipstream.learners.search.evolution.noise import Effort
 from slipstream.learners.search.evolution.space import Space
@@ -39,6 +41,7 @@ class SearchProgress:
         is_restart: it begins at 0, and not at the incumbent.
         candidates: the points of the last generation or calibration.
         average: the moving average of the search's mean.
+        deviations: of the constrained metrics in the last test; a generation has too few episodes for them.
     """
 
     steps: int = 0
@@ -50,6 +53,7 @@ class SearchProgress:
     episode_steps: float = 1.0
     candidates: Array = field(default_factory=lambda: np.zeros((0, 0)))
     average: Array = field(default_factory=lambda: np.zeros(0))
+    deviations: Array = field(default_factory=lambda: np.zeros(1))
 
 
 class Director:
@@ -61,6 +65,7 @@ class Director:
         """`weights` are the first ones of the small policy."""
         self.run = run
         self.blocks = blocks
+        self.constraints = list_constraints(run)
         self.progress = SearchProgress()
         self.incumbent = Incumbent(weights.copy())
         self.failures = Failures()
@@ -93,7 +98,7 @@ class Director:
             return self._complete_test(results)
         if purpose == Purpose.AUDIT:
             self.failures.examine(results.batch.seeds, results.get_returns())
-            return News(returns=results.get_raw_returns()[0], lengths=results.get_lengths()[0])
+            return News(episodes=results.list_episodes_of(0))
         if purpose == Purpose.CALIBRATION:
             step_size = calibration.choose_step_size(results.get_returns().mean(1), self.run.algo.step_size)
             return self._begin_search(self.progress.candidates[0], step_size)
@@ -170,7 +175,7 @@ class Director:
         progress = self.progress
         returns = results.get_returns()
         estimates = returns @ self.failures.weigh_seeds(len(batch.seeds), batch.kept)
-        self.search.tell(progress.candidates, estimates)
+        self.search.tell(progress.candidates, self._score_candidates(results, estimates))
         progress.generations += 1
         averaged = max(1.0, AVERAGED_FRACTION * progress.generations)
         progress.average = progress.average + (self.search.mean - progress.average) / averaged
@@ -200,6 +205,13 @@ class Director:
             self._open_generation()
         return News(metrics)
 
+    def _score_candidates(self, results: Results, returns: Array) -> Array:
+        if not self.constraints:
+            return returns
+        means, _ = measure_metrics(results, self.constraints)
+        violations = measure_violations(self.constraints, means, self.progress.deviations, TRAINING_ERRORS)
+        return rank_feasible_first(returns, violations)
+
     # -- a test
 
     def _open_test(self) -> None:
@@ -214,8 +226,7 @@ class Director:
         winner = 0
         metrics = {}
         if len(returns) > 1:
-            weights = self.failures.weigh_seeds(len(batch.seeds), batch.kept)
-            winner = int(self.incumbent.judge(batch.weights[1], returns[1] - returns[0], weights, batch.kept))
+            winner = int(self._judge_challenger(results))
             metrics["challenger_wins"] = float(winner)
         self.failures.set_threshold(returns[winner, :new])
         self.failures.examine(batch.seeds[:new], returns[:, :new])
@@ -223,7 +234,22 @@ class Director:
             self._begin_next_stage()
         self.test = None
         self._confirm_target(returns[winner, :new])
-        return News(metrics, "", results.get_raw_returns()[winner, :new], results.get_lengths()[winner, :new])
+        return News(metrics, "", results.list_episodes_of(winner)[:new])
+
+    def _judge_challenger(self, results: Results) -> bool:
+        """The smaller violation wins, and between equal ones the return decides."""
+        batch = results.batch
+        if self.constraints:
+            means, deviations = measure_metrics(results, self.constraints)
+            self.progress.deviations = deviations[1]
+            held, challenging = measure_violations(self.constraints, means, deviations, CHOICE_ERRORS).tolist()
+            if challenging < held:
+                self.incumbent.adopt(batch.weights[1])
+            if challenging != held:
+                return bool(challenging < held)
+        returns = results.get_returns()
+        weights = self.failures.weigh_seeds(len(batch.seeds), batch.kept)
+        return self.incumbent.judge(batch.weights[1], returns[1] - returns[0], weights, batch.kept)
 
     def _confirm_target(self, returns: Array) -> None:
         """Let an incumbent that has met the target on a few episodes play as many as stop the run."""

@@ -42,6 +42,10 @@ class Incumbent:
         error = float(new.std(ddof=1)) / math.sqrt(len(new))
         if weights @ differences <= MIN_LEAD * error:
             return False
+        self.adopt(challenger)
+        return True
+
+    def adopt(self, challenger: Array) -> None:
+        """Take the challenger."""
         self.weights = challenger
         self.number += 1
-        return True

@@ -233,7 +233,7 @@ class Identification:
         self._begin_round()
         shown = best * has_won
         metrics = {"challenger_wins": float(has_won), "model_order": settings.order}
-        return News(metrics, line, results.get_raw_returns()[shown], results.get_lengths()[shown])
+        return News(metrics, line, results.list_episodes_of(shown))
 
     def _note_design(self, settings: Settings, unseen: list[Array]) -> None:
         design = self._design(settings)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from slipstream.learners.search.batches import BatchEpisode
-from slipstream.learners.search.parts import JOB_FIELDS, MESSAGE_EPISODES, RESULT_FIELDS, BoardShape
+from slipstream.learners.search.parts import JOB_FIELDS, MESSAGE_EPISODES, BoardShape
 from slipstream.rollout import Array
 from slipstream.store.layout import CACHE_LINE, Slot
 from slipstream.store.messages import Tally
@@ -82,14 +82,15 @@ class ResultRing:
         self.tally = Tally(store, worker, origin, depth)
         self.messages = np.frombuffer(store.memory, np.float64, depth * size // 8, origin + 2 * CACHE_LINE)
         self.messages = self.messages.reshape(depth, -1)[:, : shape.message_size]
-        self.moments = slice(1 + MESSAGE_EPISODES * RESULT_FIELDS, None)
+        self.fields = shape.result_fields
+        self.moments = slice(1 + MESSAGE_EPISODES * self.fields, None)
         self.inputs = shape.inputs
 
     def send(self, episodes: list[BatchEpisode]) -> None:
         """Send results, of which only the last may have moments. The ring is not full."""
         message = self.messages[self.tally.next % self.tally.depth]
-        fields = [(each.batch, each.index, each.total, each.length, each.is_cut) for each in episodes]
-        message[1 : 1 + len(fields) * RESULT_FIELDS] = np.ravel(fields)
+        fields = [(each.batch, each.index, each.total, each.length, each.is_cut, *each.metrics) for each in episodes]
+        message[1 : 1 + len(fields) * self.fields] = np.ravel(fields)
         message[0] = len(fields)
         if episodes[-1].moments is not None:
             numbers = episodes[-1].moments.ravel()
@@ -104,9 +105,9 @@ class ResultRing:
             message = self.messages[(taken + 1) % self.tally.depth].copy()
             self.tally.acknowledge(taken + 1)
             count = abs(int(message[0]))
-            rows = message[1 : 1 + count * RESULT_FIELDS].reshape(count, RESULT_FIELDS).tolist()
-            for i, (batch, index, total, length, is_cut) in enumerate(rows, 1):
+            rows = message[1 : 1 + count * self.fields].reshape(count, self.fields).tolist()
+            for i, (batch, index, total, length, is_cut, *metrics) in enumerate(rows, 1):
                 moments = None
                 if message[0] < 0 and i == count:
                     moments = message[self.moments].reshape(-1, self.inputs)
-                yield BatchEpisode(int(batch), int(index), total, int(length), bool(is_cut), moments)
+                yield BatchEpisode(int(batch), int(index), total, int(length), bool(is_cut), moments, tuple(metrics))

@@ -11,6 +11,7 @@ import numpy as np
 
 from slipstream.assembly.environment import get_description
 from slipstream.assembly.worker_context import WorkerContext
+from slipstream.config.metrics import INFO_KEY, list_metrics
 from slipstream.config.values import Json
 from slipstream.learners.search import state
 from slipstream.learners.search.batches import News, Purpose, Results
@@ -44,6 +45,7 @@ class SearchLearner:
         env = get_description(run, context.objects)
         self.director = make_director(run, env, store.current.weights)
         state.restore_state(self.director, store.current.optimizer[state.NAME])
+        self.metrics = list_metrics(run)
         self.shape = BoardShape.from_run(run, env)
         self.dispatcher = Dispatcher(self.shape, store.tick)
         self.rings = [ResultRing(store, self.shape, worker) for worker in range(run.worker_count)]
@@ -155,9 +157,10 @@ class SearchLearner:
             context.numbers.add(name, value)
         if news.line:
             context.log("info", news.line)
-        for total, length in zip(news.returns.tolist(), news.lengths.tolist(), strict=True):
-            if math.isfinite(total):  # a worker has reported the others
-                report_episode(context, self.store, total, length)
+        for episode in news.episodes:
+            if math.isfinite(episode.total):  # a worker has reported the others
+                info = {INFO_KEY: episode.name_metrics(self.metrics)} if self.metrics else None
+                report_episode(context, self.store, episode.total, episode.length, info=info)
 
     def _warn_of_cuts(self) -> None:
         if not self.has_warned_of_cuts:

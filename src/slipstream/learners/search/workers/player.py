@@ -7,13 +7,14 @@ import numpy as np
 from slipstream.assembly.compute_path import get_kernels
 from slipstream.assembly.environment import make_environment, seed_worker
 from slipstream.assembly.normalization import make_normalizer
+from slipstream.config.metrics import list_metrics
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.core.seeded_episodes import SeededEpisodes
 from slipstream.envs.core.step_loop import Program, StepLoop
 from slipstream.envs.description import describe
 from slipstream.envs.random_actions import sample_random_actions
-from slipstream.learners.search.batches import PURPOSES, BatchEpisode, Purpose
+from slipstream.learners.search.batches import MISSING, PURPOSES, BatchEpisode, Purpose
 from slipstream.learners.search.evolution.measurement import Measurement
 from slipstream.learners.search.identification.recording import Recording
 from slipstream.learners.search.parts import count_own_weights, require_copies
@@ -44,6 +45,7 @@ class PopulationPlayer:
         self.normalizer.use(moments)
         self.limit = run.algo.episode_steps
         self.capacity = run.copies
+        self.metrics = list_metrics(run)
 
         self.jobs: list[EpisodeJob] = []
         self.measurements: list[Measurement | None] = []
@@ -210,6 +212,13 @@ class PopulationPlayer:
                 allowed = None if mask is None else mask[row : row + 1]
                 raw[row] = sample_random_actions(self.network.head, 1, measurement.rng, allowed)[0]
 
+    def _read_metrics(self, row: int) -> tuple[float, ...]:
+        copies = self.episodes.copies
+        has_metrics = copies.meter is not None and np.isfinite(self.totals[row])
+        measured = copies.envs[row].measure_episode() if has_metrics else {}
+        values = (measured.get(metric.name, np.nan) for metric in self.metrics)
+        return tuple(MISSING if value is None else value for value in values)
+
     def _finish(self, row: int, is_cut: bool) -> BatchEpisode:
         """Close an episode; the last open one takes its row."""
         job = self.jobs[row]
@@ -222,7 +231,8 @@ class PopulationPlayer:
             self.recordings[row] = self.recordings[-1]
             del self.recordings[-1]
         length = int(self.steps - self.first_steps[row])
-        episode = BatchEpisode(job.batch, job.index, float(self.totals[row]), length, is_cut, moments)
+        metrics = self._read_metrics(row) if self.metrics else ()
+        episode = BatchEpisode(job.batch, job.index, float(self.totals[row]), length, is_cut, moments, metrics)
         last = len(self.jobs) - 1
         self.episodes.remove(row)
         for array in (self.weights, self.state, self.totals, self.first_steps):

@@ -14,6 +14,7 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.values import Json
+from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.goals import REACHED, WANTED
 from slipstream.envs.core.infos import SUCCESS, as_reward
 from slipstream.envs.core.spaces import Space, make_observation_encoder
@@ -95,7 +96,7 @@ class TwoLevels:
 
     def step(self, actions: Json) -> tuple[Any, Any, Any, Any, Any]:
         """Step the environment. A new subgoal applies from the next step, as the low level has observed the old one."""
-        obs, reward, terminated, truncated, info = self.env.step(actions[LOWER])
+        obs, reward, terminated, truncated, info = move_cost_to_info(self.env.step(actions[LOWER]))
         before = np.linalg.norm(self.goal - self.place)
         self.age += 1
         place = np.asarray(obs[REACHED], np.float32).reshape(-1)

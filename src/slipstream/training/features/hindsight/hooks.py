@@ -93,6 +93,8 @@ def make_relabelling(run: Run, env: Environment | Description, buffer: ReplayBuf
         raise ConfigError(f"algo.n_step: {run.n_step} {incompatible}")
     if run.chain is not None:
         raise ConfigError(f"net.core: {run.net.core!r} {incompatible}")
+    if run.constraints:
+        raise ConfigError("constraints: need replay.hindsight: none, as HER replaces the penalized rewards")
     if strategy == "auto":
         strategy = "future"
     options = strategy, run.replay.relabelled, run.reward_scale, run.algo.gamma

@@ -33,6 +33,7 @@ class TrialRecord:
         gain: the paired difference of its last two validations; None before the second.
         improved_at: its core-seconds when a validation last showed a gain.
         burdens: what makes its policy harder to deploy than the default's.
+        violation, metrics: of its last validation; see `Validated`.
     """
 
     number: int
@@ -60,6 +61,8 @@ class TrialRecord:
     gain: float | None = None
     improved_at: float = 0.0
     burdens: list[str] = field(default_factory=list)
+    violation: float = 0.0
+    metrics: dict[str, float] = field(default_factory=dict)
 
     def __str__(self) -> str:
         return f"trial {self.number}, {self.name}"
@@ -79,6 +82,7 @@ class BestCheckpoint:
     core_seconds: float = 0.0
     summary: Json = field(default_factory=dict)
     is_delivered: bool = True
+    violation: float = 0.0
 
 
 @dataclass

@@ -126,6 +126,8 @@ class Validated:
         is_solved: the trial has met the user's target.
         verdict_seconds: the time that the verdict would need for this policy.
         rules, rule_seconds: the scores of the user's players, and the further time that they took.
+        violation: of the constraints; 0 for a feasible policy, and 0.5 at twice a limit.
+        metrics: the means of the user's.
     """
 
     trial: int
@@ -138,6 +140,8 @@ class Validated:
     verdict_seconds: float = 0.0
     rules: dict[str, float] = field(default_factory=dict)
     rule_seconds: float = 0.0
+    violation: float = 0.0
+    metrics: dict[str, float] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)

@@ -121,8 +121,10 @@ class Scheduler:
         ledger.rules |= event.rules
         ledger.is_one_episode |= event.is_one_episode
         if event.trial == BEST_CHECKPOINT:
+            if len(event.returns) >= len(ledger.best_checkpoint.returns):
+                ledger.best_checkpoint.violation = event.violation
             ledger.best_checkpoint.returns = max(event.returns, ledger.best_checkpoint.returns, key=len)
-            if ledger.bracket is not None:
+            if ledger.bracket is not None and not ledger.best_checkpoint.violation:  # else no bracket is futile
                 ledger.bracket.first_returns = ledger.best_checkpoint.returns
             return
         trial = ledger.trials[event.trial - 1]
@@ -131,9 +133,12 @@ class Scheduler:
         trial.burdens = event.burdens
         if event.returns and not event.is_partial:  # else the trial keeps its rank
             standings.record_score(ledger, trial, event.returns, now)
+            standings.record_metrics(trial, event)
         if standings.is_new_best_checkpoint(ledger, event):
             ledger.best = trial.number
-            ledger.best_checkpoint = BestCheckpoint(event.returns, trial.core_seconds, is_delivered=False)
+            ledger.best_checkpoint = BestCheckpoint(
+                event.returns, trial.core_seconds, is_delivered=False, violation=event.violation
+            )
             self.must_deliver = True
             self.timetable.end = min(self.timetable.end, ledger.seconds - event.verdict_seconds)
 

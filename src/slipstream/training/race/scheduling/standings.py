@@ -13,6 +13,7 @@ from slipstream.watch.intervals import ROUNDING, Interval, estimate_margin, esti
 ASSUMED_MARGIN = 0.25  # of a score from too few episodes for an interval
 BEST_CHECKPOINT_MARGIN = 0.25  # of the 95 % margin, so about half a standard error
 MAX_UNDECIDED_EPISODES = 4
+PASSING_VIOLATION = 0.5  # a multiplier oscillates around its limit, so less does not cost a trial its further training
 LONGER_TRAINING = 1.25  # times the best checkpoint's, from which a challenger is preferred
 
 
@@ -30,12 +31,22 @@ def record_score(ledger: Ledger, trial: TrialRecord, returns: Returns, now: floa
         trial.history.append([round(now, 1), trial.score])
 
 
+def record_metrics(trial: TrialRecord, event: Validated) -> None:
+    """Keep a trial's metrics. A smaller violation is a gain, whatever its return."""
+    if event.violation < trial.violation:
+        trial.improved_at = trial.core_seconds
+    trial.violation = event.violation
+    trial.metrics = event.metrics
+
+
 def is_new_best_checkpoint(ledger: Ledger, event: Validated) -> bool:
     """Tell whether a validated checkpoint is to replace the best one."""
     if not ledger.best:
         return True
     trial, holder = ledger.get_trials([event.trial, ledger.best])
     best = ledger.best_checkpoint
+    if event.violation != best.violation:
+        return event.violation < best.violation
     is_preferred = trial is holder or event.is_solved or trial.core_seconds > LONGER_TRAINING * best.core_seconds
     burden = 0 if event.is_solved else compare_burdens(trial.burdens, holder.burdens)
     if beats_best_checkpoint(event.returns, best.returns, is_preferred, burden):
@@ -129,10 +140,16 @@ def rank_trials(trials: list[TrialRecord]) -> list[TrialRecord]:
     rates = {each.number: estimate_rate(each.failed_episodes, each.episodes) for each in counted}
     lowest = min(rates.values(), key=lambda rate: rate.mean, default=None)
 
-    def get_key(trial: TrialRecord) -> tuple[bool, float, float, int]:
+    def get_key(trial: TrialRecord) -> tuple[bool, float, float, float, int]:
         rate = rates.get(trial.number)
         failures = rate.mean if rate and lowest and rate.mean > lowest.high else 0.0
-        return trial.score is None, failures, -float(f"{trial.score or 0:.6g}"), trial.number
+        return (
+            trial.score is None,
+            failures,
+            max(trial.violation, PASSING_VIOLATION),
+            -float(f"{trial.score or 0:.6g}"),
+            trial.number,
+        )
 
     return sorted(trials, key=get_key)
 
@@ -142,6 +159,8 @@ def is_outclassed(trial: TrialRecord, by: TrialRecord, optimism: float) -> bool:
     gap = subtract_returns(by.returns, trial.returns)
     if gap is None:
         return trial.score is None and by.score is not None
+    if by.violation > trial.violation:
+        return False
     least_gap = gap.low
     if _wins_every_episode(by.returns, trial.returns):
         least_gap = max(least_gap, min(a - b for a, b in _list_pairs(by.returns, trial.returns)))

@@ -1,0 +1,177 @@
+"""The definitions of the user's metrics, and of the constraints on them."""
+
+from __future__ import annotations
+
+import inspect
+import math
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from slipstream.config import arguments
+from slipstream.config.run import Run
+from slipstream.config.values import Json
+from slipstream.errors import ConfigError, abbreviate_value, unknown
+
+REDUCTIONS = ("sum", "mean", "max", "min", "last")
+FORMS = "Others are 'max(KEY)' and the like, 'within(KEY, LOW, HIGH)', or a function of the environment"
+COLUMNS = ("scenario", "player", "seed", "return", "length", "error")  # of a verdict's rows, beside the metrics
+INFO_KEY = "episode_metrics"  # in the last `info` of an episode
+CONTROLLER = "controller"
+MAX_METRICS = 32
+USUAL_TEST_EPISODES = 100
+TRAINING_ERRORS, CHOICE_ERRORS = 4.0, 3.0  # standard errors of the test, by which each stays within a limit
+MAX_ERROR_FRACTION = 0.125  # of the limit
+MetricValues = dict[str, float | None]  # of one episode; None if `info` never had the key
+
+
+@dataclass(frozen=True)
+class Metric:
+    """A figure of an episode.
+
+    Attributes:
+        reduction: one of `REDUCTIONS` or `within`, of `key` in `info`; or `function`.
+        function: a callable, its name for an import, or its `External`.
+    """
+
+    name: str
+    reduction: str
+    key: str = ""
+    low: float = -math.inf
+    high: float = math.inf
+    function: object = None
+
+    def read_value(self, values: MetricValues) -> float:
+        """Return its value in an episode. A missing key counts as zero in a sum and in a mean."""
+        value = values.get(self.name, math.nan)
+        if value is None:
+            return 0.0 if self.reduction in ("sum", "mean") else math.nan
+        return value
+
+
+@dataclass(frozen=True)
+class Constraint:
+    """sign (mean of the metric - limit) <= 0.
+
+    Attributes:
+        is_relative: the limit is the controller's mean; `limit` is then that on the training data, once it is known.
+        test_episodes: from which a verdict will estimate the mean.
+    """
+
+    metric: Metric
+    limit: float
+    sign: int = 1
+    is_relative: bool = False
+    test_episodes: int = USUAL_TEST_EPISODES
+
+    def compute_margin(self, deviation: float, errors: float) -> float:
+        """Compute the distance to the limit at which a test will show feasibility, from the episodes' deviation."""
+        return errors * min(deviation / math.sqrt(self.test_episodes), MAX_ERROR_FRACTION * abs(self.limit))
+
+    def measure_violation(self, mean: float, deviation: float, errors: float = CHOICE_ERRORS) -> float:
+        """Return the excess over the limit less its margin, from 0 for none to 1; twice the limit gives 0.5."""
+        excess = self.sign * (mean - self.limit) + self.compute_margin(deviation, errors)
+        if not math.isfinite(excess):
+            return 1.0
+        return excess / (excess + (abs(self.limit) or 1.0)) if excess > 0 else 0.0
+
+    def __str__(self) -> str:
+        limit = "the controller's" if self.is_relative else f"{self.limit:g}"
+        return f"at {'most' if self.sign > 0 else 'least'} {limit}"
+
+
+def list_metrics(run: Run) -> list[Metric]:
+    """List a run's metrics, the constrained ones first. A constraint without a metric is on the sum of its key."""
+    given = dict.fromkeys(run.constraints, "sum") | run.metrics
+    if len(given) > MAX_METRICS:
+        raise ConfigError(f"metrics: {len(given)} are more than the limit of {MAX_METRICS}")
+    return [_parse_metric(name, definition) for name, definition in given.items()]
+
+
+def list_constraints(run: Run) -> list[Constraint]:
+    """List a run's constraints, with the limits of training."""
+    constraints = []
+    for index, metric in enumerate(list_metrics(run)[: len(run.constraints)]):
+        constraint = _parse_constraint(metric, run.constraints[metric.name])
+        if constraint.is_relative and index < len(run.controller_means):
+            constraint = replace(constraint, limit=run.controller_means[index])
+        elif 0 < run.test_scenarios < USUAL_TEST_EPISODES and not constraint.is_relative:
+            constraint = replace(constraint, test_episodes=run.test_scenarios)
+        constraints.append(constraint)
+    return constraints
+
+
+def normalize_metrics(given: object, folder: Path = Path()) -> Json:
+    """Check the option, and name each function so that any process finds it, where that is possible."""
+    metrics = _require_mapping("metrics", given, "{'cost': 'sum', 'power': 'max'}")
+    for name, definition in metrics.items():
+        function = _parse_metric(name, definition).function
+        if isinstance(function, str) and ".py:" in function:
+            file, _, attribute = function.rpartition(":")
+            metrics[name] = f"{(folder / Path(file).expanduser()).resolve()}:{attribute}"
+        elif inspect.isfunction(function) and _is_importable(function):
+            metrics[name] = f"{function.__module__}:{function.__name__}"
+    return metrics
+
+
+def _is_importable(function: object) -> bool:
+    module = inspect.getmodule(function)
+    if module is None or module.__name__ == "__main__" or not inspect.isfunction(function):
+        return False
+    return vars(module).get(function.__name__) is function
+
+
+def normalize_constraints(given: object) -> Json:
+    """Check the option, and convert its numbers."""
+    constraints = _require_mapping("constraints", given, "{'cost': 10}")
+    for name, bound in constraints.items():
+        parsed = _parse_constraint(_parse_metric(name, "sum", "constraints"), bound)
+        constraints[name] = bound if isinstance(bound, str) else parsed.limit
+    return constraints
+
+
+def _require_mapping(option: str, given: object, example: str) -> Json:
+    if given is None:
+        return {}
+    if not isinstance(given, Mapping):
+        raise ConfigError(f"{option}: {abbreviate_value(given)} is not a dictionary, such as {example}")
+    return dict(arguments.decode(dict(given)))
+
+
+def _parse_metric(name: object, definition: object, option: str = "metrics") -> Metric:
+    if not isinstance(name, str) or not name or name in COLUMNS:
+        raise ConfigError(f"{option}: {name!r} cannot name a metric; give any text but {', '.join(COLUMNS)}")
+    if definition is sum or definition is max or definition is min:
+        raise ConfigError(f"metrics.{name}: write a reduction in quotes, as 'sum'; a function gets the environment")
+    if callable(definition) or isinstance(definition, arguments.External):
+        return Metric(name, "function", function=definition)
+    text = str(definition).strip()
+    if text.lower() in REDUCTIONS:
+        return Metric(name, text.lower(), name)
+    if call := re.fullmatch(rf"({'|'.join(REDUCTIONS)})\(\s*(.+?)\s*\)", text):
+        return Metric(name, call[1], call[2])
+    if call := re.fullmatch(r"within\(\s*(.+?)\s*,([^,]+),([^,]+)\)", text):
+        with suppress(ValueError):
+            if float(call[2]) <= float(call[3]):
+                return Metric(name, "within", call[1], float(call[2]), float(call[3]))
+        raise ConfigError(f"metrics.{name}: {text!r} needs two numbers, the lower one first")
+    if re.fullmatch(r".+:[\w.]+", text):
+        return Metric(name, "function", function=text)
+    raise ConfigError(f"{unknown(f'metrics.{name}', text, REDUCTIONS)} {FORMS}")
+
+
+def _parse_constraint(metric: Metric, bound: object) -> Constraint:
+    text = str(bound).strip().lower()
+    sign = -1 if text.startswith(">=") else 1
+    text = text.removeprefix(">=").removeprefix("<=").strip()
+    if text in (CONTROLLER, "base"):
+        return Constraint(metric, math.nan, sign, is_relative=True)
+    with suppress(ValueError):
+        if math.isfinite(float(text)):
+            return Constraint(metric, float(text), sign)
+    raise ConfigError(
+        f"constraints.{metric.name}: {abbreviate_value(bound)} is not a limit; give a finite number or "
+        f"{CONTROLLER!r} for an upper one, and '>= 0.9' or '>= {CONTROLLER}' for a lower one"
+    )

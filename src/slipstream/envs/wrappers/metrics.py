@@ -1,0 +1,208 @@
+"""Measures the user's metrics in each episode, and the cost of each step for the constraints."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+from slipstream.config.metrics import INFO_KEY, Constraint, Metric, MetricValues
+from slipstream.envs.core.costs import move_cost_to_info
+from slipstream.envs.core.open_envs import ROW
+from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped, strip_wrappers
+from slipstream.errors import ConfigError, abbreviate_value, format_one_line
+from slipstream.rollout import Array
+
+
+class EpisodeMeter:
+    """Wraps the environments of one batch.
+
+    Attributes:
+        logs: the costs of each row's steps since they were last taken; None unless a learner takes them.
+    """
+
+    def __init__(self, metrics: Sequence[Metric], constraints: Sequence[Constraint]) -> None:
+        self.metrics = metrics
+        self.constraints = constraints
+        self.logs: dict[int, list[float]] | None = None
+
+    def wrap(self, env: Any) -> Measured:
+        """Wrap the environment of the row that is being made."""
+        return Measured(env, self, ROW.get())
+
+    def keep_costs(self) -> None:
+        """Log the costs from now on."""
+        self.logs = defaultdict(list)
+
+    def take_costs(self, valid: Array) -> Array:
+        """See `CostMeter`."""
+        assert self.logs is not None
+        count = len(self.constraints)
+        numbers: list[float] = []
+        for row, steps in enumerate(valid.sum(0).tolist()):
+            log = self.logs[row]
+            numbers += log[len(log) - steps * count :]  # a resume has repeated earlier steps
+        self.logs.clear()
+        costs = np.zeros((*valid.shape, count), np.float32)
+        costs.swapaxes(0, 1)[valid.T] = np.array(numbers, np.float32).reshape(-1, count)
+        costs[~np.isfinite(costs)] = 0
+        return costs
+
+
+class Tally:
+    """One metric in one episode; this one is a sum.
+
+    The costs of an episode add up to its metric less a constant. Those of a mean do so times its length.
+    """
+
+    def __init__(self, metric: Metric, limit: float) -> None:
+        self.metric = metric
+        self.key = metric.key
+        self.path = metric.key.split("/") if "/" in metric.key else []
+        self.limit = limit
+        self.value = 0.0
+        self.count = 0
+
+    def add(self, value: float) -> float:
+        """Take the value of a step, and return its cost."""
+        self.value += value
+        self.count += 1
+        return value
+
+    def skip(self) -> float:
+        """Return the cost of a step without the key."""
+        return 0.0
+
+    def read(self, env: object) -> float | None:
+        """Return the metric so far."""
+        return self.value if self.count else None
+
+
+class _Mean(Tally):
+    skipped = 0
+
+    def add(self, value: float) -> float:
+        return super().add(value) - self.limit
+
+    def skip(self) -> float:
+        self.skipped += 1
+        return -self.limit
+
+    def read(self, env: object) -> float | None:
+        return self.value / (self.count + self.skipped) if self.count else None
+
+
+class _Within(Tally):
+    def add(self, value: float) -> float:
+        return super().add(self.metric.low <= value <= self.metric.high) - self.limit
+
+    def read(self, env: object) -> float | None:
+        return self.value / self.count if self.count else None
+
+
+class _Level(Tally):
+    """A maximum, a minimum or a last value. The cost of a step is its change."""
+
+    def __init__(self, metric: Metric, limit: float) -> None:
+        super().__init__(metric, limit)
+        self.direction = {"max": 1, "min": -1, "last": 0}[metric.reduction]
+        self.value = limit
+
+    def add(self, value: float) -> float:
+        before = self.value
+        if not (self.count and self.direction) or self.direction * (value - before) > 0 or math.isnan(value):
+            self.value = value
+        self.count += 1
+        return self.value - before
+
+
+class _Function(Tally):
+    def read(self, env: object) -> float | None:
+        assert callable(self.metric.function)
+        try:
+            value = self.metric.function(env)
+        except Exception as error:
+            cause = f"{type(error).__name__}: {format_one_line(error)}"
+            raise ConfigError(f"metrics.{self.metric.name}: its function has raised {cause}") from error
+        return _convert_number(value, self.metric)
+
+
+TALLIES = {"sum": Tally, "mean": _Mean, "within": _Within, "function": _Function}
+
+
+class Measured(Delegate):
+    """Adds the metrics to the last `info` of each episode."""
+
+    def __init__(self, env: Any, meter: EpisodeMeter, row: int) -> None:
+        super().__init__(env)
+        self._meter = meter
+        self._row = row
+        self._limits = [constraint.limit for constraint in meter.constraints]
+        self._begin_episode()
+
+    def _begin_episode(self) -> None:
+        limits = iter(self._limits)
+        self._tallies = [TALLIES.get(each.reduction, _Level)(each, next(limits, 0.0)) for each in self._meter.metrics]
+        self._final: MetricValues | None = None
+
+    def reset(self, **arguments: object) -> Reset:
+        """Begin an episode."""
+        self._begin_episode()
+        return self.env.reset(**arguments)  # type: ignore[no-any-return]
+
+    def step(self, action: object) -> Stepped:
+        """Step the environment."""
+        result: Stepped = self.env.step(action)
+        if len(result) != 5:
+            result = move_cost_to_info(result)
+        obs, reward, terminated, truncated, info = result
+        costs = []
+        for tally in self._tallies:
+            value = info.get(tally.key)
+            if value is None and tally.path:
+                value = _follow_path(info, tally.path)
+            if value is None:
+                costs.append(tally.skip())
+            else:
+                costs.append(tally.add(value if type(value) is float else _convert_number(value, tally.metric)))
+        if terminated or truncated:
+            result = obs, reward, terminated, truncated, {**info, INFO_KEY: self._end_episode(costs)}
+        logs = self._meter.logs
+        if logs is not None:
+            logs[self._row] += costs[: len(self._limits)]
+        return result
+
+    def _end_episode(self, costs: list[float]) -> MetricValues:
+        """The whole cost of a function is in the last step."""
+        self._final = self.measure_episode()
+        for index, tally in enumerate(self._tallies):
+            if isinstance(tally, _Function):
+                costs[index] = tally.metric.read_value(self._final) - tally.limit
+        return self._final
+
+    def measure_episode(self) -> MetricValues:
+        """Return the metrics of the episode that has just ended, or of the open one so far."""
+        if self._final is not None:
+            return self._final
+        own = strip_wrappers(self.env)
+        return {tally.metric.name: tally.read(own) for tally in self._tallies}
+
+
+def _follow_path(value: Any, path: list[str]) -> object:
+    for key in path:
+        try:
+            value = value[int(key) if key.isdecimal() and not isinstance(value, dict) else key]
+        except (LookupError, TypeError):
+            return None
+    return value
+
+
+def _convert_number(value: Any, metric: Metric) -> float:
+    try:
+        return float(value.item() if isinstance(value, np.ndarray) else value)
+    except (TypeError, ValueError):
+        source = f"info[{metric.key!r}]" if metric.key else "the result of its function"
+        raise ConfigError(f"metrics.{metric.name}: {source} is {abbreviate_value(value)}, not one number") from None

@@ -1,0 +1,84 @@
+"""Plays a list of scenarios. The seed of `reset` chooses one, so that a resume and a replay need no other state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from gymnasium.spaces import Box
+
+from slipstream.config.argument_values import are_same, copy_argument
+from slipstream.config.scenario_lists import Scenario, choose_scenario
+from slipstream.envs.core.open_envs import ROW, make_for_row
+from slipstream.envs.core.spaces import list_leaves
+from slipstream.envs.core.sync_vector import close
+from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped
+from slipstream.errors import ConfigError, format_one_line
+
+
+class ScenarioEnv(Delegate):
+    """One environment is open at a time. A scenario with other `env_kwargs` replaces it."""
+
+    def __init__(self, factory: Callable[..., Any], scenarios: Sequence[Scenario], /, **kwargs: object) -> None:
+        self._factory = partial(factory, **kwargs)
+        self._scenarios = scenarios
+        self._row = ROW.get()
+        self._constructed = scenarios[0]
+        self._is_open = True
+        super().__init__(self._construct(scenarios[0]))
+
+    def reset(self, *, seed: int | None = None) -> Reset:
+        """Begin the scenario that the seed chooses."""
+        scenario, own_seed = self.open_scenario(int(seed or 0))
+        return self.reset_with_options(own_seed, copy_argument(scenario.options))
+
+    def reset_with_options(self, seed: int, options: dict[str, Any]) -> Reset:
+        """Reset the open environment, which need not take `options` if there are none."""
+        try:
+            return self.env.reset(seed=seed, **({"options": options} if options else {}))  # type: ignore[no-any-return]
+        except TypeError as error:
+            if "unexpected keyword argument 'options'" in str(error):
+                raise ConfigError("scenarios: they have options, and the environment's reset takes none") from None
+            raise
+
+    def step(self, action: object) -> Stepped:
+        """Step the environment."""
+        return self.env.step(action)  # type: ignore[no-any-return]
+
+    def close(self) -> None:
+        """Close the environment, unless its successor's constructor has failed."""
+        if self._is_open:
+            self.env.close()
+
+    def open_scenario(self, seed: int) -> tuple[Scenario, int]:
+        """Construct the environment of a seed's scenario, unless it is open; returns as `choose_scenario`."""
+        scenario, own_seed = choose_scenario(self._scenarios, seed)
+        if are_same(scenario.env_kwargs, self._constructed.env_kwargs):
+            return scenario, own_seed
+        before = _describe_spaces(self.env)
+        close(self.env)
+        self._is_open = False
+        self.env = make_for_row(partial(self._construct, scenario), self._row)
+        self._is_open = True
+        if _describe_spaces(self.env) != before:
+            raise ConfigError(
+                f"scenarios: {scenario.name!r} has the spaces {format_one_line(_describe_spaces(self.env))}, and "
+                f"{self._constructed.name!r} has {format_one_line(before)}; one policy needs the same in all"
+            )
+        self._constructed = scenario
+        return scenario, own_seed
+
+    def _construct(self, scenario: Scenario) -> Any:
+        try:
+            return self._factory(**scenario.env_kwargs)
+        except TypeError as error:
+            if any(f"unexpected keyword argument {name!r}" in str(error) for name in scenario.env_kwargs):
+                raise ConfigError(f"scenarios: the env_kwargs of {scenario.name!r} do not fit: {error}") from None
+            raise
+
+
+def _describe_spaces(env: Any) -> object:
+    """The bounds of observations often follow the data, and the encoding ignores them."""
+    observed = [leaf.shape if isinstance(leaf, Box) else leaf for leaf in list_leaves(env.observation_space)]
+    return observed, env.action_space

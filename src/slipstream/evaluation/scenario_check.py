@@ -1,0 +1,97 @@
+"""Tries the user's scenarios before any is played, so that a fault in the test's does not wait until the verdict."""
+
+from __future__ import annotations
+
+import time
+import weakref
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from slipstream.config.argument_values import copy_argument
+from slipstream.config.scenario_lists import list_scenarios
+from slipstream.envs.core.failures import Stopped
+from slipstream.errors import ConfigError, SlipstreamError, format_one_line
+from slipstream.evaluation.scheduler import Scheduler
+from slipstream.policies.policy import exists_once
+
+SECONDS = 0.3  # for the scenarios of a list, beyond its first and its last
+
+
+class _WatchedOptions(dict[str, Any]):
+    """Removes each key that is read from `unread`. Any other use counts as reading all."""
+
+    unread: set[str]
+
+    def __getitem__(self, key: str) -> Any:
+        self.unread.discard(key)
+        return super().__getitem__(key)
+
+    def __contains__(self, key: object) -> bool:
+        self.unread.discard(str(key))
+        return super().__contains__(key)
+
+    def __iter__(self) -> Iterator[str]:
+        self.unread.clear()
+        return super().__iter__()
+
+    def __getattribute__(self, name: str) -> Any:
+        if name not in ("unread", "get", "__class__"):
+            self.unread.clear()
+        return super().__getattribute__(name)
+
+    def get(self, key: str, default: Any = None) -> Any:
+        self.unread.discard(key)
+        return super().get(key, default)
+
+
+def check_scenarios(scheduler: Scheduler) -> list[str]:
+    """Reset the environment to the scheduler's scenarios, and return warnings.
+
+    Raises:
+        ConfigError: it raises, or ignores their options.
+    """
+    if not scheduler.run.scenarios or exists_once(scheduler.run, scheduler.objects):
+        return []
+    alone = replace(scheduler, processes=1, copies=1)
+    return list(alone.run_jobs([partial(_try_scenarios, alone.detach())], scheduler.should_stop))
+
+
+def _try_scenarios(scheduler: Scheduler) -> Generator[str, None, None]:
+    scenarios = list_scenarios(scheduler.run, scheduler.objects)
+    given: set[str] = set()
+    read: set[str] = set()
+    index = 0
+    try:
+        with closing(scheduler.open_environment(0, scheduler.derive_batch_seeds(0))) as batch:
+            end = time.monotonic() + SECONDS
+            for count, index in enumerate(dict.fromkeys([0, *reversed(range(len(scenarios)))])):
+                if count > 1 and time.monotonic() > end:
+                    break
+                given |= scenarios[index].options.keys()
+                read |= _list_read_options(vars(batch)["envs"][0], index)
+    except (SlipstreamError, Stopped):
+        raise
+    except Exception as error:
+        cause = f"{type(error).__name__}: {format_one_line(error)}"
+        raise ConfigError(f"scenarios: the environment cannot begin {scenarios[index].name!r}: {cause}") from error
+    unread = ", ".join(sorted(map(repr, given - read)))
+    if given and not read:
+        raise ConfigError(
+            f"scenarios: the environment's reset ignores their options ({unread}); arguments of its constructor belong "
+            "into env_kwargs"
+        )
+    if unread:
+        yield f"scenarios: the environment's reset has not read the options {unread}"
+
+
+def _list_read_options(env: Any, index: int) -> set[str]:
+    scenario, seed = env.open_scenario(index)
+    options = _WatchedOptions(copy_argument(scenario.options))
+    options.unread = unread = set(scenario.options)
+    env.reset_with_options(seed, options)
+    kept = weakref.ref(options)
+    del options
+    return set(scenario.options) - (unread if kept() is None else set())  # a step may read what is kept

@@ -1,0 +1,92 @@
+"""Prepares the user's scenarios and constraints before training: tries the lists, and measures the controller."""
+
+from __future__ import annotations
+
+import time
+import warnings
+from dataclasses import replace
+from statistics import fmean
+
+from slipstream.config.argument_values import are_same
+from slipstream.config.metrics import list_constraints
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.scenario_lists import SPLITS, count_listed_episodes, list_scenarios
+from slipstream.config.values import Json
+from slipstream.errors import ConfigError
+from slipstream.evaluation.layout import POLICY_EPISODES, count_endless_steps, lay_out_test
+from slipstream.evaluation.metric_results import list_values
+from slipstream.evaluation.opponents import Opponents
+from slipstream.evaluation.protocol.claims import MIN_EPISODES
+from slipstream.evaluation.protocol.scenarios import Scenarios
+from slipstream.evaluation.scenario_check import check_scenarios
+from slipstream.evaluation.scheduler import Quota
+from slipstream.planning.plan import Plan
+from slipstream.planning.time_limits import get_time_limit
+
+TIME_FRACTION, MAX_SECONDS = 0.08, 60.0  # for the controller's episodes
+MAX_COMPARED_PAIRS = 250_000
+UNSAFE_TRAINING = "training itself violates the constraints; only the verdict says whether the final policy meets them"
+
+
+def prepare_yardstick(plan: Plan, objects: UserObjects) -> Plan:
+    """Return the plan with the limits that training needs; raises ConfigError if a list or a limit cannot work."""
+    run = plan.run
+    for text in _list_warnings(run, objects):
+        warnings.warn(text, stacklevel=2)
+    if not run.constraints:
+        return plan
+    measured: Json = {}
+    if listed := count_listed_episodes(run, objects, "test"):
+        measured["test_scenarios"] = listed
+    if any(each.is_relative for each in list_constraints(run)):
+        measured["controller_means"] = _measure_controller(run, objects)
+    return replace(plan, run=replace(run, **measured), request=plan.request.with_arguments(measured))
+
+
+def _list_warnings(run: Run, objects: UserObjects) -> list[str]:
+    found = []
+    for split in SPLITS:
+        if split in run.scenarios:
+            found += check_scenarios(lay_out_test(run, objects, Opponents(run, objects), None, split=split))
+    if 0 < count_listed_episodes(run, objects, "test") < MIN_EPISODES:
+        found.append(f"scenarios: a test of fewer than {MIN_EPISODES} calls no policy better or feasible")
+    if leaked := _find_leaked_scenario(run, objects):
+        found.append(f"scenarios: {leaked!r} of the test is in another list too, which flatters the policy")
+    if run.constraints and run.time_limit:
+        found.append(
+            f"constraints: training applies the limits to episodes of at most {run.time_limit:,} steps (time_limit)"
+        )
+    return list(dict.fromkeys(found))
+
+
+def _find_leaked_scenario(run: Run, objects: UserObjects) -> str:
+    if "test" not in run.scenarios or run.evaluate_env_kwargs:
+        return ""
+    seen = [each for split in SPLITS[:2] if split in run.scenarios for each in list_scenarios(run, objects, split)]
+    others = [(each.seed, each.options, each.env_kwargs) for each in seen]
+    for tested in list_scenarios(run, objects, "test")[: MAX_COMPARED_PAIRS // max(1, len(seen))]:
+        if any(are_same((tested.seed, tested.options, tested.env_kwargs), other) for other in others):
+            return tested.name
+    return ""
+
+
+def _measure_controller(run: Run, objects: UserObjects) -> tuple[float, ...]:
+    opponents = Opponents(run, objects)
+    if not opponents:
+        raise ConfigError("constraints: a limit of 'controller' needs your controller, as base or against")
+    name, opponent = next(iter(opponents.items()))
+    scheduler = lay_out_test(run, objects, opponents, None, split="train")
+    scheduler = replace(scheduler, scenarios=Scenarios(run.seed, validation_width=1), copies=1)
+    scheduler = replace(scheduler, max_steps=run.time_limit or count_endless_steps(run))
+    listed = count_listed_episodes(run, objects, "train") or 1
+    quota = Quota(opponent.make, listed * max(1, POLICY_EPISODES // listed))
+    deadline = time.monotonic() + min(MAX_SECONDS, TIME_FRACTION * get_time_limit(run))
+    played = replace(scheduler, deadline=deadline).play({name: quota}).episodes
+    played = played or scheduler.play({name: replace(quota, episodes=1)}).episodes
+    means = []
+    for constraint in list_constraints(run):
+        values = list_values(constraint.metric, played[name])
+        if not values:
+            raise ConfigError(f"constraints.{constraint.metric.name}: no episode of {name} has a value of this metric")
+        means.append(fmean(values))
+    return tuple(means)

@@ -1,0 +1,72 @@
+"""The user's metrics in the recent episodes of training."""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from itertools import islice
+from statistics import fmean
+
+from slipstream.config.metrics import INFO_KEY, list_constraints, list_metrics
+from slipstream.config.run import Run
+from slipstream.config.values import Json
+from slipstream.errors import nearest
+
+PREFIX = "metric_"  # in metrics.jsonl
+KEPT_EPISODES = 2_000
+UNSEEN_EPISODES = 5  # without a key, after which the user is told
+
+
+class EpisodeMetrics:
+    """Reads them from the last `info` of each episode.
+
+    Attributes:
+        unseen: the keys that `info` has not had, by their metrics.
+    """
+
+    def __init__(self, run: Run) -> None:
+        self.metrics = list_metrics(run)
+        self.constraints = list_constraints(run)
+        self.window = run.target_window
+        self.recent: dict[str, deque[float]] = {each.name: deque(maxlen=KEPT_EPISODES) for each in self.metrics}
+        self.unseen = {each.name: each.key for each in self.metrics if each.key}
+        self.episodes = 0
+        self.keys: list[str] = []
+
+    def add(self, info: Json) -> None:
+        """Take an episode."""
+        if INFO_KEY not in info:  # it was overwritten
+            return
+        self.episodes += 1
+        self.keys = [key for key in info if key != INFO_KEY]
+        for metric in self.metrics:
+            if info[INFO_KEY].get(metric.name) is not None:
+                self.unseen.pop(metric.name, None)
+            if math.isfinite(value := metric.read_value(info[INFO_KEY])):
+                self.recent[metric.name].append(value)
+
+    def compute_means(self) -> dict[str, float]:
+        """Compute the means over the window of the return."""
+        return {name: fmean(islice(reversed(values), self.window)) for name, values in self.recent.items() if values}
+
+    def are_within_limits(self) -> bool:
+        """Tell whether those means meet the constraints."""
+        means = self.compute_means()
+        return not any(each.measure_violation(means.get(each.metric.name, math.nan), 0) for each in self.constraints)
+
+    def take_warnings(self) -> list[str]:
+        """Name each key that may be misspelt, once."""
+        if self.episodes < UNSEEN_EPISODES:
+            return []
+        warnings = []
+        for name, key in self.unseen.items():
+            near = nearest(key, self.keys, cutoff=0.0)
+            hint = f"; it has {', '.join(map(repr, near))}" if near else ""
+            warnings.append(f"the metric {name}: info has not had the key {key!r} in {self.episodes} episodes{hint}")
+        self.unseen = {}
+        return warnings
+
+
+def select_episode_metrics(line: Json) -> dict[str, float]:
+    """Return those in a line of metrics.jsonl, by their names."""
+    return {name.removeprefix(PREFIX): value for name, value in line.items() if name.startswith(PREFIX)}

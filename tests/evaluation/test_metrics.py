@@ -1,0 +1,108 @@
+"""The scenarios, metrics and constraints of an evaluation."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from weeks import Plant, list_weeks, read_carbon, run_fully, run_half
+
+import slipstream as ss
+from benchmarks.learning.yardstick.coverage import COSTS, measure_false_claims
+from benchmarks.learning.yardstick.turbine import Turbine
+from slipstream.cli import main as cli
+
+WEEKS = list_weeks(1, 5)
+
+
+def test_each_scenario_has_a_row_with_every_kind_of_metric() -> None:
+    metrics = {
+        "cost": "sum",
+        "rate": "mean(cost)",
+        "power": "max",
+        "least": "min(power)",
+        "bill": "last(bill/total)",
+        "normal": "within(power, 2, 5)",
+        "carbon": read_carbon,
+    }
+    scenarios = [*WEEKS, {"name": "large", "seed": 7, "options": {"week": 3}, "env_kwargs": {"size": 2}}]
+    result = ss.evaluate(run_fully, env=Plant, against=run_half, scenarios=scenarios, metrics=metrics)
+    ours, theirs = result.scenarios[::2], result.scenarios[1::2]
+    assert [row["scenario"] for row in ours] == [row["scenario"] for row in theirs] == [s["name"] for s in scenarios]
+    assert [row["return"] for row in ours] == [65, 75, 85, 95, 140]
+    assert [ours[1][name] for name in metrics] == [3, 0.3, 10, 1, 20, 0.4, 110]
+    assert [theirs[1][name] for name in metrics] == [0, 0, 5, 0.5, 10, 0.7, 55]
+    assert ours[-1]["seed"] == 7
+    cost = result.metrics["cost"]
+    assert (cost.mean, cost.other_mean, cost.difference) == pytest.approx((3.8, 0.6, 3.2))
+    assert 2 < cost.difference_low < 3.2 < cost.difference_high < 4.5
+
+
+@pytest.mark.parametrize(
+    ("constraints", "feasible"),
+    [
+        ({"cost": 3}, True),
+        ({"cost": 2.9}, False),
+        ({"cost": ">= 3.1"}, False),
+        ({"cost": "controller"}, False),
+        ({"cost": ">= controller"}, True),
+        ({"bill/total": 150}, None),  # the mean is 137.5
+        ({"cots": 100}, None),
+    ],
+)
+def test_a_limit_is_met_only_if_its_interval_is(constraints: dict[str, Any], feasible: bool | None) -> None:
+    result = ss.evaluate(run_fully, env=Plant, against=run_half, scenarios=WEEKS, constraints=constraints)
+    assert [each.feasible for each in result.metrics.values()] == [feasible]
+    assert result.feasible is bool(feasible)
+
+
+@pytest.mark.parametrize("cost", COSTS)
+def test_a_policy_just_above_its_limit_is_rarely_called_feasible(cost: str) -> None:
+    assert measure_false_claims(cost, episodes=30) <= 0.05
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"env": Turbine}, "ignores their options"),
+        ({"scenarios": list_weeks(98, 101)}, "cannot begin 'week 100': IndexError"),
+        ({"scenarios": [{"env_kwargs": {"sise": 2}}]}, "sise"),
+        ({"episodes": 9}, "each of which is played once"),
+        ({"metrics": {"bill": "sum"}}, "not one number"),
+        ({"metrics": {"soot": lambda env: env.soot}}, "metrics.soot: its function has raised AttributeError"),
+    ],
+)
+def test_what_cannot_be_measured_is_refused(options: dict[str, Any], message: str) -> None:
+    with pytest.raises(ss.ConfigError, match=message):
+        ss.evaluate(run_half, **{"env": Plant, "scenarios": WEEKS} | options)
+
+
+def test_a_key_that_only_some_steps_have_is_summed_without_being_named() -> None:
+    compared = ss.evaluate(run_fully, env=Plant, against=run_half, scenarios=WEEKS).against_infos["cost"]
+    assert (compared["mean"], compared["other_mean"], compared["is_sum"]) == (3, 0, True)
+
+
+class SixValues(Turbine):
+    def step(self, action: Any) -> Any:
+        obs, reward, terminated, truncated, info = super().step(action)
+        return obs, reward, np.float64(info["cost"]), terminated, truncated, {}
+
+
+def test_a_sixth_value_is_the_cost() -> None:
+    assert ss.evaluate(run_half, 3, env=SixValues).mean == ss.evaluate(run_half, 3, env=Turbine).mean
+    assert ss.evaluate(run_half, 3, env=SixValues, metrics={"cost": "sum"}).metrics["cost"].mean == 25
+
+
+def test_the_command_reads_a_table_and_prints_its_rows(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "weeks.csv").write_text("name;week\nMay;1\nJune;2\nJuly;3\n")
+    command = ["eval", "weeks:run_fully", "--env", "weeks:Plant", "--scenarios", str(tmp_path / "weeks.csv")]
+    command += ["--metrics", "{carbon: 'weeks:read_carbon'}", "--constraints", "{cost: 1}"]
+    assert cli.run(command) == 0
+    said = capsys.readouterr().out
+    assert "June" in said
+    assert "at most 1, is violated" in said
+    assert cli.run([*command, "--json"]) == 0
+    assert [row["carbon"] for row in json.loads(capsys.readouterr().out)["scenarios"]] == [110] * 3

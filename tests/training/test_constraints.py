@@ -1,0 +1,134 @@
+"""Whole runs with scenarios, metrics and constraints."""
+
+from __future__ import annotations
+
+import os
+import signal
+from pathlib import Path
+from typing import Any
+
+import harness
+import numpy as np
+import pytest
+from weeks import Plant, list_weeks, read_carbon, run_fully, run_half
+
+import slipstream as ss
+from benchmarks.learning.yardstick.turbine import LIMIT, OPTIMUM, Turbine
+from slipstream.tools.report.write import report
+from slipstream.watch.reader import read_metrics
+
+pytestmark = pytest.mark.trains
+LISTS = {"train": list_weeks(0, 4), "validation": list_weeks(4, 7), "test": list_weeks(7, 12)}
+SMALL_MODEL = {"model_updates": 10, "policy_updates": 5, "horizon": 4, "round_steps": 200, "warmup_steps": 400}
+
+
+def test_the_defaults_replace_a_controller_by_a_feasible_policy(tmp_path: Path) -> None:
+    options = {"base": run_half, "constraints": {"cost": LIMIT}, "total_steps": 300_000}
+    run = ss.train(Turbine, run=tmp_path / "run", show="none", **options)
+    verdict = run.verdict
+    assert verdict.feasible, str(verdict)
+    assert verdict.beats_base
+    assert verdict.metrics["cost"].other_mean == 25
+    assert "violates a limit" in str(verdict)
+    exported = tmp_path / "policy.safetensors"
+    ss.export(run, exported)
+    test = ss.evaluate(ss.load(exported), env=Turbine, seed=5, metrics={"cost": "sum"})
+    assert test.metrics["cost"].mean < LIMIT
+    assert test.mean > 0.85 * OPTIMUM
+
+
+@pytest.mark.parametrize("role", ["base", "against"])
+def test_an_infeasible_policy_is_not_advised(role: str, tmp_path: Path) -> None:
+    options = {role: lambda obs: np.float32([0]), "algorithm": "ppo", "total_steps": 2_000}
+    verdict = ss.train(Turbine, constraints={"cost": ">= 101"}, run=tmp_path, show="none", **options).verdict
+    assert verdict.comparisons[0].outcome == "better"
+    assert str(verdict).startswith("No feasible policy was found")
+    assert not verdict.beats_base
+    assert "export" not in verdict.advice
+
+
+@pytest.mark.parametrize("options", [{}, pytest.param({"time_budget": 20}, marks=pytest.mark.slow)], ids=str)
+def test_only_the_verdict_plays_the_test(options: dict[str, Any], tmp_path: Path) -> None:
+    log = tmp_path / "weeks.txt"
+    run = ss.train(
+        Plant,
+        env_kwargs={"log": str(log)},
+        scenarios=LISTS,
+        metrics={"power": "max", "<carbon>": lambda env: env.unwrapped.carbon},
+        constraints={"cost": "controller"},
+        against=run_fully,
+        run=tmp_path / "run",
+        show="none",
+        **options or {"algorithm": "ppo", "total_steps": 2_000},
+    )
+    weeks = [int(line) for line in log.read_text().split()]
+    first_test = next(index for index, week in enumerate(weeks) if week >= 7)
+    assert set(weeks[:first_test]) == set(range(7))
+    assert set(weeks[first_test:]) == set(range(7, 12))
+    rows = run.verdict.scenarios
+    assert [row["scenario"] for row in rows[::2]] == [each["name"] for each in LISTS["test"]]
+    assert [(row["cost"], row["power"], row["<carbon>"]) for row in rows[1::2]] == [(3, 10, 110)] * 5
+    assert run.verdict.feasible
+    report([run.directory], tmp_path / "report.html")
+    page = (tmp_path / "report.html").read_text(encoding="utf-8")
+    assert "week 11" in page
+    assert "<carbon>" not in page
+    assert ss.evaluate(run).mean == pytest.approx(run.verdict.mean, rel=0.05)
+    assert len(ss.evaluate(run, scenarios="validation").scenarios) == 3
+
+
+def test_the_verdict_says_which_lists_were_missing(tmp_path: Path) -> None:
+    run = ss.train(Plant, scenarios=LISTS["train"], algorithm="ppo", total_steps=500, run=tmp_path, show="none")
+    assert "no test list" in str(run.verdict)
+    assert "no validation list" in str(run.verdict)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "learner",
+    [{"algorithm": name} for name in ("ppo", "a3c", "sac", "cmaes")] + [{"algorithm": "mbpg", "algo": SMALL_MODEL}],
+    ids=lambda learner: learner["algorithm"],
+)
+def test_a_constrained_run_is_killed_resumed_and_replayed(learner: dict[str, Any], tmp_path: Path) -> None:
+    def kill_worker(live: harness.Live) -> bool:
+        live.steps_reach(1_000)
+        pid = live.worker(0)
+        os.kill(pid, signal.SIGKILL)
+        live.worker(0, but=pid)
+        live.steps_reach(live.steps + 500)
+        return True
+
+    run = tmp_path / "run"
+    scenarios = [each | {"env_kwargs": {"size": 1 + index % 2}} for index, each in enumerate(LISTS["train"])]
+    options = {"scenarios": scenarios, "metrics": {"carbon": read_carbon}, "constraints": {"carbon": 20, "cost": 0}}
+    stopped = harness.train(run, kill_worker, env=Plant, workers=2, total_steps=10**8, **options, **learner)
+    resumed = harness.resume(run, total_steps=stopped.state["steps"] + 600)
+    replayed = ss.replay(run)
+    assert (replayed.steps, replayed.compared_with_checkpoint) == (resumed.result.steps, True)
+    lines = read_metrics(run)
+    assert any(line.get("metric_carbon") for line in lines)
+    assert any(line.get("multiplier_carbon") for line in lines) == (learner["algorithm"] != "cmaes")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("algorithm", "steps"), [("cmaes", 300_000), ("dqn", 40_000), ("sac", 12_000), ("mbpg", 10_000)]
+)
+def test_each_kind_of_learner_ends_near_its_limit_in_any_unit(algorithm: str, steps: int, tmp_path: Path) -> None:
+    options = {"env_kwargs": {"is_discrete": algorithm == "dqn", "unit": 1e4}, "constraints": {"cost": 1e4 * LIMIT}}
+    verdict = ss.train(Turbine, algorithm=algorithm, total_steps=steps, run=tmp_path, show="none", **options).verdict
+    assert verdict.metrics["cost"].mean < 1.5e4 * LIMIT  # 8 times the limit without the constraint
+    assert verdict.mean > 0.7 * OPTIMUM
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"algorithm": "lqr"}, "lqr"),
+        ({"constraints": {"cost": "controller"}}, "needs your controller"),
+        ({"scenarios": LISTS | {"test": list_weeks(98, 101)}}, "cannot begin 'week 100'"),
+    ],
+)
+def test_a_run_that_cannot_work_is_refused_at_once(options: dict[str, Any], message: str, tmp_path: Path) -> None:
+    with pytest.raises(ss.ConfigError, match=message):
+        ss.train(Plant, run=tmp_path, show="none", **{"scenarios": LISTS, "constraints": {"cost": 1}} | options)
