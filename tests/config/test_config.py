@@ -26,7 +26,7 @@ from slipstream.config.reference import read_field_docs
 from slipstream.config.registry import find_rule, get_hyperparameter_class, import_file, list_built_in_names
 from slipstream.config.request import expand_aliases
 from slipstream.config.run import Run
-from slipstream.config.values import nest_options
+from slipstream.config.values import KWARGS, nest_options
 from slipstream.config.yaml_files import read_yaml
 from slipstream.envs.families.board_games import rows as board_games
 from slipstream.envs.families.gym import find
@@ -157,7 +157,7 @@ def test_an_unknown_name_is_rejected_with_the_nearest(values, said):
     assert e.value.exit_code == 2
 
 
-@pytest.mark.parametrize("name", [n for n, _ in FIELDS if not n.endswith("env_kwargs")])
+@pytest.mark.parametrize("name", [n for n, _ in FIELDS if not n.endswith(KWARGS)])
 def test_a_value_of_the_wrong_type_is_rejected_by_name(name):
     with pytest.raises(ConfigError, match=name.replace(".", r"\.")):
         run_from_dict(nest_options({name: ["x", {}]}))

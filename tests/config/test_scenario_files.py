@@ -52,7 +52,7 @@ def test_random_tables_are_read_as_they_were_written(tmp_path: Path) -> None:
     for _ in range(200):
         columns = rng.sample(["week", "load", "site", "Größe", "wind speed"], rng.randint(1, 4))
         values = [rng.randint(-9999, 9999), rng.gauss(0, 1e-5), True, "north", 'a, "b"; c', "2024-01-05", [1, 2.5]]
-        rows = [{column: rng.choice(values) for column in columns} for _ in range(rng.randint(1, 6))]
+        rows = [{column: rng.choice(values) for column in columns}] * rng.randint(1, 6)
         with file.open("w", newline="", encoding=rng.choice(["utf-8", "utf-16", "cp1252"])) as stream:
             writer = csv.DictWriter(stream, columns, delimiter=rng.choice(",;\t") if len(columns) > 1 else ",")
             writer.writeheader()
@@ -80,6 +80,7 @@ def test_a_damaged_file_is_read_or_refused(tmp_path: Path) -> None:
         ("1,2\n3,4\n", "no header"),
         ("name,week\na,1,5\n", "line 2 has 3 cells"),
         ('name,load\na,"1,500"\n', "thousands separator"),
+        ("name,load\na,1\nb,(7)\n", "in load is no plain number"),
         ("name,split\na,train\nb,\n", "has no split"),
         ("name,split\na,tset\n", "Did you mean 'test'"),
         ("name,week\na,1\na,2\n", "two scenarios have the name 'a'"),

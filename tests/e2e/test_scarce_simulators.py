@@ -8,6 +8,7 @@ import os
 import sys
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import gymnasium as gym
@@ -239,4 +240,4 @@ def test_only_whole_episodes_decide_that_a_policy_samples(is_cut: bool, chosen: 
         return [PlayedEpisode((k, 0), (k, 0), mean + k % 3, start=k, checksum=k, cut=is_cut) for k in range(20)]
 
     estimates = {"deterministic": estimate_player(play(0.0)), "sampled": estimate_player(play(10.0))}
-    assert choose_policy(None, estimates, Staging()) == chosen
+    assert choose_policy(SimpleNamespace(run=ss.Run("any")), estimates, Staging()) == chosen

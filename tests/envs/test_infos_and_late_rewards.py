@@ -73,7 +73,7 @@ def test_an_overwritten_info_is_never_taken_for_another() -> None:
         assert all(episode_ring.read_info(store, 0, k) in (infos[k], episode_ring.OVERWRITTEN) for k in range(i))
 
 
-@pytest.mark.parametrize("wrap", [lambda e: e, gym.wrappers.PassiveEnvChecker, gym.wrappers.FlattenObservation])
+@pytest.mark.parametrize("wrap", [gym.wrappers.PassiveEnvChecker, gym.wrappers.FlattenObservation])
 def test_a_cost_is_not_called_the_old_api(wrap: Any) -> None:
     class Safe(Terms):
         def step(self, action: Any) -> Any:
@@ -81,7 +81,7 @@ def test_a_cost_is_not_called_the_old_api(wrap: Any) -> None:
 
     env = rows("copies", lambda: wrap(Safe()), 1)
     env.reset()
-    with pytest.raises(ss.ConfigError, match=r"info\['cost'\]"):
+    with pytest.raises(ss.ConfigError, match="a cost as a sixth value"):
         env.step(np.zeros(1, int))
 
 

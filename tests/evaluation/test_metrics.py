@@ -18,6 +18,12 @@ from slipstream.cli import main as cli
 WEEKS = list_weeks(1, 5)
 
 
+class KeepsOptions(Plant):
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        self.options = options
+        return super().reset(seed=seed, options={"week": options.get("week", 0)})
+
+
 def test_each_scenario_has_a_row_with_every_kind_of_metric() -> None:
     metrics = {
         "cost": "sum",
@@ -59,6 +65,20 @@ def test_a_limit_is_met_only_if_its_interval_is(constraints: dict[str, Any], fea
     assert result.feasible is bool(feasible)
 
 
+@pytest.mark.parametrize(
+    "options", [{"max_episode_steps": 3}, {"scenarios": WEEKS[:2]}, {"scenarios": [{"options": {"week": 1}}] * 4}]
+)
+def test_cut_few_or_equal_episodes_meet_no_limit(options: dict[str, Any]) -> None:
+    assert not ss.evaluate(run_fully, env=Plant, constraints={"power": 99}, **{"scenarios": WEEKS} | options).feasible
+
+
+@pytest.mark.heavy
+def test_the_check_does_not_blame_the_environment_for_our_wrappers() -> None:
+    for checked in ss.check_env(Plant, scenarios=WEEKS), ss.check_env(Turbine, constraints={"cost": 1}):
+        assert "must inherit" not in str(checked)
+        assert checked.ok
+
+
 @pytest.mark.parametrize("cost", COSTS)
 def test_a_policy_just_above_its_limit_is_rarely_called_feasible(cost: str) -> None:
     assert measure_false_claims(cost, episodes=30) <= 0.05
@@ -70,6 +90,7 @@ def test_a_policy_just_above_its_limit_is_rarely_called_feasible(cost: str) -> N
         ({"env": Turbine}, "ignores their options"),
         ({"scenarios": list_weeks(98, 101)}, "cannot begin 'week 100': IndexError"),
         ({"scenarios": [{"env_kwargs": {"sise": 2}}]}, "sise"),
+        ({"env": KeepsOptions, "scenarios": [{"options": {"wek": 1}}]}, "reset asks for 'week'"),
         ({"episodes": 9}, "each of which is played once"),
         ({"metrics": {"bill": "sum"}}, "not one number"),
         ({"metrics": {"soot": lambda env: env.soot}}, "metrics.soot: its function has raised AttributeError"),

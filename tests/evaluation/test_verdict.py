@@ -300,6 +300,7 @@ def test_sampled_actions_are_not_compared_with_the_episodes_of_a_search(tmp_path
 def test_an_improving_race_is_continued_by_time_and_a_single_run_by_steps(summary: dict, option: str) -> None:
     finished = Mock(directory=Path("run"), summary=summary, state={"steps": 5}, rules={})
     finished.run.algorithm = "ppo"
+    finished.run.constraints = {}
     advice = advise(finished, Verdict(mean=1.0, fresh=True, trend="improving"))
     assert advice.startswith(f"`slipstream resume run {option}`")
 

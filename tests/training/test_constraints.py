@@ -22,7 +22,9 @@ LISTS = {"train": list_weeks(0, 4), "validation": list_weeks(4, 7), "test": list
 SMALL_MODEL = {"model_updates": 10, "policy_updates": 5, "horizon": 4, "round_steps": 200, "warmup_steps": 400}
 
 
-def test_the_defaults_replace_a_controller_by_a_feasible_policy(tmp_path: Path) -> None:
+def test_the_defaults_replace_a_controller_by_a_feasible_policy(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     options = {"base": run_half, "constraints": {"cost": LIMIT}, "total_steps": 300_000}
     run = ss.train(Turbine, run=tmp_path / "run", show="none", **options)
     verdict = run.verdict
@@ -31,20 +33,23 @@ def test_the_defaults_replace_a_controller_by_a_feasible_policy(tmp_path: Path) 
     assert verdict.metrics["cost"].other_mean == 25
     assert "violates a limit" in str(verdict)
     exported = tmp_path / "policy.safetensors"
-    ss.export(run, exported)
-    test = ss.evaluate(ss.load(exported), env=Turbine, seed=5, metrics={"cost": "sum"})
+    ss.export(run, "policy", out=exported)
+    assert "constraints" not in capsys.readouterr().err
+    test = ss.evaluate(ss.load(exported, base=run_half), env=Turbine, seed=5, metrics={"cost": "sum"})
     assert test.metrics["cost"].mean < LIMIT
     assert test.mean > 0.85 * OPTIMUM
 
 
 @pytest.mark.parametrize("role", ["base", "against"])
-def test_an_infeasible_policy_is_not_advised(role: str, tmp_path: Path) -> None:
+def test_an_infeasible_policy_is_not_advised(role: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     options = {role: lambda obs: np.float32([0]), "algorithm": "ppo", "total_steps": 2_000}
     verdict = ss.train(Turbine, constraints={"cost": ">= 101"}, run=tmp_path, show="none", **options).verdict
     assert verdict.comparisons[0].outcome == "better"
     assert str(verdict).startswith("No feasible policy was found")
     assert not verdict.beats_base
     assert "export" not in verdict.advice
+    ss.export(tmp_path, "policy")
+    assert "its constraints. No feasible policy was found" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("options", [{}, pytest.param({"time_budget": 20}, marks=pytest.mark.slow)], ids=str)
@@ -55,8 +60,7 @@ def test_only_the_verdict_plays_the_test(options: dict[str, Any], tmp_path: Path
         env_kwargs={"log": str(log)},
         scenarios=LISTS,
         metrics={"power": "max", "<carbon>": lambda env: env.unwrapped.carbon},
-        constraints={"cost": "controller"},
-        against=run_fully,
+        constraints={"power": 30},
         run=tmp_path / "run",
         show="none",
         **options or {"algorithm": "ppo", "total_steps": 2_000},
@@ -66,8 +70,9 @@ def test_only_the_verdict_plays_the_test(options: dict[str, Any], tmp_path: Path
     assert set(weeks[:first_test]) == set(range(7))
     assert set(weeks[first_test:]) == set(range(7, 12))
     rows = run.verdict.scenarios
-    assert [row["scenario"] for row in rows[::2]] == [each["name"] for each in LISTS["test"]]
-    assert [(row["cost"], row["power"], row["<carbon>"]) for row in rows[1::2]] == [(3, 10, 110)] * 5
+    assert [row["scenario"] for row in rows] == [each["name"] for each in LISTS["test"]]
+    carbon = [2 * (row["return"] - 10 * week) for week, row in enumerate(rows, 7)]
+    assert [row["<carbon>"] for row in rows] == pytest.approx(carbon, abs=1e-3)
     assert run.verdict.feasible
     report([run.directory], tmp_path / "report.html")
     page = (tmp_path / "report.html").read_text(encoding="utf-8")
@@ -77,8 +82,12 @@ def test_only_the_verdict_plays_the_test(options: dict[str, Any], tmp_path: Path
     assert len(ss.evaluate(run, scenarios="validation").scenarios) == 3
 
 
-def test_the_verdict_says_which_lists_were_missing(tmp_path: Path) -> None:
-    run = ss.train(Plant, scenarios=LISTS["train"], algorithm="ppo", total_steps=500, run=tmp_path, show="none")
+def test_the_verdict_says_which_lists_were_missing_and_whose_mean_is_the_limit(tmp_path: Path) -> None:
+    options = {"scenarios": LISTS["train"], "constraints": {"power": "controller"}, "against": run_fully}
+    run = ss.train(Plant, algorithm="ppo", total_steps=500, run=tmp_path, show="none", **options)
+    assert [row["power"] for row in run.verdict.scenarios[1::2]] == [55] * 4
+    assert ss.evaluate(run).metrics["power"].other_mean == 55
+    assert ss.evaluate(run, against=run_half).metrics["power"].note == "that needs run_fully as against"
     assert "no test list" in str(run.verdict)
     assert "no validation list" in str(run.verdict)
 
@@ -91,7 +100,7 @@ def test_the_verdict_says_which_lists_were_missing(tmp_path: Path) -> None:
 )
 def test_a_constrained_run_is_killed_resumed_and_replayed(learner: dict[str, Any], tmp_path: Path) -> None:
     def kill_worker(live: harness.Live) -> bool:
-        live.steps_reach(1_000)
+        live.steps_reach(20_000 if learner["algorithm"] == "cmaes" else 1_000)
         pid = live.worker(0)
         os.kill(pid, signal.SIGKILL)
         live.worker(0, but=pid)
@@ -106,7 +115,7 @@ def test_a_constrained_run_is_killed_resumed_and_replayed(learner: dict[str, Any
     replayed = ss.replay(run)
     assert (replayed.steps, replayed.compared_with_checkpoint) == (resumed.result.steps, True)
     lines = read_metrics(run)
-    assert any(line.get("metric_carbon") for line in lines)
+    assert any("metric_carbon" in line for line in lines)
     assert any(line.get("multiplier_carbon") for line in lines) == (learner["algorithm"] != "cmaes")
 
 

@@ -10,6 +10,7 @@ marks a policy that Slipstream's verdict does not call feasible. FSRL has its au
 from __future__ import annotations
 
 import argparse
+import os
 import random
 import tempfile
 import time
@@ -66,6 +67,7 @@ def measure_slipstream(name: str, seed: int, seconds: float) -> dict[str, Any]:
 
 def measure_fsrl(name: str, seed: int, seconds: float) -> dict[str, Any]:
     """Train until the first update that ends after the time, which begins when the environments are open."""
+    os.environ.update(WANDB_MODE="disabled", WANDB_ERROR_REPORTING="false")  # FSRL imports it
     from fsrl.agent import PPOLagAgent
     from fsrl.utils import DummyLogger
     from tianshou.data import Batch

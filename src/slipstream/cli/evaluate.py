@@ -100,7 +100,7 @@ def _format_returns(e: Evaluation) -> list[str]:
     spread = {"mean": e.mean, "std": e.std, "min": e.minimum, "max": e.maximum}
     lines = [f"{e.episodes} episodes, {player}"]
     if e.feasible is not None:
-        lines[0] += "; feasible" if e.feasible else "; not shown to be feasible"
+        lines[0] += f"; {_describe_feasibility(e)}"
     if e.env_kwargs:
         lines.append("env     " + ", ".join(f"{name}={value}" for name, value in e.env_kwargs.items()))
     if e.split:
@@ -149,6 +149,12 @@ def _format_info(e: Evaluation) -> list[str]:
     return lines
 
 
+def _describe_feasibility(e: Evaluation) -> str:
+    if any(result.feasible is False for result in e.metrics.values()):
+        return "infeasible"
+    return "feasible" if e.feasible else "not shown to be feasible"
+
+
 def _format_scenarios(e: Evaluation) -> list[str]:
     rows = [list(e.scenarios[0]), *(list(row.values()) for row in e.scenarios[:MAX_SHOWN_ROWS])]
     table = [[format_figure(cell) if isinstance(cell, float) else str(cell) for cell in row] for row in rows]
@@ -159,6 +165,8 @@ def _format_scenarios(e: Evaluation) -> list[str]:
 
 def _format_comparisons(e: Evaluation) -> list[str]:
     lines = [] if e.against is None else [str(e.against)]
+    if lines and e.feasible is False:
+        lines[0] += f"; but it is {_describe_feasibility(e)}"
     if not e.metrics:
         lines += [_format_info_difference(name, row) for name, row in list(e.against_infos.items())[:MAX_SHOWN_INFOS]]
     if any("delay" in figures for figures in e.baselines.values()):

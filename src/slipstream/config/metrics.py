@@ -157,6 +157,8 @@ def _parse_metric(name: object, definition: object, option: str = "metrics") -> 
             if float(call[2]) <= float(call[3]):
                 return Metric(name, "within", call[1], float(call[2]), float(call[3]))
         raise ConfigError(f"metrics.{name}: {text!r} needs two numbers, the lower one first")
+    if text.count("(") > text.count(")"):
+        raise ConfigError(f"metrics.{name}: {text!r} is incomplete; in YAML, put a definition with commas in quotes")
     if re.fullmatch(r".+:[\w.]+", text):
         return Metric(name, "function", function=text)
     raise ConfigError(f"{unknown(f'metrics.{name}', text, REDUCTIONS)} {FORMS}")

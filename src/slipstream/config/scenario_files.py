@@ -112,7 +112,15 @@ def _read_rows(text: str) -> list[Json]:
             raise ConfigError(f"line {line} has {len(cells)} cells, and the header {len(header)}")
         filled = {name: cell for name, cell in zip(header, cells, strict=False) if name and cell}
         rows.append({name: _parse_cell(name, cell, line) for name, cell in filled.items()})
+    for name in names:
+        _refuse_text_among_numbers(name, [row.get(name) for row in rows])
     return rows
+
+
+def _refuse_text_among_numbers(column: str, values: list[object]) -> None:
+    texts = [value for value in values if isinstance(value, str)]
+    if texts and any(type(value) in (int, float) for value in values):
+        raise ConfigError(f"{texts[0]!r} in {column} is no plain number, as others there are; only YAML may mix them")
 
 
 def _parse_cell(column: str, cell: str, line: int) -> object:

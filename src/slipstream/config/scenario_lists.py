@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Literal
 
 from slipstream.config import arguments
+from slipstream.config.argument_values import are_same
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_files import convert_rows, read_scenario_file
 from slipstream.config.values import Json, coerce
@@ -21,6 +22,7 @@ SPLIT_ALIASES = {"training": "train", "val": "validation", "valid": "validation"
 KEYS = ("name", "seed", "options", "env_kwargs")
 MAX_SCENARIOS = 10_000
 MAX_INLINE_SCENARIOS = 100
+MAX_COMPARED_PAIRS = 250_000
 EXAMPLE = "{'name': 'week 1', 'options': {'week': 1}}"
 
 
@@ -132,3 +134,15 @@ def count_listed_episodes(run: Run, objects: UserObjects, wanted: Split) -> int:
     """Count the episodes of a list that is played once. 0: any number, as a single scenario is played repeatedly."""
     count = len(list_scenarios(run, objects, wanted))
     return count if count > 1 else 0
+
+
+def find_leaked_scenario(run: Run, objects: UserObjects) -> str:
+    """Name a scenario of the test that another list has too."""
+    if "test" not in run.scenarios or run.evaluate_env_kwargs:
+        return ""
+    seen = [each for split in SPLITS[:2] if split in run.scenarios for each in list_scenarios(run, objects, split)]
+    others = [(each.seed, each.options, each.env_kwargs) for each in seen]
+    for tested in list_scenarios(run, objects, "test")[: MAX_COMPARED_PAIRS // max(1, len(seen))]:
+        if any(are_same((tested.seed, tested.options, tested.env_kwargs), other) for other in others):
+            return tested.name
+    return ""

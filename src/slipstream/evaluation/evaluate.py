@@ -155,6 +155,8 @@ def evaluate(
         data = ""
     ours.run, split = yardstick.apply_scenarios(ours.run, ours.objects, scenarios, "train" if training_data else "test")
     ours.run = yardstick.apply_metrics(ours.run, ours.objects, metrics, constraints)
+    limiting, controller = yardstick.find_limiting_controller(ours.run, ours.objects, constraints or ())
+    against = controller if against is None else against
     episodes = yardstick.count_episodes(ours.run, ours.objects, episodes, scenarios is not None and not split)
     if ours.run.scenarios and split != "train" and data == "training":
         data = ""
@@ -208,7 +210,7 @@ def evaluate(
             data=data,
             split=split,
         )
-        evaluation = _add_metrics(evaluation, ours, theirs, played, schedule, home)
+        evaluation = _add_metrics(evaluation, ours, theirs, played, schedule, home, limiting)
         if baselines and not figures:
             evaluation = _add_baselines(evaluation, ours, schedule, estimate)
         if theirs is not None:
@@ -402,6 +404,7 @@ def _add_metrics(
     played: dict[str, list[PlayedEpisode]],
     schedule: Schedule,
     home: Path | None = None,
+    limiting: str = "",
 ) -> Evaluation:
     """Add the user's metrics, and the rows of the scenarios."""
     run = ours.run
@@ -417,7 +420,7 @@ def _add_metrics(
     checks = replace(_list_checks(schedule), listed=count_listed_episodes(run, ours.objects, "train"))
     is_learned = home is not None and ours.policy is not None and not ours.policy.usage.follows_base
     summary = read_json(home / "summary.json") if home and is_learned else {}
-    results = MetricJudge(run, checks, estimates, home, summary).summarize(name, other)
+    results = MetricJudge(run, checks, estimates, home, summary, limiting).summarize(name, other)
     rows = list_scenario_rows(list_metrics(run), {label: played[side.role] for label, side in sides.items()})
     return replace(evaluation, metrics=results, feasible=are_feasible(results), scenarios=rows)
 

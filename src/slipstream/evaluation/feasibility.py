@@ -19,6 +19,7 @@ from slipstream.evaluation.estimate import Estimate, keep_finite
 from slipstream.evaluation.metric_results import MetricResult, list_values, summarize_metric
 from slipstream.evaluation.protocol import claims
 from slipstream.evaluation.protocol.claims import Checks
+from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.watch.episode_metrics import PREFIX, EpisodeMetrics
 from slipstream.watch.intervals import ROUNDING, estimate_mean
 from slipstream.watch.reader import read_metrics
@@ -46,6 +47,7 @@ class MetricJudge:
     Attributes:
         players: all that have played.
         directory, summary: of the run that has trained the policy, if there is one.
+        limiting: the player whose means are the relative limits; empty: whichever is compared.
     """
 
     run: Run
@@ -53,6 +55,7 @@ class MetricJudge:
     players: Mapping[str, Estimate]
     directory: Path | None = None
     summary: Json = field(default_factory=dict)
+    limiting: str = ""
 
     def summarize(self, player: str, other: str = "") -> dict[str, MetricResult]:
         """Return a player's metrics beside those of another, and decide each constraint."""
@@ -64,7 +67,7 @@ class MetricJudge:
             if metric.name not in list_completed(ours.episodes)[0].metrics:
                 results[metric.name] = MetricResult(note=explain_missing_metrics([metric.name]))
             elif not self._has_occurred(metric):
-                results[metric.name] = replace(results[metric.name], note=f"info never had the key {metric.key!r}")
+                results[metric.name] = MetricResult(note=f"info never had the key {metric.key!r}")
         for constraint in list_constraints(self.run):
             name = constraint.metric.name
             results[name] = self._decide(constraint, replace(results[name], limit=str(constraint)), ours)
@@ -100,6 +103,8 @@ class MetricJudge:
 
     def _find_objection(self, constraint: Constraint, result: MetricResult, ours: Estimate) -> str:
         checks = self.checks
+        if constraint.is_relative and self.limiting and Path(result.other).name != Path(self.limiting).name:
+            return f"that needs {self.limiting} as against"
         if constraint.is_relative and result.difference is None:
             return "no controller was measured"
         if checks.objection:
@@ -108,10 +113,13 @@ class MetricJudge:
             return claims.PART_OF_LIST
         if checks.is_unfinished:
             return claims.UNFINISHED
-        if any(episode.cut and episode.length < checks.horizon for episode in ours.episodes):
+        whole = max(checks.horizon, self.run.time_limit or MAX_EPISODE_STEPS)
+        if any(episode.cut and episode.length < whole for episode in ours.episodes):
             return claims.CUT
         if ours.failures.fraction > claims.TOLERATED_FAILURES:
             return f"the environment has failed in {ours.failures.count} episodes"
+        if checks.listed and ours.is_one_episode:
+            return "all scenarios gave the same episode"
         return claims.TOO_FEW if len(ours.returns) < claims.MIN_EPISODES else ""
 
     def _allow_for_rare_values(self, constraint: Constraint, result: MetricResult, ours: Estimate) -> MetricResult:

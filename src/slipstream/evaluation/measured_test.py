@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from slipstream.config.metrics import list_metrics
-from slipstream.config.scenario_lists import find_split
+from slipstream.config.scenario_lists import find_leaked_scenario, find_split
 from slipstream.evaluation.comparison import Comparison
 from slipstream.evaluation.estimate import Estimate
 from slipstream.evaluation.feasibility import MetricJudge, are_feasible
@@ -66,6 +66,7 @@ class MeasuredTest:
             choice_split=find_split(run, "validation"),
             listed=self.checks.listed,
             worst_scenario=self.estimates[learned].worst.scenario or "",
+            leaked_scenario=find_leaked_scenario(run, self.finished.objects),
             worst_seed=None,
             seeds=(),
         )

@@ -13,10 +13,11 @@ from typing import Any
 from slipstream.config.argument_values import copy_argument
 from slipstream.config.scenario_lists import list_scenarios
 from slipstream.envs.core.failures import Stopped
-from slipstream.errors import ConfigError, SlipstreamError, format_one_line
+from slipstream.errors import ConfigError, SlipstreamError, format_one_line, nearest
 from slipstream.evaluation.scheduler import Scheduler
 from slipstream.policies.policy import exists_once
 
+MISSPELLING = 0.8  # the similarity of an unread option to one that is missed
 SECONDS = 0.3  # for the scenarios of a list, beyond its first and its last
 
 
@@ -24,6 +25,7 @@ class _WatchedOptions(dict[str, Any]):
     """Removes each key that is read from `unread`. Any other use counts as reading all."""
 
     unread: set[str]
+    asked: set[str]
 
     def __getitem__(self, key: str) -> Any:
         self.unread.discard(key)
@@ -31,6 +33,7 @@ class _WatchedOptions(dict[str, Any]):
 
     def __contains__(self, key: object) -> bool:
         self.unread.discard(str(key))
+        self.asked.add(str(key))
         return super().__contains__(key)
 
     def __iter__(self) -> Iterator[str]:
@@ -38,12 +41,13 @@ class _WatchedOptions(dict[str, Any]):
         return super().__iter__()
 
     def __getattribute__(self, name: str) -> Any:
-        if name not in ("unread", "get", "__class__"):
+        if name not in ("unread", "asked", "get", "__class__"):
             self.unread.clear()
         return super().__getattribute__(name)
 
     def get(self, key: str, default: Any = None) -> Any:
         self.unread.discard(key)
+        self.asked.add(str(key))
         return super().get(key, default)
 
 
@@ -91,7 +95,11 @@ def _list_read_options(env: Any, index: int) -> set[str]:
     scenario, seed = env.open_scenario(index)
     options = _WatchedOptions(copy_argument(scenario.options))
     options.unread = unread = set(scenario.options)
+    options.asked = set()
     env.reset_with_options(seed, options)
+    for key in unread:
+        if near := nearest(str(key), sorted(options.asked - scenario.options.keys()), cutoff=MISSPELLING):
+            raise ConfigError(f"scenarios: {scenario.name!r} has the option {key!r}, but reset asks for {near[0]!r}")
     kept = weakref.ref(options)
     del options
     return set(scenario.options) - (unread if kept() is None else set())  # a step may read what is kept

@@ -82,6 +82,7 @@ class Verdict:
         split, choice_split: the lists of scenarios that the test and the choices have played; empty for none.
         listed: the length of the test's list, if it has several scenarios.
         worst_scenario: the name of that of `worst_return`.
+        leaked_scenario: one of the test that another list has too.
     """
 
     mean: float | None = None
@@ -139,6 +140,7 @@ class Verdict:
     choice_split: str = ""
     listed: int = 0
     worst_scenario: str = ""
+    leaked_scenario: str = ""
 
     @property
     def delivers_base(self) -> bool:
@@ -240,7 +242,8 @@ def _label_metrics(verdict: Verdict) -> dict[str, MetricResult]:
 
 
 def _describe_infeasibility(verdict: Verdict) -> str:
-    rules = " and ".join(name for name in verdict.rules if name in verdict.infeasible_players)
+    shown = (verdict.base,) if verdict.delivers_base else verdict.rules
+    rules = " and ".join(name for name in shown if name in verdict.infeasible_players)
     if verdict.feasible:
         return f"The policy is feasible, whereas {rules} violates a limit." if rules else ""
     if verdict.feasible is None:
@@ -263,6 +266,10 @@ def _describe_yardstick(verdict: Verdict) -> str:
         )
     if verdict.split and verdict.choice_split != "validation":
         sentences.append("There is no validation list, so every choice used the training data.")
+    if verdict.leaked_scenario:
+        sentences.append(
+            f"The test shares scenarios such as {verdict.leaked_scenario!r} with another list, which flatters it."
+        )
     if verdict.feasible:
         sentences.append("A limit on the mean is no guarantee for one episode.")
     return _join_sentences(*sentences)
@@ -391,6 +398,9 @@ def _describe_return(verdict: Verdict, mean: float) -> str:
         return f"{subject}: it returns {value} in {where}, and the final one {other_mean}."
     if verdict.deterministic:
         return f"The policy returns {value} in {where} with deterministic actions."
+    if verdict.split == "test" or verdict.feasible is not None:
+        reason = "as those were better" if verdict.feasible is None else "as those were better within the limits"
+        return f"The policy returns {value} in {where} with sampled actions, {reason} when it was chosen."
     return f"The policy returns {value} in {where} and samples its actions, as deterministic ones return {other_mean}."
 
 
@@ -410,7 +420,7 @@ def _describe_fresh_episodes(verdict: Verdict) -> str:
     text = _count_episodes(verdict.episodes, kind)
     if verdict.listed:
         text = f"the {verdict.listed} {verdict.split} scenarios"
-        if verdict.episodes < verdict.listed:
+        if verdict.episodes < verdict.listed and not verdict.is_one_episode:
             text = f"{verdict.episodes} of {text}"
     elif verdict.split:
         text += f" of the {verdict.split} scenario"

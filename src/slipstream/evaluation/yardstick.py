@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
+from typing import Any
 
 from slipstream.assembly.user_objects import separate_large_arguments
-from slipstream.config.metrics import normalize_constraints, normalize_metrics
+from slipstream.config.metrics import list_constraints, normalize_constraints, normalize_metrics
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import (
     SPLITS,
@@ -16,6 +18,7 @@ from slipstream.config.scenario_lists import (
     select_split,
 )
 from slipstream.errors import ConfigError
+from slipstream.evaluation.opponents import Opponents
 
 
 def apply_scenarios(run: Run, objects: UserObjects, scenarios: object, default: Split) -> tuple[Run, str]:
@@ -49,3 +52,12 @@ def count_episodes(run: Run, objects: UserObjects, episodes: int | None, is_give
             "several seeds to repeat it"
         )
     return episodes or (count if count > 1 or is_given else None)
+
+
+def find_limiting_controller(run: Run, objects: UserObjects, replaced: Collection[str]) -> tuple[str, Any]:
+    """Name the player whose means are limits of the run, and return it if it is a controller that is at hand."""
+    if not any(each.is_relative and each.metric.name not in replaced for each in list_constraints(run)):
+        return "", None
+    opponents = Opponents(run, objects)
+    first = next(iter(opponents), "")
+    return first.removeprefix("the controller ").removeprefix("the policy "), opponents.controllers.get(first)

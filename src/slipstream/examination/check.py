@@ -219,8 +219,9 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck, request: Request) 
         longer.description.team is None
         and not longer.description.two_players
         and registry.find_family(objects.env or run.env).wraps
+        and not run.scenarios  # the checker resets without their options
     ):
-        found.problems += _run_gymnasium_checker(run, objects)
+        found.problems += _run_gymnasium_checker(replace(run, metrics={}, constraints={}), objects)
     return facts
 
 

@@ -15,6 +15,7 @@ from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, unknown
 from slipstream.nets.policy_file import SUFFIX
+from slipstream.store.checkpoint import read_verdict
 from slipstream.system.files import replace_path
 from slipstream.version import __version__
 
@@ -120,6 +121,7 @@ def export(
 
     if format == "policy":
         policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs, base=base)
+        _warn_of_limits(policy)
         return _export_policy_file(
             run, policy, Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", SUFFIX)
         )
@@ -137,6 +139,7 @@ def export(
         file.parent.mkdir(parents=True, exist_ok=True)
     except (FileExistsError, NotADirectoryError) as e:
         raise ConfigError(f"out: cannot make {file.parent}: {e.strerror}") from None
+    _warn_of_limits(policy)
     if not policy.deterministic:
         print(
             "warning: this policy samples its actions by default, but the exported action is the deterministic one; "
@@ -144,6 +147,15 @@ def export(
             file=sys.stderr,
         )
     return _write_verified_files(run, format, policy, file, tolerance, opset)
+
+
+def _warn_of_limits(policy: Policy) -> None:
+    if not policy.run.constraints:
+        return
+    verdict = {} if policy.file else read_verdict(policy.snapshot())
+    if not verdict.get("feasible") or policy.usage.follows_base:
+        first = " ".join(verdict.get("lines", [])[: 1 + policy.usage.follows_base])
+        print(f"warning: no verdict shows that this policy meets its constraints. {first}", file=sys.stderr)
 
 
 def _export_policy_file(run: Any, policy: Policy, file: Path) -> Export:

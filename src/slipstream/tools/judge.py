@@ -82,7 +82,7 @@ def judge(
         check_same_base(options, objects, described.outer)
     override_env_kwargs(options, objects, directory)
     if apply_metrics(options, objects, metrics, None).metrics != options.metrics:
-        raise ConfigError("metrics: are not the run's; `eval` measures any")
+        raise ConfigError("metrics: differ from the run's; give the same ones again, or use `eval`")
     if missing := list_missing_metrics(options, objects):
         raise ConfigError(f"metrics: {explain_missing_metrics(missing)}")
     episodes = count_episodes(select_split(options, "test"), objects, episodes, is_given=False)

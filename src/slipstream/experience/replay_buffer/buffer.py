@@ -64,12 +64,13 @@ def _count_bytes(shape: tuple[int, ...], dtype: np.dtype[Any]) -> int:
 class ReplayBuffer:
     """One process's view of the replay buffer."""
 
+    lagrangian: Lagrangian | None = None
+
     def __init__(self, store: Store, row: Shapes, stack: int, planar: bool = False) -> None:
         """`row` comes from `describe_row`, `stack` is the frames per observation, and `planar` is as in `stacked`."""
         self.store, self.row, self.stack, self.planar = store, row, stack, planar
         self.actors, self.rows = store.layout.actors, store.layout.replay[0]
         self.columns, self.row_bytes = row["reward"][0][0], sum(_count_bytes(*v) for v in row.values())
-        self.lagrangian: Lagrangian | None = None
         memory, at = store.replay
         # rows written, and environment steps among them, of each actor; a line each
         self.numbers = np.frombuffer(memory, np.int64, 16 * self.actors, at).reshape(self.actors, 16)

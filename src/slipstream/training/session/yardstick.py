@@ -7,10 +7,9 @@ import warnings
 from dataclasses import replace
 from statistics import fmean
 
-from slipstream.config.argument_values import are_same
 from slipstream.config.metrics import list_constraints
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.scenario_lists import SPLITS, count_listed_episodes, list_scenarios
+from slipstream.config.scenario_lists import SPLITS, count_listed_episodes, find_leaked_scenario
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.evaluation.layout import POLICY_EPISODES, count_endless_steps, lay_out_test
@@ -24,7 +23,6 @@ from slipstream.planning.plan import Plan
 from slipstream.planning.time_limits import get_time_limit
 
 TIME_FRACTION, MAX_SECONDS = 0.08, 60.0  # for the controller's episodes
-MAX_COMPARED_PAIRS = 250_000
 UNSAFE_TRAINING = "training itself violates the constraints; only the verdict says whether the final policy meets them"
 
 
@@ -50,24 +48,13 @@ def _list_warnings(run: Run, objects: UserObjects) -> list[str]:
             found += check_scenarios(lay_out_test(run, objects, Opponents(run, objects), None, split=split))
     if 0 < count_listed_episodes(run, objects, "test") < MIN_EPISODES:
         found.append(f"scenarios: a test of fewer than {MIN_EPISODES} calls no policy better or feasible")
-    if leaked := _find_leaked_scenario(run, objects):
+    if leaked := find_leaked_scenario(run, objects):
         found.append(f"scenarios: {leaked!r} of the test is in another list too, which flatters the policy")
     if run.constraints and run.time_limit:
         found.append(
             f"constraints: training applies the limits to episodes of at most {run.time_limit:,} steps (time_limit)"
         )
     return list(dict.fromkeys(found))
-
-
-def _find_leaked_scenario(run: Run, objects: UserObjects) -> str:
-    if "test" not in run.scenarios or run.evaluate_env_kwargs:
-        return ""
-    seen = [each for split in SPLITS[:2] if split in run.scenarios for each in list_scenarios(run, objects, split)]
-    others = [(each.seed, each.options, each.env_kwargs) for each in seen]
-    for tested in list_scenarios(run, objects, "test")[: MAX_COMPARED_PAIRS // max(1, len(seen))]:
-        if any(are_same((tested.seed, tested.options, tested.env_kwargs), other) for other in others):
-            return tested.name
-    return ""
 
 
 def _measure_controller(run: Run, objects: UserObjects) -> tuple[float, ...]:
