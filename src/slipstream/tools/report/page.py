@@ -293,7 +293,8 @@ def _list_trials(state: Json) -> str:
             f"{trial['number']}: {trial['name']}" + (" (delivered)" if trial["number"] == state["best"] else ""),
             format_number(trial["steps"]),
             format_duration(trial["seconds"]),
-            trial["failure"] or format_number(trial["score"]) + (" (infeasible)" if trial.get("violation") else ""),
+            trial["failure"]
+            or format_number(trial["score"]) + (" (not safely feasible)" if trial.get("violation") else ""),
         ]
         for trial in state.get("attempts", [])
         if trial["steps"] or trial["failure"]

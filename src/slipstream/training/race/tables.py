@@ -10,7 +10,7 @@ from slipstream.watch.digits import format_figure
 from slipstream.watch.terminal import format_duration
 
 MAX_ROWS, MAX_COLUMNS = 12, 5
-INFEASIBLE = "(infeasible)"  # at its last validation
+INFEASIBLE = "(not safely feasible)"  # at its last validation
 MAX_NAME = 36  # characters, so that a row fits into 80 columns
 
 
