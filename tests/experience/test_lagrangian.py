@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 from weeks import Plant, read_carbon
 
-from slipstream.config.metrics import INFO_KEY, Constraint, Metric
+from slipstream.config.metrics import Constraint, Metric
+from slipstream.config.values import METRICS_KEY
 from slipstream.envs.wrappers.metrics import EpisodeMeter, Measured
 from slipstream.experience.lagrangian import Lagrangian
 
@@ -45,4 +46,4 @@ def test_the_costs_of_an_episode_add_up_to_its_metric(reduction: str) -> None:
         infos = [env.step(action)[-1] for action in actions]
         costs = meter.take_costs(np.ones((10, 1), bool))
         total = costs.mean() if reduction in ("mean", "within") else costs.sum()
-        assert total == pytest.approx(infos[-1][INFO_KEY]["figure"], abs=1e-4)
+        assert total == pytest.approx(infos[-1][METRICS_KEY]["figure"], abs=1e-4)

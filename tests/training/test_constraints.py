@@ -25,7 +25,7 @@ SMALL_MODEL = {"model_updates": 10, "policy_updates": 5, "horizon": 4, "round_st
 def test_the_defaults_replace_a_controller_by_a_feasible_policy(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    options = {"base": run_half, "constraints": {"cost": LIMIT}, "total_steps": 300_000}
+    options = {"base": run_half, "constraints": {"cost": LIMIT}, "total_steps": 200_000}
     run = ss.train(Turbine, run=tmp_path / "run", show="none", **options)
     verdict = run.verdict
     assert verdict.feasible, str(verdict)

@@ -18,7 +18,6 @@ from slipstream.errors import ConfigError, abbreviate_value, unknown
 REDUCTIONS = ("sum", "mean", "max", "min", "last")
 FORMS = "Others are 'max(KEY)' and the like, 'within(KEY, LOW, HIGH)', or a function of the environment"
 COLUMNS = ("scenario", "player", "seed", "return", "length", "error")  # of a verdict's rows, beside the metrics
-INFO_KEY = "episode_metrics"  # in the last `info` of an episode
 CONTROLLER = "controller"
 MAX_METRICS = 32
 USUAL_TEST_EPISODES = 100

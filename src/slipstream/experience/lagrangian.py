@@ -16,8 +16,8 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from slipstream.config.metrics import INFO_KEY, TRAINING_ERRORS, Constraint
-from slipstream.config.values import Json
+from slipstream.config.metrics import TRAINING_ERRORS, Constraint
+from slipstream.config.values import METRICS_KEY, Json
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
@@ -43,7 +43,7 @@ def count_lagrangian_sums(constraints: int) -> int:
 
 def describe_outcome(constraints: Sequence[Constraint], total: float, length: int, info: Json) -> list[float]:
     """Return what `Lagrangian.gather` takes of an episode, from its last `info`."""
-    values = info.get(INFO_KEY, {})
+    values = info.get(METRICS_KEY, {})
     return [total, length, *(each.metric.read_value(values) for each in constraints)]
 
 

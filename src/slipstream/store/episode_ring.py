@@ -5,8 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
-from slipstream.config.metrics import INFO_KEY
-from slipstream.config.values import Json
+from slipstream.config.values import METRICS_KEY, Json
 from slipstream.store.counters import EPISODE_RING_SIZE, Counter
 from slipstream.store.layout import EPISODE_FIELDS, INFO_BYTES
 from slipstream.store.parameters import Store
@@ -20,8 +19,8 @@ OVERWRITTEN = json.dumps({"omitted": "later infos have overwritten this one befo
 def encode(info: Json | None) -> bytes:
     """Encode an episode's `info` for `write`."""
     text = json.dumps(info).encode() if info else b""
-    if len(text) > LARGEST and info and INFO_KEY in info:
-        text = json.dumps(json.loads(TOO_LARGE) | {INFO_KEY: info[INFO_KEY]}).encode()
+    if len(text) > LARGEST and info and METRICS_KEY in info:
+        text = json.dumps(json.loads(TOO_LARGE) | {METRICS_KEY: info[METRICS_KEY]}).encode()
     return text if len(text) <= LARGEST else TOO_LARGE
 
 

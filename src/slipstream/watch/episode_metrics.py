@@ -7,9 +7,9 @@ from collections import deque
 from itertools import islice
 from statistics import fmean
 
-from slipstream.config.metrics import INFO_KEY, list_constraints, list_metrics
+from slipstream.config.metrics import list_constraints, list_metrics
 from slipstream.config.run import Run
-from slipstream.config.values import Json
+from slipstream.config.values import METRICS_KEY, Json
 from slipstream.errors import nearest
 
 PREFIX = "metric_"  # in metrics.jsonl
@@ -35,14 +35,14 @@ class EpisodeMetrics:
 
     def add(self, info: Json) -> None:
         """Take an episode."""
-        if INFO_KEY not in info:  # it was overwritten
+        if METRICS_KEY not in info:  # it was overwritten
             return
         self.episodes += 1
-        self.keys = [key for key in info if key != INFO_KEY]
+        self.keys = [key for key in info if key != METRICS_KEY]
         for metric in self.metrics:
-            if info[INFO_KEY].get(metric.name) is not None:
+            if info[METRICS_KEY].get(metric.name) is not None:
                 self.unseen.pop(metric.name, None)
-            if math.isfinite(value := metric.read_value(info[INFO_KEY])):
+            if math.isfinite(value := metric.read_value(info[METRICS_KEY])):
                 self.recent[metric.name].append(value)
 
     def compute_means(self) -> dict[str, float]:

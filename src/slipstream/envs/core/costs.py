@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
-from slipstream.config.metrics import Constraint
 from slipstream.rollout import Array
+
+if TYPE_CHECKING:
+    from slipstream.config.metrics import Constraint
 
 
 class CostMeter(Protocol):

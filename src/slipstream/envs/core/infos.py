@@ -9,8 +9,7 @@ from typing import Any
 import numpy as np
 from gymnasium import Wrapper, spaces
 
-from slipstream.config.metrics import INFO_KEY
-from slipstream.config.values import Json
+from slipstream.config.values import METRICS_KEY, Json
 from slipstream.envs.core.spaces import Space, count_features, list_leaves
 from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.nets.distributions import Head
@@ -21,7 +20,7 @@ NUMBERS = (int, float, np.integer, np.floating, np.bool_)  # bool is an int
 SUCCESS = ("is_success", "success")
 MASK = "action_mask"
 LEFT_OUT = ("TimeLimit.truncated", MASK, "final_info", "final_obs", "final_observation", "terminal_observation")
-NO_NUMBERS = (*LEFT_OUT, INFO_KEY)  # of a step
+NO_NUMBERS = (*LEFT_OUT, METRICS_KEY)  # of a step
 MAX_DEPTH = 8  # levels of nested dictionaries that are read
 MAX_VALUE_LENGTH = 256  # elements of an array, or characters of a text, in an episode's last `info`
 

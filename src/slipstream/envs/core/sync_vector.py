@@ -9,11 +9,10 @@ import threading
 import traceback
 import warnings
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 import numpy as np
 
-from slipstream.config.scenario_lists import Scenario
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, instances, open_envs, snapshot
 from slipstream.envs.core.costs import CostMeter, move_cost_to_info
@@ -23,6 +22,9 @@ from slipstream.envs.core.spaces import make_action_decoder, make_observation_en
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError, TooManyCopies
 from slipstream.nets.kernels.library import get_library
 from slipstream.rollout import Array, Saved, Step
+
+if TYPE_CHECKING:
+    from slipstream.config.scenario_lists import Scenario
 from slipstream.twins import compiled_twin
 
 MAX_HISTORY_STEPS = 200_000  # steps of an episode that can be executed again on resume

@@ -9,7 +9,8 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.config.metrics import INFO_KEY, Constraint, Metric, MetricValues
+from slipstream.config.metrics import Constraint, Metric, MetricValues
+from slipstream.config.values import METRICS_KEY
 from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.open_envs import ROW
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped, strip_wrappers
@@ -169,7 +170,7 @@ class Measured(Delegate):
             else:
                 costs.append(tally.add(value if type(value) is float else _convert_number(value, tally.metric)))
         if terminated or truncated:
-            result = obs, reward, terminated, truncated, {**info, INFO_KEY: self._end_episode(costs)}
+            result = obs, reward, terminated, truncated, {**info, METRICS_KEY: self._end_episode(costs)}
         logs = self._meter.logs
         if logs is not None:
             logs[self._row] += costs[: len(self._limits)]

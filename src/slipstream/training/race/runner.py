@@ -170,6 +170,9 @@ class RaceRunner:
     def _tell(self, event: Event) -> None:
         ledger = self.ledger
         best_checkpoint = ledger.best_checkpoint
+        if isinstance(event, Validated) and ledger.validation and not ledger.is_one_episode:
+            # A concurrent validation may have had time for fewer episodes.
+            event = replace(event, returns=event.returns[: ledger.validation.episodes])
         self.logged.tell(self.state.now, event)
         self.state.end_of_training = self.scheduler.timetable.end
         if isinstance(event, Validated) and event.returns and not event.is_partial and ledger.validation:

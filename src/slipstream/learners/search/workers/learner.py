@@ -11,8 +11,8 @@ import numpy as np
 
 from slipstream.assembly.environment import get_description
 from slipstream.assembly.worker_context import WorkerContext
-from slipstream.config.metrics import INFO_KEY, list_metrics
-from slipstream.config.values import Json
+from slipstream.config.metrics import list_metrics
+from slipstream.config.values import METRICS_KEY, Json
 from slipstream.learners.search import state
 from slipstream.learners.search.batches import News, Purpose, Results
 from slipstream.learners.search.parts import BoardShape, make_director
@@ -159,7 +159,7 @@ class SearchLearner:
             context.log("info", news.line)
         for episode in news.episodes:
             if math.isfinite(episode.total):  # a worker has reported the others
-                info = {INFO_KEY: episode.name_metrics(self.metrics)} if self.metrics else None
+                info = {METRICS_KEY: episode.name_metrics(self.metrics)} if self.metrics else None
                 report_episode(context, self.store, episode.total, episode.length, info=info)
 
     def _warn_of_cuts(self) -> None:

@@ -119,6 +119,8 @@ def _choose_span(run: Run, noise: float, limit_to_units: float) -> float:
     span = noise * (NOISES_IN_SQUASHED_SPAN if fills_span else NOISES_IN_SPAN)
     if not (learner.samples_actions or options.noise):
         span = INPUT_SPAN if options.form == "input" else max(span, MIN_SEARCH_SPAN)
+    elif run.constraints and not (fills_span or options.noise):  # feasible actions may be far from the controller's
+        span = max(span, MIN_SEARCH_SPAN)
     if run.init and options.units:
         span = options.span
     return round(min(span, MAX_SPAN, limit_to_units * options.limit or math.inf), 6)
