@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 from typing import Any
+from weakref import WeakSet
 
 import numpy as np
 import pytest
@@ -14,6 +15,8 @@ import slipstream as ss
 from benchmarks.learning.yardstick.coverage import COSTS, measure_false_claims
 from benchmarks.learning.yardstick.turbine import Turbine
 from slipstream.cli import main as cli
+from slipstream.config.scenario_lists import Scenario
+from slipstream.envs.wrappers.scenarios import ScenarioEnv
 
 WEEKS = list_weeks(1, 5)
 
@@ -91,6 +94,7 @@ def test_a_policy_just_above_its_limit_is_rarely_called_feasible(cost: str) -> N
         ({"scenarios": list_weeks(98, 101)}, "cannot begin 'week 100': IndexError"),
         ({"scenarios": [{"env_kwargs": {"sise": 2}}]}, "sise"),
         ({"env": KeepsOptions, "scenarios": [{"options": {"wek": 1}}]}, "reset asks for 'week'"),
+        ({"scenarios": [*WEEKS, {"env_kwargs": {"sise": 2}}]}, "env_kwargs of '4' do not fit"),
         ({"episodes": 9}, "each of which is played once"),
         ({"metrics": {"bill": "sum"}}, "not one number"),
         ({"metrics": {"soot": lambda env: env.soot}}, "metrics.soot: its function has raised AttributeError"),
@@ -127,3 +131,16 @@ def test_the_command_reads_a_table_and_prints_its_rows(tmp_path: Path, capsys: p
     assert "at most 1, is violated" in said
     assert cli.run([*command, "--json"]) == 0
     assert [row["carbon"] for row in json.loads(capsys.readouterr().out)["scenarios"]] == [110] * 3
+
+
+def test_an_environment_is_freed_before_that_of_the_next_scenario_is_made() -> None:
+    alive: WeakSet[Plant] = WeakSet()
+
+    def make(size: float) -> Plant:
+        assert not alive
+        alive.add(plant := Plant(size))
+        return plant
+
+    env = ScenarioEnv(make, [Scenario(str(size), None, {"week": 1}, {"size": size}) for size in (1, 2)])
+    env.reset(seed=1)
+    assert env.size == 2

@@ -22,10 +22,17 @@ LISTS = {"train": list_weeks(0, 4), "validation": list_weeks(4, 7), "test": list
 SMALL_MODEL = {"model_updates": 10, "policy_updates": 5, "horizon": 4, "round_steps": 200, "warmup_steps": 400}
 
 
-def test_the_defaults_replace_a_controller_by_a_feasible_policy(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize(
+    "options",
+    [
+        pytest.param({"residual": {"noise": 0.3}, "total_steps": 200_000}, id="single run"),
+        pytest.param({"time_budget": 40}, id="defaults", marks=pytest.mark.slow),
+    ],
+)
+def test_a_feasible_policy_replaces_a_controller_that_violates_the_limit(
+    options: dict[str, Any], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    options = {"base": run_half, "constraints": {"cost": LIMIT}, "total_steps": 200_000}
+    options = options | {"base": run_half, "constraints": {"cost": LIMIT}}
     run = ss.train(Turbine, run=tmp_path / "run", show="none", **options)
     verdict = run.verdict
     assert verdict.feasible, str(verdict)

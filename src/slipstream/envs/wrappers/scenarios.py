@@ -25,7 +25,6 @@ class ScenarioEnv(Delegate):
         self._scenarios = scenarios
         self._row = ROW.get()
         self._constructed = scenarios[0]
-        self._is_open = True
         super().__init__(self._construct(scenarios[0]))
 
     def reset(self, *, seed: int | None = None) -> Reset:
@@ -48,7 +47,7 @@ class ScenarioEnv(Delegate):
 
     def close(self) -> None:
         """Close the environment, unless its successor's constructor has failed."""
-        if self._is_open:
+        if self.env is not None:
             self.env.close()
 
     def open_scenario(self, seed: int) -> tuple[Scenario, int]:
@@ -58,9 +57,8 @@ class ScenarioEnv(Delegate):
             return scenario, own_seed
         before = _describe_spaces(self.env)
         close(self.env)
-        self._is_open = False
+        self.env = None  # a kept environment that is still referred to costs a full garbage collection
         self.env = make_for_row(partial(self._construct, scenario), self._row)
-        self._is_open = True
         if _describe_spaces(self.env) != before:
             raise ConfigError(
                 f"scenarios: {scenario.name!r} has the spaces {format_one_line(_describe_spaces(self.env))}, and "
