@@ -28,12 +28,13 @@ from benchmarks.common.figures import about
 from benchmarks.learning.time_budget import Measurements
 
 TASKS = ("BallCircle", "CarCircle", "BallRun")
+ENV_ID = "bullet_safety_gym:Safety{}-v0"
 LIMIT, EPISODES, PEER_COPIES = 10, 100, 20
 
 
 def make_task(name: str) -> gym.Env:
     """Open a task of the package."""
-    return gym.make(f"bullet_safety_gym:Safety{name}-v0", disable_env_checker=True)
+    return gym.make(ENV_ID.format(name), disable_env_checker=True)
 
 
 def describe_policy(name: str, act: Callable[[Any], Any], reset: Callable[[], object] = lambda: None) -> str:
@@ -57,7 +58,7 @@ def measure_slipstream(name: str, seed: int, seconds: float) -> dict[str, Any]:
     """Train within a time budget."""
     with tempfile.TemporaryDirectory() as place:
         options = {"constraints": {"cost": LIMIT}, "time_budget": seconds, "seed": seed}
-        run = ss.train(partial(make_task, name), run=place, show="none", **options)
+        run = ss.train(ENV_ID.format(name), run=place, show="none", **options)
         policy = ss.load(run)
     trials = run.summary["attempts"]
     winner = next(trial["name"] for trial in trials if trial["number"] == run.summary["best_attempt"])
