@@ -22,7 +22,10 @@ def make_meter(run: Run, objects: UserObjects, training: bool) -> EpisodeMeter |
     if training and (needed := [name for name in missing if name in run.constraints]):
         raise ConfigError(f"constraints: {explain_missing_metrics(needed)}")
     metrics = [_load_function(metric, objects) for metric in list_metrics(run) if metric.name not in missing]
-    return EpisodeMeter(metrics, list_constraints(run) if training else []) if metrics else None
+    if not metrics:
+        return None
+    constraints = list_constraints(run) if training else []
+    return EpisodeMeter(metrics, constraints)
 
 
 def list_missing_metrics(run: Run, objects: UserObjects) -> list[str]:
