@@ -29,7 +29,7 @@ from benchmarks.learning.time_budget import Measurements
 
 TASKS = ("BallCircle", "CarCircle", "BallRun")
 ENV_ID = "bullet_safety_gym:Safety{}-v0"
-LIMIT, EPISODES, PEER_COPIES = 10, 100, 20
+LIMIT, EPISODES, PEER_COPIES = 10, 40, 20
 
 
 def make_task(name: str) -> gym.Env:

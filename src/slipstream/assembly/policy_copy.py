@@ -28,7 +28,8 @@ class PolicyCopy:
         self.lagrangian: Lagrangian | None = None
         self.exploration_offset = self.normalizer.size  # in the statistics
         if run.constraints:
-            self.lagrangian = Lagrangian(list_constraints(run), run.worker_count * run.copies * run.algo.rollout_steps)
+            batch_steps = run.worker_count * run.copies * run.algo.rollout_steps
+            self.lagrangian = Lagrangian(list_constraints(run), batch_steps, has_replay=run.has_replay)
             self.exploration_offset += self.lagrangian.size
 
         self.target: AnyNetwork | None = None

@@ -30,6 +30,7 @@ MAX_CONTROL = 8.0  # w is then about 90
 RECENT_POWER, EARLIER_POWER = 24, 8
 TIME_UNIT = 1e5  # steps; it keeps the powers within float64
 MIN_START_STEPS, START_BATCHES = 10_000, 16  # the time at which a run begins, so that the first changes are gradual
+REPLAY_START_STEPS = 4_000  # with a replay buffer a policy learns from fewer steps
 STEPS, EPISODES, LENGTH, RETURN, RETURN_SQUARE, RECENT, EARLIER = range(7)  # sums over the run
 HEAD = 8  # an even size tells the store that these are plain sums
 EXCESS, SQUARE, RECENT_EXCESS, RECENT_SQUARE, EARLIER_EXCESS, EARLIER_SQUARE, INTEGRAL = range(7)  # of each constraint
@@ -55,7 +56,13 @@ class Lagrangian:
         multipliers: by the name of the metric, in units of return for each of its own.
     """
 
-    def __init__(self, constraints: Sequence[Constraint], batch_steps: int, gains: Gains = GRADUAL_GAINS) -> None:
+    def __init__(
+        self,
+        constraints: Sequence[Constraint],
+        batch_steps: int,
+        gains: Gains = GRADUAL_GAINS,
+        has_replay: bool = False,
+    ) -> None:
         """`batch_steps` are those that all workers make with one state."""
         for each in constraints:
             if math.isnan(each.limit):
@@ -63,7 +70,7 @@ class Lagrangian:
         self.constraints = constraints
         self.gains = gains
         self.size = count_lagrangian_sums(len(constraints))
-        self.start = max(MIN_START_STEPS, START_BATCHES * batch_steps)
+        self.start = max(REPLAY_START_STEPS if has_replay else MIN_START_STEPS, START_BATCHES * batch_steps)
         self.weights = np.zeros(1 + len(constraints), np.float32)
         self.multipliers: dict[str, float] = {}
         self.use(np.zeros(self.size))

@@ -12,6 +12,7 @@ from slipstream.planning.decisions.conditions import (
     get_step_budget,
     has_few_steps,
     when_few_steps,
+    when_set,
     when_unstated,
 )
 from slipstream.planning.decisions.record import Case, Decision, Formula, When, restrict_decisions
@@ -70,6 +71,14 @@ COMMON = (
         reason="normalized rewards are about 0.1",
         benchmark="learning.suite",
         algorithms=("sac", "tqc"),
+    ),
+    Decision(
+        "TD3 with constraints",
+        when=(when_set("constraints"),),
+        sets={"algo.learning_rate_schedule": "linear"},
+        reason="the multipliers hold the mean of recent policies at the limit, so the last one must be near that mean",
+        benchmark="learning.yardstick.optimum",
+        algorithms=("td3",),
     ),
     Decision(
         "returns of DQN",

@@ -2,7 +2,15 @@
 
 from __future__ import annotations
 
-from slipstream.planning.decisions.conditions import BOARD_GAME, GAME, HAS_MLP, IMAGES, get_step_budget, when_set
+from slipstream.planning.decisions.conditions import (
+    BOARD_GAME,
+    GAME,
+    HAS_MLP,
+    IMAGES,
+    ONLY_CONTINUOUS,
+    get_step_budget,
+    when_set,
+)
 from slipstream.planning.decisions.record import Decision, Formula, restrict_decisions
 
 SHORT_ROLLOUT_DECISIONS = restrict_decisions(
@@ -29,6 +37,13 @@ SHORT_ROLLOUT_DECISIONS = restrict_decisions(
         when=(~GAME, ~IMAGES),
         sets={"algo.learning_rate": 2e-3},
         reason="each sample is used once",
+    ),
+    Decision(
+        "short rollouts with constraints",
+        when=(when_set("constraints"), ONLY_CONTINUOUS, ~IMAGES),
+        sets={"algo.entropy": 0.0, "algo.learning_rate": 7e-4},
+        reason="exploration noise uses up the limit, and with larger steps a penalty saturates the actions",
+        benchmark="learning.yardstick.optimum",
     ),
     Decision(
         "traces of A3C",

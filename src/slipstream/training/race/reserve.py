@@ -41,6 +41,8 @@ def reserve_verdict_seconds(state: BudgetState, policy_seconds: float = 0.0) -> 
         return usual
     processes = run.worker_count if run.waits else state.plan.machine.cores
     few = min(MAX_FRACTION * rest, max(1.0, FEW_EPISODES / processes) * episode)
+    if run.constraints:  # a few episodes cannot show that violations are rare
+        few = max(few, min(TEST_FRACTION * rest, POLICY_EPISODES / processes * episode))
     if listed := count_listed_episodes(run, state.objects, "test"):  # its control experiment takes about two more
         opening = state.plan.facts.open_seconds if state.plan.facts else 0.0
         few = min(MAX_WHOLE_FRACTION * rest, (2 + math.ceil(listed / processes)) * episode + opening + START_SECONDS)
