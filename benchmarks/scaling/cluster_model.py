@@ -41,10 +41,10 @@ def main() -> None:
     import ray
     from ray.cluster_utils import Cluster
 
-    import slipstream as ss
     from slipstream.config.files import run_from_dict
     from slipstream.tools.tune import cluster_scaling as model
     from slipstream.tools.tune.tuning import estimate_critical_batch, run_trial
+    from slipstream.training.trials.trial import Trial
 
     def measured(workers: int, cluster: str) -> list[Any]:
         run = run_from_dict(
@@ -58,7 +58,7 @@ def main() -> None:
             }
         )
         return [
-            run_trial(ss.train, run, a.seconds, estimate_critical_batch(run), waiting) for _ in range(a.repeats)
+            run_trial(Trial.train_here, run, a.seconds, estimate_critical_batch(run), waiting) for _ in range(a.repeats)
         ] + [run]
 
     *one, run = measured(1, "")

@@ -18,7 +18,7 @@ from slipstream.envs.core.sync_vector import Copies
 from slipstream.experience.collector import Collector
 from slipstream.experience.compiled_steps import CompiledSteps
 from slipstream.experience.normalizer import Normalizer
-from slipstream.exploration.action_noise import ActionNoise, CorrelatedNoise
+from slipstream.exploration.action_noise import ActionNoise, CorrelatedNoise, EpsilonGreedy
 from slipstream.exploration.interface import ActionSelector
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.definitions import read_definitions
@@ -35,6 +35,7 @@ SPACES = {
     "double": gym.spaces.Box(-np.inf, np.inf, (2,), np.float64),
 }
 STEPS = 23
+GREEDY_SEEDS = 48  # and later ones
 
 
 class Moody(gym.Env):
@@ -66,13 +67,17 @@ class Moody(gym.Env):
             raise RuntimeError("the solver diverged")
         reward = (float, np.float32, int, np.int64, np.float64, np.bool_)[rng.integers(6)](rng.normal(0, 5))
         if self.is_odd():
-            reward = (np.array([1.5]), np.nan)[rng.integers(2)]
+            reward = (np.array([1.5]), np.nan, np.array([[3]], np.int8), np.array(0.1, ">f4"))[rng.integers(4)]
         info: dict[Any, Any] = {}
         if rng.random() < 0.7:
             info = {"cost": rng.integers(9), "level": float(rng.integers(9)), "mode": "auto", "trace": np.ones(3)}
         if self.is_odd():
             odd = {"cost": np.inf}, {"cost": np.ones(1)}, {"cost": {"fuel": 2}}, {"is_success": True}, {7: 1}
             info |= (*odd, {"cost": 10**400}, {f"key {rng.integers(99)}": 1})[rng.integers(7)]
+        if self.masks and self.is_odd():
+            info["action_mask"] = np.arange(3) != rng.integers(4)
+        if rng.random() < 0.2:
+            info["success"] = rng.random() < 0.5
         return self.observe(action), reward, np.bool_(rng.random() < 0.03), rng.random() < 0.03, info
 
 
@@ -98,6 +103,9 @@ def make_collector(env: Copies, seed: int, compiled: bool) -> Collector:
         sampler = ActionNoise(head, env.copies, network.distribution.sample)
     elif is_continuous and rng.random() < 0.6:
         sampler = CorrelatedNoise(env.head, 0.3, STEPS, sampler)
+    elif env.head.kind == "categorical" and seed >= GREEDY_SEEDS:
+        sampler = EpsilonGreedy(env.head, env.copies)
+        sampler.epsilon[:] = 0.3
     network.flat.weights[:] = rng.normal(0, 0.3, len(network.flat.weights))
     normalizer = Normalizer(env.shape, rng.random() < 0.5, False, 0.9)
     normalizer.mean[:], normalizer.scale[:] = 0.3, 1.7
@@ -132,7 +140,7 @@ def open_moody(seed: int) -> Copies:
     return env
 
 
-@pytest.mark.parametrize("seed", range(48))
+@pytest.mark.parametrize("seed", [*range(GREEDY_SEEDS), *range(GREEDY_SEEDS, 96, 4)])
 def test_both_loops_give_the_same_bits(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("slipstream.envs.core.failures.FIRST_WAIT", 1e-6)
     monkeypatch.setattr("slipstream.experience.compiled_steps.SLICE_SECONDS", (0.0, 9.0)[seed % 5 > 0])
@@ -171,6 +179,29 @@ def test_ordinary_steps_and_resets_stay_in_c(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(Copies, "step", lambda *_: pytest.fail("a step has returned to Python"))
     episodes = [len(collector.collect(0, lambda: False).episodes) for _ in range(50)]
     assert sum(episodes) == 8
+
+
+class Ordinary(Plain):
+    """Has a success flag, a reward as an array, and a mask that leaves one action."""
+
+    def action_masks(self) -> Any:
+        return np.arange(2) == self.steps % 2
+
+    def step(self, action: Any) -> Any:
+        assert action == self.steps % 2
+        self.steps += 1
+        return self.OBS, np.array([2.5]), False, False, {"is_success": True, "action_mask": self.action_masks()}
+
+
+@pytest.mark.parametrize("seed", [0, GREEDY_SEEDS])
+def test_masks_success_and_arrays_stay_in_c(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    collector = make_collector(Copies(Ordinary, 3, np.random.SeedSequence(0), 0), seed, True)
+    collector.collect(0, lambda: False)
+    monkeypatch.setattr(Copies, "step", lambda *_: pytest.fail("a step has returned to Python"))
+    rollout = collector.collect(0, lambda: False)
+    assert (rollout.reward == 2.5).all()
+    np.testing.assert_array_equal(rollout.mask.argmax(-1), rollout.action)
+    np.testing.assert_equal(collector.numbers.sums, {"info/is_success": [6 * STEPS] * 2})
 
 
 @pytest.mark.heavy

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from slipstream.config.files import run_from_dict
-from slipstream.tools.tune.cluster_scaling import Link, Work, estimate_costs, predict, predict_scaling
+from slipstream.tools.tune.cluster_scaling import Link, Work, estimate_costs, predict, predict_run, predict_scaling
 from slipstream.training.session.speed import SpeedMeasurement
 
 LINK = Link(latency=0.001, handling=0.0005, bandwidth=1e9, nodes=1)
@@ -44,3 +44,18 @@ def test_costs_come_from_trials() -> None:
     found = predict_scaling(run, [one, two], Link(), lines.append)
     assert "no other node to measure" in lines[1]
     assert [p["workers"] for p in found["predicted"]] == [1, 2, 4, 16, 64, 256, 1024]
+
+
+@pytest.mark.parametrize(
+    ("options", "is_stale", "has_lag"),
+    [
+        ({"algorithm": "impala"}, False, True),
+        ({"algorithm": "dqn"}, False, False),
+        ({"update": "sync"}, False, False),
+        ({"update": "server"}, True, False),
+    ],
+)
+def test_only_gradients_that_wait_are_stale(options: dict[str, Any], is_stale: bool, has_lag: bool) -> None:
+    run = run_from_dict({"env": "CartPole-v1", "algorithm": "a3c", "cluster": "auto", **options})
+    prediction = predict_run(run, Work(samples=100, turn=0.1, hub=0.01, up=1e3, down=1e4, updates=1.0), LINK, 64, 8)
+    assert (prediction.staleness > 0, bool(prediction.policy_lag)) == (is_stale, has_lag)

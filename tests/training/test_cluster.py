@@ -10,13 +10,14 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import gymnasium as gym
 import numpy as np
+import psutil
 import pytest
 import store_tools as tools
 from test_buffer import World
@@ -28,7 +29,7 @@ from slipstream.config.run import Rule
 from slipstream.experience.replay_buffer.buffer import count_buffer_bytes, describe, open_replay
 from slipstream.store.checkpoint import load_newest
 from slipstream.store.contribution import Contribution
-from slipstream.store.counters import Counter
+from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import CACHE_LINE, Word
 from slipstream.store.optimizer import SharedOptimizer, get_state_layout
 from slipstream.store.parameters import Store
@@ -37,7 +38,7 @@ from slipstream.tools.replay.execute import replay
 from slipstream.training.cluster import connection
 from slipstream.training.cluster.channels import Messages
 from slipstream.training.cluster.mirror import Copy, LearningStore
-from slipstream.training.cluster.pool import assign_workers_to_nodes
+from slipstream.training.cluster.placement import assign_workers_to_nodes
 from slipstream.training.trials.on_cluster import measure_capacity
 
 SIZE, ACTORS, DEPTH = 8, 2, 3
@@ -219,6 +220,14 @@ def test_a_head_of_these_tests_asks_no_other_machine(monkeypatch: pytest.MonkeyP
     assert not asked
 
 
+def await_free_cores(count: int) -> None:
+    """Ray reports resources with a delay."""
+    deadline = time.monotonic() + 60
+    while sum(connection.count_node_cores().values()) != count:
+        assert time.monotonic() < deadline, connection.list_nodes()
+        time.sleep(0.1)
+
+
 @pytest.fixture(scope="module")
 def nodes() -> Iterator[Any]:
     """A cluster of nodes with a core each, the first of which is this process's."""
@@ -234,6 +243,7 @@ def nodes() -> Iterator[Any]:
         try:
             connection.connect(cluster.address)  # first: among several local nodes, Ray may attach this process to any
             cluster.add_node(num_cpus=1, num_gpus=1)  # Ray takes its word for the GPU
+            await_free_cores(2)
             yield cluster
         finally:
             ray.shutdown()
@@ -296,7 +306,7 @@ def test_workers_and_trials_that_learn_on_a_gpu_ask_ray_for_one(nodes: Any, tmp_
             progress.stop()
 
     with pytest.MonkeyPatch.context() as monkeypatch:  # the workers compute on the CPU all the same
-        monkeypatch.setattr("slipstream.training.session.services.count_required_gpus", lambda run: 1)
+        monkeypatch.setattr("slipstream.training.cluster.reservation.count_required_gpus", lambda run: 1)
         options = {"update": "server", "target_return": None, "total_steps": 10**9, "limits": {"max_seconds": 30}}
         ss.train("CartPole-v1", cluster=nodes.address, run=tmp_path / "r", show="none", on_update=poll, **options)
     assert free[-1] == 0
@@ -433,6 +443,7 @@ def test_a_run_continues_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None
         )
     thread.join(1)
     nodes.add_node(num_cpus=1, num_gpus=1)  # the fixture is shared
+    await_free_cores(2)
     summary = json.loads((tmp_path / "r" / "summary.json").read_text())
     assert summary["workers"] == 2
     assert summary["restarts"] == 1
@@ -462,9 +473,114 @@ def test_a_time_budget_makes_its_trials_on_the_nodes(
     assert max(len(trial["history"]) for trial in trials if trial["last"]) >= 2  # a slow start makes rounds long
     assert not any(trial["failure"] for trial in run.summary["attempts"])
     assert len(json.loads((run.directory / "attempts" / "2" / "parts.json").read_text())) >= 2  # it was continued
-    assert len(list(tmp_path.glob("raylet-[0-9]*"))) >= 2
+    assert len(list(tmp_path.glob("raylet-*"))) >= 2  # this machine's workers are its own children
     assert ss.evaluate(run, 5).mean > 200
     assert ss.replay(run.directory / "attempts" / "2", env=make_env, until_update=50).identical
+
+
+PLANT = """
+import os
+import time
+from pathlib import Path
+
+import gymnasium as gym
+import numpy as np
+
+GAIN = Path(__file__).with_name("gain.txt")
+
+
+class Plant(gym.Env):
+    observation_space = action_space = gym.spaces.Box(-1, 1, (1,))
+
+    def __init__(self, log):
+        self.log = log
+        self.gain = float(GAIN.read_text())
+
+    def reset(self, *, seed=None, options=None):
+        super().reset(seed=seed)
+        self.time = 0
+        self.wanted = self.np_random.uniform(-1, 1, 1).astype(np.float32)
+        with open(self.log, "a") as log:
+            print(time.time(), "RAY_RAYLET_PID" in os.environ, file=log)
+        return self.wanted, {}
+
+    def step(self, action):
+        time.sleep(0.002)
+        self.time += 1
+        return self.wanted, -self.gain * float(action[0] - self.wanted[0]) ** 2, False, self.time == 10, {}
+
+
+def timid(obs):
+    return obs / 4
+"""
+
+
+@pytest.fixture
+def plant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
+    """The arguments of `train` for a simulator that waits, and logs where its episodes begin."""
+    (project := tmp_path / "project").mkdir()
+    (project / "plant.py").write_text(PLANT)
+    (project / "gain.txt").write_text("2")
+    monkeypatch.chdir(project)
+    return {"env": "plant.py:Plant", "env_kwargs": {"log": str(tmp_path / "log")}, "run": "run", "show": "none"}
+
+
+@pytest.mark.trains
+def test_a_budget_trains_and_tests_on_reserved_nodes(nodes: Any, plant: dict[str, Any], tmp_path: Path) -> None:
+    import ray
+
+    updates: list[tuple[float, float]] = []
+
+    def note(progress: Any) -> None:
+        if not updates or time.time() > updates[-1][0] + 0.2:
+            updates.append((time.time(), ray.available_resources().get("CPU", 0)))
+
+    run = ss.train(**plant, base="plant.py:timid", cluster=nodes.address, time_budget=30, on_update=note)
+    assert not any(trial["failure"] for trial in run.summary["attempts"])
+    assert not run.verdict.delivers_base, run.verdict
+    assert updates[-1][1] == 0
+    assert sum(connection.count_node_cores().values()) == 2
+    episodes = [line.split() for line in (tmp_path / "log").read_text().splitlines()]
+    assert {is_far for _, is_far in episodes[-40:]} == {"True", "False"}, "the verdict has used both nodes"
+    assert float(episodes[-40][0]) > updates[-1][0]
+
+
+@pytest.mark.slow
+def test_mbpg_on_two_nodes_is_replayed(nodes: Any, plant: dict[str, Any]) -> None:
+    run = ss.train(**plant, algorithm="mbpg", cluster=nodes.address, workers=2, total_steps=1_500, verdict=False)
+    assert min(run.summary["worker_steps"]) > 0
+    assert replay(run.directory).compared_with_checkpoint
+
+
+@pytest.mark.slow
+def test_a_frozen_node_is_dropped_and_a_new_one_used(nodes: Any, plant: dict[str, Any]) -> None:
+    added = []
+    frozen = []
+
+    def disturb(progress: Any) -> None:
+        supervisor = progress.context.supervisor
+        if not frozen and progress.context.store.rows[1, Counter.STEPS]:
+            family = psutil.Process().children(recursive=True)
+            frozen.extend(each for each in family if "ClusterNod" in each.name() and each.status() != "zombie")
+            frozen[0].suspend()
+        elif supervisor.seats[1].restarts == 1 and not added:
+            added.append(nodes.add_node(num_cpus=1))
+        elif supervisor.seats[1].restarts == 2 and progress.context.store.rows[1, Counter.PHASE] == Phase.COLLECT:
+            assert supervisor.pool.running[1].node.id == added[0].node_id
+            progress.stop()
+
+    limits = {"max_seconds": 80, "max_restarts": 0}
+    try:
+        run = ss.train(**plant, algorithm="ppo", cluster=nodes.address, workers=2, limits=limits, on_update=disturb)
+    finally:
+        for process in frozen:
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
+        for node in added:
+            nodes.remove_node(node)
+        await_free_cores(2)
+    assert run.summary["restarts"] == 2
+    assert "is lost, as it has not answered" in (run.directory / "log.jsonl").read_text()
 
 
 @pytest.mark.trains
@@ -474,11 +590,13 @@ def test_a_time_budget_does_not_wait_for_a_busy_cluster(nodes: Any, tmp_path: Pa
     connection.connect(nodes.address)
     group = ray.util.placement_group([{"CPU": 1}] * int(ray.cluster_resources()["CPU"]))
     ray.get(group.ready(), timeout=60)
+    await_free_cores(0)
     try:
         with pytest.raises(ss.RunFailed, match="the cluster is busy"):
             ss.train("CartPole-v1", algo="ppo", cluster=nodes.address, time_budget=10, run=tmp_path / "r", show="none")
     finally:
         ray.util.remove_placement_group(group)
+        await_free_cores(2)
 
 
 @pytest.mark.heavy

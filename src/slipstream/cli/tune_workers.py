@@ -65,11 +65,7 @@ def parse(arguments: list[str]) -> tuple[TuneArguments, list[str]]:
 
 def tune_and_print(options: TuneArguments, train: Callable[..., Any], run: Run, tell: Callable[[str], None]) -> Json:
     """Tune and print each line; returns the object for --json."""
-    cores = count_usable_cores()
-    if run.cluster:
-        from slipstream.training.cluster.connection import connect, count_required_gpus
-
-        cores = connect(run.cluster, count_required_gpus(run))
+    cores = join_cluster(run) if run.cluster else count_usable_cores()
     counts = list_worker_counts(options.max_workers, cores)
     settings = len(counts) * len(set(options.copies)) * options.repeats
     steps = getattr(run.algo, "rollout_steps", None)
@@ -112,14 +108,14 @@ def tune_and_print(options: TuneArguments, train: Callable[..., Any], run: Run, 
 
 
 HEAD = f"{'workers':>7} {'copies':>6} {'steps/s':>10} {'updates/s':>9} {'samples/update':>14} {'waiting':>8} "
-HEAD += f"{'staleness':>9} {'progress/s':>10}"
+HEAD += f"{'staleness':>9} {'progress/s':>10} {'policy lag':>10}"
 
 
 def format_row(t: SpeedMeasurement) -> str:
     """Format one row of the table under `HEAD`."""
     return (
         f"{t.workers:>7} {t.copies:>6} {t.steps_per_second:>10,.0f} {t.updates_per_second:>9,.1f} {t.samples:>14,.0f} "
-        f"{100 * t.wait_share:>6.1f} % {t.staleness:>9.2f} {t.progress:>10,.0f}"
+        f"{100 * t.wait_share:>6.1f} % {t.staleness:>9.2f} {t.progress:>10,.0f} {t.policy_lag:>10,.1f}"
     )
 
 

@@ -620,7 +620,7 @@ class Run(Compatibility):
     def uses_pool(self) -> bool:
         """Whether processes keep the environments open for all jobs of a call."""
         keeps = self.keep_open or (self.keep_workers and self.keep_open is None)
-        return bool(keeps) and self.backend == "process" and not self.cluster and self.population == 1
+        return bool(keeps) and self.backend == "process" and self.population == 1
 
     has_keeper = uses_pool  # its released name
 

@@ -6,7 +6,6 @@ Evaluations, verdicts, videos, the checks of exports and cloning all use it, and
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -24,6 +23,7 @@ from slipstream.envs.seeding import get_global_generators
 from slipstream.errors import RunFailed, format_one_line
 from slipstream.evaluation.player import Player, Ranges
 from slipstream.rollout import Array, Environment, Step
+from slipstream.system.clock import read_callers_clock
 
 ENDLESS = 2**62  # a number of episodes or steps that is never reached
 NOT_FINITE = "the return is NaN or infinite"
@@ -296,8 +296,8 @@ def play_episodes(
 
 
 def stop_at(deadline: float) -> Callable[[], bool]:
-    """Return the `should_stop` of a time of `time.monotonic`."""
-    return lambda: time.monotonic() > deadline
+    """Return the `should_stop` of a time of `read_callers_clock`."""
+    return lambda: read_callers_clock() > deadline
 
 
 def divide_episodes(episodes: int, copies: int) -> Array:

@@ -7,19 +7,24 @@ import tempfile
 import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
 from slipstream.config.files import write_file
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
+from slipstream.envs.controllers import is_controller
 from slipstream.envs.core.failures import HEARTBEAT, Stopped
 from slipstream.processes.job_errors import read_job_error
+from slipstream.processes.loan import plan_loan
 from slipstream.processes.process_pool import ProcessPool, ThreadPool
-from slipstream.processes.simulator_pool import PooledJobs, find_open_pool
+from slipstream.processes.simulator_pool import PooledJobs, find_open_pool, find_other_nodes
 from slipstream.system.files import remove_file
 
 Item = TypeVar("Item")
+STOP_FILE = "stop"
 POLL_SECONDS = 0.01
 CLOSING_SECONDS = 1.5  # for a stopped job to close its environments
 
@@ -41,32 +46,59 @@ def run_jobs(
     with tempfile.TemporaryDirectory(prefix="slipstream-", ignore_cleanup_errors=True) as place:
         room, running = Path(place), len(jobs)
         pool = ThreadPool(room) if threads else make_pool(room) if make_pool else ProcessPool(room, None)
+        seen: set[str] = set()  # a displaced job begins again
         try:
             for index, job in enumerate(jobs, first_index):
                 pool.start(index, _write_items, job, room, index)
             while running and not should_stop():
                 time.sleep(POLL_SECONDS)
                 ended = pool.poll_ended()
+                for index in [job_end.index for job_end in ended if job_end.is_displaced]:
+                    pool.start(index, _write_items, jobs[index - first_index], room, index)
+                ended = [job_end for job_end in ended if not job_end.is_displaced]
                 running -= len(ended)
                 for file in sorted(room.glob("*.item")):
-                    yield pickle.loads(file.read_bytes())  # this call's own jobs wrote it, in a private directory
+                    if file.name not in seen:
+                        seen.add(file.name)
+                        yield pickle.loads(file.read_bytes())  # this call's own jobs wrote it, in a private directory
                     remove_file(file)
                 for job_end in (job_end for job_end in ended if job_end.code):
                     raise read_job_error(pool, job_end, "the evaluation failed")
         finally:
-            (room / "stop").touch()
+            (room / STOP_FILE).touch()
             deadline = time.monotonic() + CLOSING_SECONDS
             while (running := running - len(pool.poll_ended())) and time.monotonic() < deadline:
                 time.sleep(POLL_SECONDS)
             pool.close(keep=True)
 
 
-def borrow_simulators(run: Run, objects: UserObjects, jobs: int, copies: int) -> Callable[[Path], ProcessPool] | None:
-    """Return the `make_pool` of jobs that are to use the open environments of the call, if it has any."""
+def borrow_simulators(
+    run: Run, objects: UserObjects, jobs: int, copies: int, uses_files: bool = False
+) -> Callable[[Path], ProcessPool] | None:
+    """Return the `make_pool` of jobs that are to use the call's pool, if it has one.
+
+    Jobs that use files of this machine stay on it.
+    """
     pool = find_open_pool(run, objects)
-    if pool is None:
+    if pool is None or run.backend == "thread":
         return None
-    return partial(PooledJobs, pool=pool, run=run, objects=objects, workers=jobs, copies=copies)
+    loan = plan_loan(run, objects, jobs, copies)
+    if pool.nodes is not None:
+        if not (uses_files or _has_stored_opponent(run)):
+            return partial(pool.nodes.lend, run=run, loan=loan)
+        pool.nodes.close_idle_hosts()  # or an `env_index` would be open twice
+        loan = replace(loan, keeps_environments=False)
+    return partial(PooledJobs, pool=pool, loan=loan)
+
+
+def count_test_cores(run: Run, objects: UserObjects) -> int:
+    """Count the cores on which a call can play episodes."""
+    nodes = find_other_nodes(objects)
+    return count_usable_cores() if nodes is None or _has_stored_opponent(run) else nodes.count_cores()
+
+
+def _has_stored_opponent(run: Run) -> bool:
+    return bool(run.clones_policy) or (Path(run.against).is_absolute() and not is_controller(run.against))
 
 
 def _write_items(job: Callable[[], Generator[object, None, None]], room: Path, index: int) -> None:
@@ -76,7 +108,7 @@ def _write_items(job: Callable[[], Generator[object, None, None]], room: Path, i
         nonlocal due
         if (now := time.monotonic()) > due:
             due = now + 10 * POLL_SECONDS
-            if (room / "stop").exists() or not room.exists():
+            if (room / STOP_FILE).exists() or not room.exists():
                 raise Stopped
 
     HEARTBEAT.set(leave_if_stopped)

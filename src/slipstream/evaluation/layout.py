@@ -10,11 +10,11 @@ from pathlib import Path
 
 from slipstream.assembly.environment import find_spare_index
 from slipstream.assembly.user_objects import find_unsendable
-from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import Split, select_split
 from slipstream.envs.controllers import is_copyable
 from slipstream.errors import SlipstreamError
+from slipstream.evaluation.jobs import count_test_cores
 from slipstream.evaluation.observers import Details
 from slipstream.evaluation.opponents import Opponents
 from slipstream.evaluation.protocol.control import Control, run_control
@@ -52,17 +52,17 @@ def lay_out_test(
         environments = 1
     if find_unsendable(objects, opponents=list(opponents.values())):
         run = replace(run, backend="thread")
-    processes = _count_processes(run, environments)
+    processes = _count_processes(run, objects, environments)
     copies = min(run.copies, environments // processes, MAX_COPIES)
     return Scheduler(run, objects, Scenarios(run.seed), processes, copies, MAX_EPISODE_STEPS)
 
 
-def _count_processes(run: Run, environments: int) -> int:
+def _count_processes(run: Run, objects: UserObjects, environments: int) -> int:
     if run.waits:  # a simulator that waits needs no core
         return min(environments, MAX_PROCESSES)
     if run.backend == "thread":
         return 1
-    return min(environments, count_usable_cores(), MAX_PROCESSES)
+    return min(environments, count_test_cores(run, objects), MAX_PROCESSES)
 
 
 def count_endless_steps(run: Run) -> int:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import itertools
 import math
-import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
@@ -53,6 +52,7 @@ from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.stage import Stage
 from slipstream.processes.simulator_pool import find_open_pool
 from slipstream.rollout import Environment
+from slipstream.system.clock import read_callers_clock
 
 Item = TypeVar("Item")
 MAX_START_DELAY_SECONDS = 5.0  # by which workers that start late may postpone the deadline
@@ -137,7 +137,7 @@ class Scheduler:
 
     Attributes:
         max_steps: truncates an episode.
-        deadline: a time of `time.monotonic`.
+        deadline: a time of `read_callers_clock`.
         reference: what a lent copy must repeat before it is used.
         least_seconds: that a worker plays in turns, even if a busy machine has started it just before the deadline.
         paired: a vectorized environment is reset for each round of episodes, as only then does it repeat their seeds.
@@ -207,7 +207,7 @@ class Scheduler:
             for job in jobs:
                 yield from job()
             return
-        make_pool = borrow_simulators(self.run, self.objects, first_index + len(jobs), self.copies)
+        make_pool = borrow_simulators(self.run, self.objects, first_index + len(jobs), self.copies, bool(self.outputs))
         is_threaded = self.run.backend == "thread"
         generators = GeneratorStates() if is_threaded and self.staging.seeds_globals else None
         try:
@@ -259,7 +259,7 @@ class Scheduler:
 
         def should_stop() -> bool:
             deadline = max(deadlines) if len(deadlines) == len(jobs) else self.get_latest_deadline()
-            return self.should_stop() or time.monotonic() > deadline + REPORTING_SECONDS
+            return self.should_stop() or read_callers_clock() > deadline + REPORTING_SECONDS
 
         with closing(self.run_jobs(jobs, should_stop)) as reports:
             for report in reports:
@@ -291,7 +291,7 @@ class Scheduler:
 
     def start_worker(self) -> Scheduler:
         """Return the scheduler with the deadline of a worker that starts now."""
-        deadline = min(self.get_latest_deadline(), max(self.deadline, time.monotonic() + self.least_seconds))
+        deadline = min(self.get_latest_deadline(), max(self.deadline, read_callers_clock() + self.least_seconds))
         return replace(self, deadline=deadline)
 
     def _work(self, quotas: Mapping[str, Quota], index: int) -> Reports:
@@ -327,7 +327,7 @@ class Scheduler:
         open_batch = partial(self.open_environment, index, self.derive_batch_seeds(0))
         with closing(Stage(self._make_player_rng(index, 0))) as stage:
             for name, quota in quotas.items():
-                now = time.monotonic()
+                now = read_callers_clock()
                 alone = replace(self, processes=1, deadline=now + (started.deadline - now) * quota.episodes / left)
                 left -= quota.episodes
                 stage.renew(open_batch, self.scenarios.first_position)
@@ -339,13 +339,14 @@ class Scheduler:
 
     def _stream_from_new_processes(self, quotas: Mapping[str, Quota]) -> Reports:
         if self.run.max_envs and (pool := find_open_pool(self.run, self.objects)) is not None:
-            pool.close_idle_hosts()
+            (pool.nodes or pool).close_idle_hosts()
+        make_pool = borrow_simulators(replace(self.run, keep_open=False), self.objects, self.processes, 1)
         started = self.start_worker()
         leader = next(iter(quotas))
         failed: set[str] = set()
 
         def should_stop() -> bool:
-            return self.should_stop() or time.monotonic() > started.deadline + REPORTING_SECONDS
+            return self.should_stop() or read_callers_clock() > started.deadline + REPORTING_SECONDS
 
         for start in range(0, max(quota.episodes for quota in quotas.values()), self.processes):
             for name, quota in quotas.items():
@@ -357,7 +358,7 @@ class Scheduler:
                     continue
                 work = partial(started.detach()._work_once, name, quota, leader)
                 jobs = [partial(work, share, index) for index, share in enumerate(shares_left)]
-                for report in run_jobs(jobs, should_stop=should_stop):
+                for report in run_jobs(jobs, should_stop=should_stop, make_pool=make_pool):
                     if isinstance(report, PlayerError):
                         failed.add(name)
                     yield report
@@ -431,7 +432,7 @@ class Scheduler:
         env = stage.env
         assert env is not None
         number, index = place
-        begun = time.monotonic()
+        begun = read_callers_clock()
         if self.has_deadline:
             set_episode_seeds(env, self.scenarios.derive_own_seeds(index, number))
         elif self.paired and isinstance(env, Native):
@@ -440,7 +441,7 @@ class Scheduler:
 
         def should_stop() -> bool:
             next(steps)
-            return time.monotonic() > self.deadline
+            return read_callers_clock() > self.deadline
 
         episodes = []
         try:
@@ -459,7 +460,7 @@ class Scheduler:
         if self.has_deadline and len(episodes) < len(own):
             yield Unfinished(name, next(steps))
         elif self.has_deadline:
-            seconds = (time.monotonic() - begun) / len(episodes)
+            seconds = (read_callers_clock() - begun) / len(episodes)
             yield Round(name, [replace(episode, seconds=seconds) for episode in episodes])
 
     def _locate(self, episode: PlayedEpisode, share: Share, copy: int, number: int) -> tuple[int, int]:

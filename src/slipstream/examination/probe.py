@@ -50,6 +50,7 @@ from slipstream.planning.throughput import MIN_CORES
 from slipstream.planning.time_limits import get_time_limit
 from slipstream.processes.jobs import get_loading_seconds
 from slipstream.processes.launcher import Launcher, announce_torch
+from slipstream.processes.loan import plan_loan
 from slipstream.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.processes.simulator_pool import PooledJobs, find_pool
 from slipstream.processes.waiting import wait_for
@@ -457,7 +458,7 @@ def _make_pool(room: Path, run: Run, objects: UserObjects, launcher: Launcher | 
     if pool is None:
         return ProcessPool(room, launcher)
     one_copy = replace(run, workers=1, copies=1, max_envs=0, waits=True, keep_open=True)
-    return PooledJobs(room, pool, one_copy, objects, 1, 1)
+    return PooledJobs(room, pool, plan_loan(one_copy, objects, 1, 1))
 
 
 def run_in_worker(

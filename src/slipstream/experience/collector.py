@@ -166,6 +166,7 @@ class Collector:
         r.starts[0] = self.starts
         r.terminated[:] = r.truncated[:] = r.starts[1:] = self.lost[:] = False
         r.valid[:] = True
+        self.success.fill(np.nan)
         state, obs = self.state, self.obs
         t = 0
         while t < len(r.action):

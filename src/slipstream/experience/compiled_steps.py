@@ -11,7 +11,7 @@ from slipstream.envs.core.step_loop import Program, StepLoop
 from slipstream.envs.core.sync_vector import BegunStep, Copies
 from slipstream.experience.collector import ENVIRONMENT, Collector
 from slipstream.experience.normalizer import CLIP, Normalizer
-from slipstream.exploration.action_noise import ActionNoise, CorrelatedNoise
+from slipstream.exploration.action_noise import ActionNoise, CorrelatedNoise, EpsilonGreedy
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.definitions import find_edited_update_path
 from slipstream.nets.kernels.library import Calls
@@ -33,14 +33,15 @@ class CompiledSteps:
         self.sampler = collector.selector.sample
         self.raw = np.zeros_like(self.env.obs)
         self.seen = self.raw
-        with self.library.record_calls() as self.acting:
-            self._record_acting(network)
+        self.network = network
+        self.is_greedy = isinstance(self.sampler, EpsilonGreedy)  # recorded runs have NumPy's random numbers for that
+        self._record_program()
         if collector.behaviour:
             collector.params = np.zeros((len(collector.raw_reward), *self.params.shape), F32)
 
     @staticmethod
     def covers(collector: Collector, network: object) -> bool:
-        """Tell whether kernels alone can choose a collector's actions."""
+        """Tell whether the loop can choose a collector's actions."""
         if not (isinstance(network, CompiledPolicy | CompiledActorCritic) and network.acts_in_kernels):
             return False
         sampler = collector.selector.sample
@@ -52,8 +53,13 @@ class CompiledSteps:
             and (collector.raw is None or type(collector.normalizer) is Normalizer)
             and hasattr(collector.selector.select, "compiled_twin")  # neither overridden nor replaced
             and not find_edited_update_path()
-            and sampler == network.distribution.sample
+            and (type(sampler) is EpsilonGreedy or sampler == network.distribution.sample)
         )
+
+    def _record_program(self) -> None:
+        self.mask = self.env.mask
+        with self.library.record_calls() as self.acting:
+            self._record_acting(self.network)
 
     def _record_acting(self, network: CompiledPolicy | CompiledActorCritic) -> None:
         collector = self.collector
@@ -64,20 +70,24 @@ class CompiledSteps:
             statistics = normalizer.mean.reshape(-1), normalizer.scale.reshape(-1)
             self.library.standardize(self.raw.reshape(rows, -1), *statistics, CLIP, self.seen.reshape(rows, -1))
         self.params, _ = network.act(self.seen, collector.state, collector.starts)
+        if self.is_greedy:
+            return
         self.shifted = self.params
         if isinstance(self.sampler, CorrelatedNoise):
             self.shifted = np.zeros_like(self.params)  # begins each step as the noise
             self.library.assign(self.params, True, self.shifted)
-        self.action = network.distribution.draw(self.shifted, 0, self.loop.key)
+        self.action = network.distribution.draw(self.shifted, 0, self.loop.key, self.mask)
         self.as_actions = network.distribution.as_actions
 
     def take_turn(self) -> bool:
         """Tell whether the next step is played here."""
-        if self.collector.mask is not None or self.collector.spans.ring is not None:  # a trace shows each step
+        if self.collector.spans.ring is not None:  # a trace shows each step
+            return False
+        if self.env.mask is not None and self.collector.rollout.mask is None:  # the collector makes room for them
             return False
         if isinstance(self.sampler, CorrelatedNoise) and not self.sampler.steps_left:  # the first step samples it
             return False
-        if isinstance(self.sampler, ActionNoise) and np.count_nonzero(self.sampler.epsilon):
+        if type(self.sampler) is ActionNoise and np.count_nonzero(self.sampler.epsilon):
             return False
         return self.loop.take_turn()
 
@@ -85,12 +95,18 @@ class CompiledSteps:
         """Play from timestep `first` on. Return the next timestep, and its part that is done, if it has its actions."""
         collector = self.collector
         rollout = collector.rollout
-        program = Program(self._list_before(), self._decode, self._list_after(), collector.rng.bit_generator.random_raw)
+        if self.mask is not self.env.mask:
+            self._record_program()
+        draw_key = None if self.is_greedy else collector.rng.bit_generator.random_raw
+        decode = self._choose_greedily if self.is_greedy else self._decode
+        program = Program(self._list_before(), decode, self._list_after(), draw_key)
         begun_at = perf_counter()
         t, begun = self.loop.play(program, first, len(rollout.action), SLICE_SECONDS)
         collector.spans.add(ENVIRONMENT, begun_at + self.loop.acting_seconds)
         chosen = t + (begun is not None)
-        if rollout.mask is not None:
+        if self.mask is not None:
+            collector.mask = self.mask.copy()
+        elif rollout.mask is not None:
             rollout.mask[first:chosen] = True
         if isinstance(self.sampler, CorrelatedNoise):
             self.sampler.steps_left -= chosen - first
@@ -101,6 +117,11 @@ class CompiledSteps:
 
     def _decode(self) -> Array:
         return self.env.decoder.decode(self.as_actions(self.action))
+
+    def _choose_greedily(self) -> Array:
+        action = self.sampler(self.params, self.collector.rng, self.mask)
+        self.collector.rollout.action[self.loop.step.item()] = action
+        return self.env.decoder.decode(action)
 
     def _get_observations(self) -> Array:
         """Return the array that gets the environments' own observations."""
@@ -119,6 +140,10 @@ class CompiledSteps:
             calls.append((library.store_step, (self.seen, step, rollout.obs)))
         if collector.behaviour:
             calls.append((library.store_step, (self.params, step, collector.params)))
+        if self.mask is not None:
+            calls.append((library.store_flags, (self.mask, step, rollout.mask)))
+        if self.is_greedy:
+            return calls
         store_action = library.store_step if rollout.action.dtype == F32 else library.store_choices
         calls.append((store_action, (self.action, step, rollout.action)))
         return calls

@@ -271,11 +271,11 @@ def _find_forced_options(request: Request, access: Access, stated: Json) -> tupl
         reason = f"workers are threads of this process: {why}"
     if forced.get("exclusive"):
         forced |= {option: 1 for option in ("workers", "copies") if option not in stated}
-    has_local_processes = (options | forced).get("backend", Run.backend) == "process" and not options.get("cluster")
-    if has_local_processes and request.arguments.get("exclusive") and options.get("keep_open") is None:
+    has_processes = (options | forced).get("backend", Run.backend) == "process"
+    if has_processes and request.arguments.get("exclusive") and options.get("keep_open") is None:
         forced["keep_open"] = True
-    elif request.arguments.get("keep_open") and not (has_local_processes or access.borrowed):
-        raise ConfigError("keep_open: true needs backend: process, without a cluster")
+    elif request.arguments.get("keep_open") and not (has_processes or access.borrowed):
+        raise ConfigError("keep_open: true needs backend: process")
     return forced, reason
 
 

@@ -22,10 +22,14 @@ from slipstream.system.processes import CAN_FORK, KILLED, kill_process
 
 @dataclass
 class Ended:
-    """The exit of a job: `code` 0 is success, and a negative code is the signal that killed it."""
+    """The exit of a job: `code` 0 is success, and a negative code is the signal that killed it.
+
+    A job `is_displaced` if it has ended through no fault of its own, as with its node, and is to start elsewhere.
+    """
 
     index: int
     code: int
+    is_displaced: bool = False
 
 
 class ProcessPool:

@@ -14,21 +14,20 @@ import signal
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 from weakref import WeakKeyDictionary
 
 import cloudpickle
 
-from slipstream.config.env_indices import count_open_envs
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.user_objects import CallIdentity
-from slipstream.envs import registry
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.processes.jobs import leave_error, redirect_output
 from slipstream.processes.launcher import Launcher
+from slipstream.processes.loan import Loan
 from slipstream.processes.process_pool import Ended, ProcessPool
 from slipstream.system import signals
 from slipstream.system.files import remove_file
@@ -64,6 +63,28 @@ class Host:
     code: int | None = None
 
 
+class OtherNodes(Protocol):
+    """The part of a pool that lies on a cluster."""
+
+    def lend(self, directory: Path, run: Run, loan: Loan) -> ProcessPool:
+        """Return jobs whose workers run on any node, this machine among them."""
+
+    def count_cores(self) -> int:
+        """Count the cores that the call has now."""
+
+    def count_losses(self) -> int:
+        """Count the nodes that have been lost so far."""
+
+    def gather_folder(self, folder: Path) -> None:
+        """Let the jobs of all nodes log their steps into a folder of this machine."""
+
+    def close_idle_hosts(self) -> None:
+        """Close the simulators that no job uses, on all nodes."""
+
+    def close(self) -> None:
+        """Release the nodes."""
+
+
 class SimulatorPool:
     """The hosts of one call. The thread that has made it must outlive it; any thread may borrow from it."""
 
@@ -78,21 +99,21 @@ class SimulatorPool:
         self.seats: list[Host | None] = []  # those that serve several jobs
         self.started = 0
         self.is_open = True
+        self.nodes: OtherNodes | None = None
 
     def start(self, job: HostJob, seat: int = 0, copies: int = 0) -> Host:
         """Give a job to the host of this seat, or else to another idle one. A last job gets a process of its own."""
         with self.lock:
-            self._poll()
+            self.poll()
             host = self._start_host() if job.is_last else self._find_host(seat)
             host.is_borrowed = True
             host.copies = max(host.copies, copies)
             self._write(host, job)
             return host
 
-    def poll_exit_code(self, host: Host) -> int | None:
-        """Return the exit code of a host's job and take the host back, or None while the job runs."""
+    def take_exit_code(self, host: Host) -> int | None:
+        """After `poll`, return the exit code of a host's job and take the host back, or None while the job runs."""
         with self.lock:
-            self._poll()
             if host.code is None and host.file.exists():
                 return None
             host.is_borrowed = False
@@ -109,7 +130,7 @@ class SimulatorPool:
         while host.code is None and time.monotonic() < deadline:
             with self.lock:
                 self.processes.kill(host.number)
-                self._poll()
+                self.poll()
             time.sleep(POLL_SECONDS)
 
     def make_room(self, jobs: int, copies: int, most: int) -> None:
@@ -128,7 +149,7 @@ class SimulatorPool:
             deadline = time.monotonic() + CLOSING_SECONDS
             while any(host.code is None for host in idle) and time.monotonic() < deadline:
                 time.sleep(POLL_SECONDS)
-                self._poll()
+                self.poll()
 
     def close(self) -> None:
         """End all hosts. The launcher stays for the next pool of this thread."""
@@ -137,6 +158,8 @@ class SimulatorPool:
         self.is_open = False
         try:
             self.close_idle_hosts()
+            if self.nodes is not None:
+                self.nodes.close()
         finally:
             self.processes.close(keep=True)
             self.room.cleanup()
@@ -169,9 +192,11 @@ class SimulatorPool:
             Pickler(file).dump(job)
         part.replace(host.file)
 
-    def _poll(self) -> None:
-        for ended in self.processes.poll_ended():
-            self.hosts.pop(ended.index).code = ended.code
+    def poll(self) -> None:
+        """Note the hosts that have ended."""
+        with self.lock:
+            for ended in self.processes.poll_ended():
+                self.hosts.pop(ended.index).code = ended.code
 
 
 def _serve_jobs(file: Path, sent_once: list[object]) -> None:
@@ -230,7 +255,13 @@ def find_pool(objects: UserObjects) -> SimulatorPool | None:
 
 def find_open_pool(run: Run, objects: UserObjects) -> SimulatorPool | None:
     """Return the call's pool, if the run's jobs are to use it."""
-    return find_pool(objects) if run.uses_pool else None
+    return find_pool(objects) if run.uses_pool or run.cluster else None
+
+
+def find_other_nodes(objects: UserObjects) -> OtherNodes | None:
+    """Return the cluster that the call's pool spans, if there is one."""
+    pool = find_pool(objects)
+    return None if pool is None else pool.nodes
 
 
 def close_pool(objects: UserObjects) -> None:
@@ -242,38 +273,30 @@ def close_pool(objects: UserObjects) -> None:
 class PooledJobs(ProcessPool):
     """Jobs in the hosts of a pool. Those of `workers` borrow hosts with open environments; any other gets a new one."""
 
-    def __init__(
-        self, directory: Path, pool: SimulatorPool, run: Run, objects: UserObjects, workers: int, copies: int
-    ) -> None:
-        """Each of the workers opens at most `copies` environments."""
+    def __init__(self, directory: Path, pool: SimulatorPool, loan: Loan) -> None:
         super().__init__(directory, None, solo=True)
         self.pool = pool
-        self.copies = copies
+        self.loan = loan
         self.hosts: dict[int, Host] = {}
-        self.shared: Container[int] = range(workers)
-        self.is_exclusive = bool(run.exclusive)
-        self.hubs = range(workers, workers + len(run.processes.hubs))
-        # Two hosts must never have the same `env_index`, as they might after a change of the layout.
-        is_indexed = registry.takes_index(objects.env or run.env)
-        has_fixed_indices = not is_indexed or bool(run.exclusive) or (copies == 1 and bool(run.waits))
-        self.keeps_environments = bool(run.keep_open) and has_fixed_indices
-        if run.max_envs:
-            others = count_open_envs(run) - run.worker_count * run.copies
-            pool.make_room(workers, copies, run.max_envs - others)
+        if loan.max_envs is not None:
+            pool.make_room(loan.workers, loan.copies, loan.max_envs)
 
     def start(self, index: int, function: Callable[..., None], *args: object) -> None:
         """See `ProcessPool.start`. All jobs that step an exclusive environment take turns in one host."""
         remove_file(self.get_error_path(index))
-        is_shared = index in self.shared or (self.is_exclusive and index not in self.hubs)
+        loan = self.loan
+        steps_environments = index < loan.workers or (loan.is_exclusive and index >= loan.workers + loan.hubs)
+        is_shared = loan.keeps_processes and steps_environments
         files = str(self.room / f"{index}.txt"), str(self.get_error_path(index))
-        job = HostJob(function, args, *files, is_shared and self.keeps_environments, is_last=not is_shared)
-        self.hosts[index] = self.pool.start(job, 0 if self.is_exclusive else index, self.copies)
+        job = HostJob(function, args, *files, is_shared and loan.keeps_environments, is_last=not is_shared)
+        self.hosts[index] = self.pool.start(job, 0 if loan.is_exclusive else index, loan.copies)
 
     def poll_ended(self) -> list[Ended]:
         """See `ProcessPool.poll_ended`."""
         ended = []
+        self.pool.poll()
         for index, host in list(self.hosts.items()):
-            if (code := self.pool.poll_exit_code(host)) is not None:
+            if (code := self.pool.take_exit_code(host)) is not None:
                 del self.hosts[index]
                 ended.append(Ended(index, code))
                 own = self.pool.processes.get_error_path(host.number)  # of a host that could not read its job

@@ -134,7 +134,20 @@ class Supervisor:
 
     def _replace(self, ended: Ended) -> None:
         """Start a dead worker again, or raise if that is no use."""
-        index, seat, row = ended.index, self.seats[ended.index], self.store.rows[ended.index]
+        index = ended.index
+        seat = self.seats[index]
+        seat.restarts += 1
+        if ended.is_displaced:
+            self.log("info", f"{self.get_process_name(index)} replaced on another node", subject=index)
+        else:
+            self._count_failure(ended)
+        # the record knows the incarnation that really ran (a resumed worker keeps its own)
+        seat.incarnation = max(seat.incarnation, int(self.store.rows[index, Counter.INCARNATION])) + 1
+        self._start(index)
+
+    def _count_failure(self, ended: Ended) -> None:
+        index = ended.index
+        seat = self.seats[index]
         kind, message, trace = self._classify_exit(ended)
         who = self.get_process_name(index)
         self.log("error", f"{who} ended: {message}", subject=index, traceback=trace)
@@ -144,7 +157,6 @@ class Supervisor:
             raise RunFailed(f"{who}: {message}")
         if kind == "copies":
             raise TooManyCopies(f"{who}: {message}")
-        seat.restarts += 1
         worked = 0.0 if seat.died is None else seat.progressed - seat.died
         seat.recent = max(0, seat.recent - int(max(0.0, worked) / SECONDS_PER_RESTART)) + 1
         if seat.recent > self.limits.max_restarts:
@@ -153,15 +165,12 @@ class Supervisor:
                 f"{who} ended {seat.restarts} times (limits.max_restarts {self.limits.max_restarts}); "
                 f"last: {message}\n{trace}"
             )
-        # the record knows the incarnation that really ran (a resumed worker keeps its own)
-        seat.incarnation = max(seat.incarnation, int(row[Counter.INCARNATION])) + 1
         seat.died = time.monotonic()
         self.log(
             "warning",
             f"{who} replaced ({seat.recent} of {self.limits.max_restarts})",
             subject=index,
         )
-        self._start(index)
 
     def _has_never_started(self, index: int) -> bool:
         """Tell whether a worker has always failed to open its environments, while another has opened its own."""

@@ -45,6 +45,7 @@ from slipstream.processes.simulator_pool import close_pool, find_open_pool, find
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.training import requeue
+from slipstream.training.cluster.pool import open_cluster_pool
 from slipstream.training.population import Population
 from slipstream.training.race.budget import TimeBudget
 from slipstream.training.race.ledger_file import (
@@ -97,8 +98,10 @@ def open_run(
 
     try:
         plan, objects = plan_run(request, objects, launcher, examine)
-        if not plan.run.uses_pool:
+        if not (plan.run.uses_pool or plan.run.cluster):
             close_pool(objects)
+        elif not plan.run.uses_pool and (pool := find_pool(objects)):
+            pool.close_idle_hosts()
         _open_pool(plan.run, objects, segments)
         return _open_with_fallback(finalize_plan(plan, objects, launcher), objects, run, segments)
     except BaseException:
@@ -157,6 +160,7 @@ def finalize_plan(plan: Plan, objects: UserObjects, launcher: Launcher | None) -
 
 def open_plan(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | None, segments: Segments) -> Pending:
     """Give a final plan its run directory and its first segment."""
+    _open_cluster(plan.run, objects, segments)
     plan = prepare_yardstick(plan, objects)
     options = plan.run
     is_new = not (run and Path(run).exists())
@@ -283,8 +287,20 @@ def _check_stored_base(directory: Path, objects: UserObjects) -> None:
 
 
 def _open_pool(run: Run, objects: UserObjects, segments: Segments) -> None:
-    if run.uses_pool:
+    if run.uses_pool or run.cluster:
         open_pool(objects, segments.launcher)
+
+
+def _open_cluster(run: Run, objects: UserObjects, segments: Segments) -> None:
+    if not run.cluster:
+        return
+    try:
+        cores = open_cluster_pool(run, objects, segments.launcher).reservation.count_node_cores()
+    except BaseException:
+        close_pool(objects)
+        raise
+    if segments.show in ("auto", "plain"):
+        print(f"cluster: reserved CPUs: {sum(cores.values())}; nodes: {sum(map(bool, cores.values()))}", flush=True)
 
 
 def _can_go_on(directory: Path, ledger: Ledger) -> bool:
@@ -390,6 +406,7 @@ def _reopen_budget(
         plan = resolve_again(plan, cores=join_cluster(plan.run))
     override_env_kwargs(plan.run, objects, directory)
     _open_pool(plan.run, objects, segments)
+    _open_cluster(complete_run(plan.run) if plan.run.cluster else plan.run, objects, segments)
     return TimeBudget(plan, objects, directory, ledger, segments.show, segments.callbacks)
 
 

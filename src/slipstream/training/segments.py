@@ -11,13 +11,14 @@ from pathlib import Path
 from slipstream.assembly import compute_path
 from slipstream.assembly.user_objects import capture_modules, override_env_kwargs, separate_large_arguments
 from slipstream.config.files import list_differences, load_config, run_from_dict
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, Split, UserObjects
 from slipstream.config.user_objects import CallIdentity
 from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.envs.core import instances
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, RunFailed
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.protocol.control import Control
 from slipstream.planning.batch import raise_limits_for_workers
@@ -27,7 +28,7 @@ from slipstream.planning.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.planning.plan import Plan
 from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.processes.launcher import Launcher
-from slipstream.processes.simulator_pool import close_pool, find_open_pool, open_pool
+from slipstream.processes.simulator_pool import close_pool, find_open_pool, find_other_nodes, open_pool
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.connection import connect, count_required_gpus
@@ -98,7 +99,7 @@ class Segments:
     def run(self) -> Result:
         """Run the open segment and all that follow it. They get a pool of their own if the call has none."""
         context = self.session.context
-        if not context.run.uses_pool or find_open_pool(context.run, context.objects):
+        if not (context.run.uses_pool or context.run.cluster) or find_open_pool(context.run, context.objects):
             return self._run_segments()
         objects = context.objects = dataclasses.replace(context.objects, call=CallIdentity())
         open_pool(objects, self.launcher)
@@ -155,14 +156,22 @@ def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: P
         new = dataclasses.replace(new, split=Split(schedule="independent", batch=old.worker_count))
     # Only the limits follow the workers: the batch of a stored run keeps its options.
     new = raise_limits_for_workers(new, frozenset(asked)) if new.workers != old.workers else new
-    cores = join_cluster(new) if new.cluster else 0
+    cores = join_cluster(new) if new.cluster and not (new.workers and find_other_nodes(objects)) else 0
     return complete_run(dataclasses.replace(new, workers=new.workers or cores))
 
 
 def join_cluster(run: Run) -> int:
-    """Join the run's cluster, and return its cores."""
+    """Join the run's cluster, and return its free cores. Without any, a single run begins on this machine.
+
+    Raises:
+        ConfigError: there is no cluster.
+        RunFailed: a time budget would have no core.
+    """
     check_run(run)  # before anybody waits for a network
-    return connect(run.cluster, count_required_gpus(run))
+    cores = connect(run.cluster, count_required_gpus(run))
+    if run.time_budget and not cores:
+        raise RunFailed("the cluster is busy: other jobs have reserved all its CPUs, as `ray status` shows")
+    return cores or count_usable_cores()
 
 
 def choose_fastest_workers(with_workers: Callable[[int], Run], objects: UserObjects) -> Run:
@@ -170,6 +179,9 @@ def choose_fastest_workers(with_workers: Callable[[int], Run], objects: UserObje
 
     def train(run: Run, directory: Path) -> Result:
         directory.mkdir()
+        if run.cluster:  # each number of workers reserves its own CPUs
+            own = dataclasses.replace(objects, call=CallIdentity())
+            return Segments("none", None, Callbacks()).start(run, own, directory).run()
         return Segments("none", None, Callbacks()).start(run, objects, directory).session.run()
 
     return complete_run(with_workers(choose_workers(train, lambda workers: complete_run(with_workers(workers)))))

@@ -34,19 +34,20 @@ _applied: dict[str, tuple[list[str], list[str]]] = {}  # by origin
 
 def capture(env: object) -> ModuleState:
     """The public values of the modules that an environment's code reaches; of installed ones only the constants."""
-    values, modules = {}, _find_user_modules(env)
+    values, modules = {}, find_user_modules(env)
     for module in modules:
         classes = {n: c for n, c in vars(module).items() if inspect.isclass(c) and c.__module__ == module.__name__}
         for owner, place in {"": module, **classes}.items():
             for name, value in () if isinstance(place, enum.EnumMeta) else list(vars(place).items()):
-                if not name.startswith("_") and (name.isupper() or _is_users(module)) and _is_setting(value):
+                if not name.startswith("_") and (name.isupper() or is_users_module(module)) and _is_setting(value):
                     with suppress(Exception):  # a connection or a lock belongs to its process
                         values[module.__name__, owner, name] = cloudpickle.dumps(value)
-    edited = tuple(module.__name__ for module in modules if _is_users(module) and is_edited(module))
+    edited = tuple(module.__name__ for module in modules if is_users_module(module) and is_edited(module))
     return ModuleState(f"{PROCESS}:{os.getpid()}", values, edited)
 
 
-def _is_users(module: ModuleType) -> bool:
+def is_users_module(module: ModuleType) -> bool:
+    """Tell whether a module is a file of the user's, rather than an installed one."""
     file = vars(module).get("__file__") or ""
     installed = "-packages" in file or file.startswith(STANDARD) or module.__name__.partition(".")[0] == "slipstream"
     return file.endswith(".py") and not installed and not _is_distributed(module.__name__, Path(file))
@@ -76,7 +77,7 @@ def _is_setting(value: object) -> bool:
     return not (isinstance(value, (ModuleType, *GENERATORS)) or hasattr(type(value), "__get__") or is_instance(value))
 
 
-def _find_user_modules(env: object) -> list[ModuleType]:
+def find_user_modules(env: object) -> list[ModuleType]:
     """The user's modules that an environment refers to, directly or not, and the modules of environment classes."""
     modules, seen, todo = {}, {}, [env]
     while todo:
@@ -86,9 +87,9 @@ def _find_user_modules(env: object) -> list[ModuleType]:
         if inspect.isclass(thing) or inspect.isfunction(thing) or inspect.ismodule(thing):
             name = thing.__name__ if inspect.ismodule(thing) else thing.__module__
             if name != "__main__" and (module := sys.modules.get(name)) is not None:
-                if _is_users(module) or (inspect.isclass(thing) and hasattr(thing, "step")):
+                if is_users_module(module) or (inspect.isclass(thing) and hasattr(thing, "step")):
                     modules[name] = module
-                if not _is_users(module):
+                if not is_users_module(module):
                     continue
         with suppress(Exception):  # such as a proxy that raises for any attribute
             todo += _list_references(thing)

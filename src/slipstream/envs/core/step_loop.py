@@ -65,10 +65,10 @@ class StepLoop:
 
     @staticmethod
     def suits(env: object) -> bool:
-        """Tell whether a batch has plain arrays as its observations and actions, and no method for masks."""
+        """Tell whether a batch has plain arrays as its observations and actions."""
         if type(env) is not Copies or env.kernels is None:
             return False
-        return bool(env.encoder.as_is) and not (env.masked or env.asks)
+        return bool(env.encoder.as_is) and not env.masked
 
     @property
     def resets(self) -> bool:
@@ -81,7 +81,7 @@ class StepLoop:
         if self.paused_steps:
             self.paused_steps -= 1
             return False
-        if copies.mask is not None or copies.kept_info is not None or copies.infos.listener or copies.failures:
+        if copies.kept_info is not None or copies.infos.listener or copies.failures:
             return False
         return self.resets or not (self.keeps_episodes and np.count_nonzero(copies.ended))
 
@@ -95,7 +95,9 @@ class StepLoop:
         ended = copies.ended if self.keeps_episodes else self.none_ended
         arrays = copies.obs[: self.rows], self.rewards, self.flags, ended, self.info_sums, self.position
         history = copies.histories, MAX_HISTORY_STEPS if self.keeps_episodes else 0
-        callbacks = program.draw_key, program.decode, self._begin_episode if self.resets else None, heartbeat
+        begin_episode = self._begin_episode if self.resets else None
+        store_mask = None if copies.mask is None else copies.store_mask
+        callbacks = program.draw_key, program.decode, begin_episode, store_mask, heartbeat
         error = None
         try:
             unread = copies.kernels.play_steps(
@@ -120,15 +122,17 @@ class StepLoop:
         return step, BegunStep(self.rewards[:row].tolist(), self.flags[:, :row], unread, error)
 
     def _begin_episode(self, row: int) -> bool:
-        """Reset an environment, and tell whether the batch still has no masks."""
+        """Reset an environment, and return False if that has brought the batch's first mask."""
+        before = self.copies.mask
         self.copies._begin(row)
-        return self.copies.mask is None
+        return self.copies.mask is before
 
     def _learn_info_keys(self, result: object) -> None:
         if not (isinstance(result, tuple) and len(result) == 5 and isinstance(result[4], dict)):
             return
         for key in result[4]:
-            is_plain = type(key) is str and key not in infos.SUCCESS and key not in infos.LEFT_OUT
+            # Success counts only at an episode's end, whose `info` Python reads.
+            is_plain = type(key) is str and (key != infos.MASK or self.copies.mask is not None)
             if is_plain and len(self.info_keys) < MAX_INFO_KEYS:
                 self.info_keys.setdefault(key, len(self.info_keys))
 
@@ -136,7 +140,9 @@ class StepLoop:
         """Return the sums and counts of the numbers in `info` since the last call."""
         sums = self.info_sums[: len(self.info_keys)]
         found = {
-            key: (total, count) for key, (total, count) in zip(self.info_keys, sums.tolist(), strict=True) if count
+            key: (total, count)
+            for key, (total, count) in zip(self.info_keys, sums.tolist(), strict=True)
+            if count and key not in infos.LEFT_OUT
         }
         sums[:] = 0
         return found

@@ -293,8 +293,11 @@ class Copies:
         except ConfigError:
             if not terminated:  # a terminal observation, often one step off the grid, has no value to learn
                 raise
-        if not self._has_masks(info):
-            return
+        if self._has_masks(info):
+            self.store_mask(b, obs, info, ended)
+
+    def store_mask(self, b: int, obs: Any, info: dict[str, Any], ended: bool) -> None:
+        """Store the actions that an environment allows next."""
         if self.mask is None:
             self.mask = np.ones((self.copies, self.head.outputs), bool)
         if ended:  # nothing is chosen in a final state, and its mask may well be empty

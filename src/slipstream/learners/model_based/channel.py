@@ -16,7 +16,7 @@ def count_ring_steps(run: Run) -> int:
 
 
 class Channel:
-    """Each ring has one writer."""
+    """Each ring has one writer. Steps are numbered from 1, as the messages that a cluster mirrors."""
 
     def __init__(self, store: Store, transition: np.dtype[np.void]) -> None:
         self.store = store
@@ -28,18 +28,18 @@ class Channel:
         self.rings: Array = np.ndarray((actors, self.depth), transition, store.memory, first, (stride, size))
 
     def count_waiting(self) -> Array:
-        """Count each actor's steps that no version contains."""
-        return np.asarray(self.heads - self.store.current.applied)
+        """Count each actor's steps that no version contains. A node knows only those of its own actors."""
+        return np.asarray(np.maximum(0, self.heads - self.store.current.applied))
 
     def send(self, worker: int, step: Array) -> None:
         """Append a step to a ring that has room."""
-        self.rings[worker, self.heads[worker] % self.depth] = step[0]
+        self.rings[worker, (self.heads[worker] + 1) % self.depth] = step[0]
         self.store.fence()
         self.heads[worker] += 1
 
     def receive(self, counts: Array) -> Array:
         """Copy so many waiting steps of each actor."""
         self.store.fence()
-        firsts = self.store.current.applied
+        firsts = self.store.current.applied + 1
         places = [np.arange(first, first + count) % self.depth for first, count in zip(firsts, counts, strict=True)]
         return np.concatenate([ring[rows] for ring, rows in zip(self.rings, places, strict=True)])

@@ -69,7 +69,7 @@ class Kind(LearnerKind):
                 raise ConfigError(f"{name}: {value} is not supported by {who}")
             if name == "net.hidden":
                 raise ConfigError(f"{name}: {value} is not supported by {who}, which has algo.width")
-        super().check_options(run, {name: value for name, value in changed.items() if name != "base"})
+        super().check_options(run, {name: value for name, value in changed.items() if name not in ("base", "cluster")})
 
     def check_candidate(self, plan: Plan, actions: str, is_corrected: bool) -> None:
         facts = plan.facts

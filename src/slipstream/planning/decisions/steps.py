@@ -26,8 +26,8 @@ def _describe_cost(case: Case) -> str:
 
 def _may_stay_open(case: Case) -> bool:
     asked = case.asked
-    has_local_processes = asked.get("backend", "process") == "process" and not asked.get("cluster")
-    return case.facts.is_slow_to_open and has_local_processes and asked.get("keep_open") is None
+    has_processes = asked.get("backend", "process") == "process"
+    return case.facts.is_slow_to_open and has_processes and asked.get("keep_open") is None
 
 
 def _has_too_many_copies(case: Case) -> bool:
@@ -35,7 +35,7 @@ def _has_too_many_copies(case: Case) -> bool:
     return most is not None and case.chosen.get("copies", Run.copies) > most
 
 
-SLOW_TO_OPEN = When("slow to open, in local processes", _may_stay_open)
+SLOW_TO_OPEN = When("slow to open, in processes", _may_stay_open)
 REUSABLE = When("a used copy acts as a new one", lambda case: case.facts.is_reusable, "a used copy may differ")
 
 STEP_DECISIONS = (

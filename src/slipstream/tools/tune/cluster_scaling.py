@@ -14,6 +14,7 @@ from typing import Any
 
 from slipstream.config.run import Run
 from slipstream.config.values import Json
+from slipstream.planning.batch import raise_limits_for_workers
 from slipstream.training.session.speed import SpeedMeasurement
 
 SIZES = ((1, 1), (2, 2), (4, 2), (16, 4), (64, 8), (256, 16), (1024, 64))  # workers and nodes predicted
@@ -93,7 +94,9 @@ class Work:
 
 def estimate_costs(run: Run, trials: list[SpeedMeasurement]) -> Work:
     """Costs from the trials: the workers' from the smallest trial, the learner's from the busiest."""
-    samples = float(run.copies * getattr(run.algo, "rollout_steps", 1))
+    copies = min((trial.copies for trial in trials), key=lambda each: abs(each - run.copies))
+    trials = [trial for trial in trials if trial.copies == copies]
+    samples = float(copies * getattr(run.algo, "rollout_steps", 1))
     few = min(trials, key=lambda t: (t.workers, t.copies))
     busy = max(trials, key=lambda t: t.shares.get("learner_busy_share", t.shares.get("server_busy_share", 0.0)))
     messages, many = (max(1e-9, t.steps_per_second / samples) for t in (few, busy))
@@ -122,6 +125,8 @@ class Prediction:
     """Between the nodes, both ways."""
     limit: str
     """The bottleneck: workers, learning or network."""
+    policy_lag: float | None = None
+    """Takes the place of the staleness where the messages are rollouts."""
 
 
 def count_messages_in_flight(run: Run, workers: int) -> int:
@@ -150,6 +155,16 @@ def predict(work: Work, link: Link, workers: int, nodes: int, waiting: int = 1) 
     return Prediction(workers, nodes, messages * work.samples, updates * age, sent * 3600 / 1e9, limit)
 
 
+def predict_run(run: Run, work: Work, link: Link, workers: int, nodes: int) -> Prediction:
+    """Predict a run. A learner's gradients are not stale, and a replay buffer's policy lag follows from its size."""
+    run = raise_limits_for_workers(replace(run, workers=workers), frozenset())
+    prediction = predict(work, link, workers, nodes, count_messages_in_flight(run, workers))
+    if run.processes.has_learner:
+        return replace(prediction, staleness=0.0, policy_lag=None if run.has_replay else prediction.staleness)
+    most = run.rule_options.max_staleness
+    return prediction if most is None else replace(prediction, staleness=min(most, prediction.staleness))
+
+
 def predict_scaling(run: Run, trials: list[SpeedMeasurement], link: Link, tell: Callable[[str], None]) -> Json:
     """Print the predicted speed of larger clusters, and return the same figures."""
     work = estimate_costs(run, trials)
@@ -159,14 +174,13 @@ def predict_scaling(run: Run, trials: list[SpeedMeasurement], link: Link, tell: 
         f"network: {1e3 * link.latency:.1f} ms, {8 * link.bandwidth / 1e9:.1f} Gbit/s "
         + (f"(measured, {asked})" if link.nodes else "(no other node to measure: usual numbers)")
     )
-    tell(f"{'workers':>7} {'nodes':>5} {'steps/s':>11} {'staleness':>9} {'GB/hour':>8}  held back by")
-    predictions = [
-        predict(work, link, workers, nodes, count_messages_in_flight(run, workers)) for workers, nodes in SIZES
-    ]
+    tell(
+        f"{'workers':>7} {'nodes':>5} {'steps/s':>11} {'staleness':>9} {'policy lag':>10} {'GB/hour':>8}  held back by"
+    )
+    predictions = [predict_run(run, work, link, workers, nodes) for workers, nodes in SIZES]
     for p in predictions:
-        numbers = (
-            f"{p.workers:>7,} {p.nodes:>5} {p.steps_per_second:>11,.0f} {p.staleness:>9.1f} {p.gb_per_hour:>8,.0f}"
-        )
-        tell(f"{numbers}  {p.limit}")
+        speed = f"{p.workers:>7,} {p.nodes:>5} {p.steps_per_second:>11,.0f}"
+        lag = "" if p.policy_lag is None else f"{p.policy_lag:,.1f}"
+        tell(f"{speed} {p.staleness:>9.1f} {lag:>10} {p.gb_per_hour:>8,.0f}  {p.limit}")
     tell("A model, with a core for each worker and nothing else on the machines: an upper bound.")
     return {"link": asdict(link), "work": asdict(work), "predicted": [asdict(p) for p in predictions]}

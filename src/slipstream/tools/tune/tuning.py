@@ -58,7 +58,7 @@ def run_trial(
 def compute_median_trial(trials: list[SpeedMeasurement]) -> SpeedMeasurement:
     """The median of repeats of one setting, number by number."""
     first = trials[0]
-    numbers = ("steps_per_second", "updates_per_second", "wait_share", "staleness", "bytes_per_second")
+    numbers = ("steps_per_second", "updates_per_second", "wait_share", "staleness", "policy_lag", "bytes_per_second")
     medians: Json = {n: median(getattr(t, n) for t in trials) for n in numbers}
     medians["shares"] = {k: median(t.shares.get(k, 0.0) for t in trials) for k in first.shares}
     return dataclasses.replace(first, **medians)

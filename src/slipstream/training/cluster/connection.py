@@ -7,6 +7,7 @@ import os
 import socket
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlsplit
 
 from slipstream.config import telemetry
@@ -14,21 +15,27 @@ from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 from slipstream.system.extras import check_extra
+from slipstream.training.cluster.placement import HERE
 
 TIMEOUT = 5  # seconds for an address to answer
 
 
 @dataclass(frozen=True)
 class NodeInfo:
-    """A living node with the resources that Ray was told it has."""
+    """A living node with the resources that Ray was told it has, and the CPUs that nobody has reserved."""
 
     id: str
+    address: str
     cores: int
     gpus: int
+    free: int
+
+    def __str__(self) -> str:
+        return f"node {self.address} ({self.id[:8]})"
 
 
 def connect(address: str, gpus: int = 0) -> int:
-    """Join a Ray cluster; returns how many workers it takes, see `cores`.
+    """Join a Ray cluster; return its free CPUs, as in `count_node_cores`.
 
     Raises:
         ConfigError: Ray is not installed, or there is no cluster that this machine can join.
@@ -85,8 +92,34 @@ def list_nodes() -> list[NodeInfo]:
     """The living nodes of the cluster that this process has joined."""
     import ray
 
-    alive = [(node["NodeID"], node["Resources"]) for node in ray.nodes() if node["Alive"]]
-    return [NodeInfo(name, int(has.get("CPU", 0)), int(has.get("GPU", 0))) for name, has in alive]
+    def read_free_resources() -> Any:  # Ray's dictionaries
+        return importlib.import_module("ray._private.state").available_resources_per_node()
+
+    if ray.util.client.ray.is_connected():
+        free = ray.get(ray.remote(read_free_resources).options(num_cpus=0).remote())
+    else:
+        free = read_free_resources()
+    return [
+        NodeInfo(
+            node["NodeID"],
+            node["NodeManagerAddress"],
+            cores=int(node["Resources"].get("CPU", 0)),
+            gpus=int(node["Resources"].get("GPU", 0)),
+            free=int(free.get(node["NodeID"], {}).get("CPU", 0)),
+        )
+        for node in ray.nodes()
+        if node["Alive"]
+    ]
+
+
+def start_actor(kind: type, node: NodeInfo, **options: object) -> Any:  # Ray's handle
+    """Start an actor on a node, which holds its resources until it is killed."""
+    import ray
+    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+    place = NodeAffinitySchedulingStrategy(node.id, soft=False)
+    remote: Any = ray.remote(kind)
+    return remote.options(scheduling_strategy=place, max_restarts=0, enable_task_events=False, **options).remote()
 
 
 def count_required_gpus(run: Run) -> int:
@@ -94,14 +127,17 @@ def count_required_gpus(run: Run) -> int:
     return 0 if run.device == "cpu" or run.processes.has_learner else int(run.device.partition(":")[2] or 0) + 1
 
 
-def count_node_cores(gpus: int = 0) -> dict[str, int]:
-    """Count the workers that each node with at least `gpus` GPUs takes; this machine has the empty name.
-
-    A node takes as many as Ray was told it has cores; a client of the cluster as many as it has.
-    """
+def list_usable_nodes(gpus: int = 0) -> dict[str, NodeInfo]:
+    """List this machine as `HERE`, and the other nodes with at least `gpus` GPUs by their ids."""
     import ray
 
     here = None if ray.util.client.ray.is_connected() else ray.get_runtime_context().get_node_id()
     alive = list_nodes()
-    own = next((node.cores for node in alive if node.id == here), count_usable_cores())
-    return {"": own, **{node.id: node.cores for node in alive if node.id != here and node.cores and node.gpus >= gpus}}
+    client = NodeInfo("", "", count_usable_cores(), 0, count_usable_cores())
+    own = next((node for node in alive if node.id == here), client)
+    return {HERE: own} | {node.id: node for node in alive if node.id != here and node.cores and node.gpus >= gpus}
+
+
+def count_node_cores(gpus: int = 0) -> dict[str, int]:
+    """Count the free CPUs of each of `list_usable_nodes`."""
+    return {name: node.free for name, node in list_usable_nodes(gpus).items()}

@@ -25,9 +25,11 @@ from slipstream.store.parameters import Store
 from slipstream.training.cluster.channels import Channel, make_channel
 from slipstream.training.cluster.replicas import Changes, Replicas, put
 
-POLL_SECONDS = 5e-4  # seconds between two polls
+POLL_SECONDS = 1e-3  # seconds between two polls
 EXCHANGE_PAUSE_FACTOR = 4  # times as long as an exchange of weights takes, none follows
-WORDS = [int(w) for w in (Word.PAUSE_STATE, Word.PAUSE_TICK, Word.PAUSE, Word.RESUME, Word.STOP)]  # in this order
+# They are written in this order.
+WORDS = [int(w) for w in (Word.PAUSE_STATE, Word.PAUSE_TICK, Word.PAUSE, Word.RESUME, Word.FINISH, Word.STOP)]
+Joining = tuple[Array, object, Changes | None]
 
 
 @dataclass
@@ -106,7 +108,7 @@ class LearningStore:
         self.replicas = Replicas(store, parts["moment_sizes"], ()) if store.layout.replicas else None
         self.due = 0.0
 
-    def join(self, worker: int) -> tuple[Array, Any, Changes | None]:
+    def join(self, worker: int) -> Joining:
         """Return the initial state of a node's worker: its counters, its channel's position, and its replica."""
         if worker not in self.channels:
             self.channels[worker] = make_channel(self.store, worker, self.memory)
@@ -204,9 +206,8 @@ class Copy:
                 there[:] = news.slot[name]
             store.fence()
             store.control[Word.TICK] = news.tick
-        for worker, row in enumerate(news.rows):
-            if worker not in self.channels:
-                store.rows[worker] = row
+        others = [worker for worker in range(len(news.rows)) if worker not in self.channels]
+        store.rows[others] = news.rows[others]
         if news.written is not None:
             elsewhere = [w for w in range(len(news.written)) if w not in self.channels]
             view_write_counters(store)[elsewhere] = news.written[elsewhere]

@@ -1,141 +1,127 @@
-"""The process on each remote node: a copy of the store, the node's workers, and the exchange with the run."""
+"""The Ray actor of one node. It holds the node's reserved CPUs and its open simulators for a whole call."""
 
 from __future__ import annotations
 
-import platform
-import sys
+import math
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import dataclass, field, replace
-from importlib.metadata import version
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
-import numpy as np
+from slipstream.config.run import UserObjects
+from slipstream.processes.simulator_pool import SimulatorPool
+from slipstream.training.cluster.installation import Installation
+from slipstream.training.cluster.job_files import FileReader, Files
+from slipstream.training.cluster.mirror import Down
+from slipstream.training.cluster.node_jobs import NodeJobs, NodeSetting, Progress
+from slipstream.training.cluster.project import Manifest
+from slipstream.training.cluster.unpacking import enter_project, unpack_project
 
-from slipstream.config.values import Json
-from slipstream.processes.process_pool import Ended, ProcessPool
-from slipstream.store import parameters
-from slipstream.store.counters import Counter
-from slipstream.store.layout import Layout
-from slipstream.store.parameters import Store
-from slipstream.system.wakeup import Bell
-from slipstream.training.cluster.mirror import Copy, Down, Up
-from slipstream.training.cluster.replicas import Changes
-from slipstream.workers.job import Job
+HOLD_SECONDS = 0.05  # until a node replies that has nothing urgent
+POLL_SECONDS = 0.0125
+GATHER_SECONDS = 2.0
+Command = Callable[[NodeJobs], None]
 
-OUTPUT_POLL_SECONDS = 0.5  # seconds between polls at what workers print and at numbers that have names
+
+@dataclass(frozen=True)
+class Request:
+    """A message to a node. Numbers are those of the runs and evaluations that have jobs there.
+
+    Attributes:
+        clock: the sender's `time.monotonic`.
+        gathered: folders of the user's machine into which all jobs may write.
+    """
+
+    clock: float
+    commands: list[tuple[int, Command]]
+    news: dict[int, Down]
+    gathered: list[str]
+    closes_idle_hosts: bool
 
 
 @dataclass
 class Reply:
-    """A node's reply to an exchange.
+    """A node's answer to a `Request`."""
 
-    Attributes:
-        workers: the results of each worker.
-        files: new content of files in the run's directory there, by their place in it.
-        lines: new lines of its log.
-        ended: workers that ended; their files are complete.
-        changes: the changes of the node's store, if workers have replicas.
-    """
-
-    workers: dict[int, Up]
-    files: dict[str, bytes] = field(default_factory=dict)
-    lines: bytes = b""
-    ended: list[Ended] = field(default_factory=list)
-    changes: Changes | None = None
-
-
-def read_versions() -> dict[str, str]:
-    """Read the library versions that must agree on all nodes, without importing the libraries."""
-    return {"Python": platform.python_version().rpartition(".")[0], "torch": version("torch").partition("+")[0]}
+    progress: dict[int, Progress]
+    gathered: dict[str, Files] = field(default_factory=dict)
 
 
 class ClusterNode:
-    """The Ray actor of one node. Ray calls its methods sequentially."""
+    """Only `ping` is called while another method runs."""
 
-    def __init__(self, layout: Layout, path: list[str], parts: Json, first: Any) -> None:
-        """`path` is where the run finds its modules; for `parts` and `first` see `Copy`."""
-        sys.path[:] = [*sys.path, *(p for p in path if p not in sys.path)]
-        self.room = tempfile.TemporaryDirectory(prefix="slipstream-")
+    def open(self, name: str, manifest: Manifest, installation: Installation, objects: bytes) -> list[str]:
+        """Take the user's project and packed objects, and return warnings.
+
+        Raises:
+            ConfigError: the node has other code.
+        """
+        self.room = tempfile.TemporaryDirectory(prefix="slipstream-", ignore_cleanup_errors=True)
         self.directory = Path(self.room.name)
-        weights = np.zeros(layout.weights, np.float32)
-        layout = replace(layout, apart="")
-        self.segments = parameters.create(layout, weights, self.directory, "")
-        self.store = Store(self.segments[0].path)
-        # workers wake this seat in the place of the learner or server
-        self.bell = Bell(self.store.lock.fd, layout.actors)
-        self.copy = Copy(self.store, parts, first)
-        self.pool = ProcessPool(self.directory, None)
-        self.workers: set[int] = set()
-        self.sent: dict[Path, int] = {}  # of each file, when it had changed last
-        self.paused: dict[int, float] = {}  # the last pause of each worker whose saved state has been sent
-        self.read, self.looked = 0, 0.0
+        try:
+            relocation = unpack_project(manifest, Path.cwd(), self.directory / "project", name)
+            enter_project(manifest, relocation)
+            warnings = installation.confirm(name)
+        except BaseException:
+            self.room.cleanup()
+            raise
+        (self.directory / "objects").write_bytes(objects)
+        self.setting = NodeSetting(SimulatorPool(UserObjects()), relocation, self.directory / "objects", -math.inf)
+        self.jobs: dict[int, NodeJobs] = {}
+        self.gathered: dict[str, FileReader] = {}
+        self.gathered_at = 0.0
+        if absent := [file for file in manifest.too_large if not Path(file).exists()]:
+            warnings.append(f"{absent[0]} is too large to be shipped; if the environment reads it, copy it to {name}")
+        return warnings
 
-    def versions(self) -> dict[str, str]:
-        """Return the library versions that must agree on all nodes."""
-        return read_versions()
+    def ping(self) -> None:
+        """Show that the node is alive."""
 
-    def start(self, index: int, function: Callable[[Job], None], job: Job, state: bytes | None, *joining: Any) -> None:
-        """Start a worker; `job` has the parent's paths, `joining` is of `Source.join`."""
-        saved = None
-        if state is not None:
-            saved = self.directory / f"{index}.saved"
-            saved.write_bytes(state)
-        self.copy.join(index, *joining)
-        self.workers.add(index)
-        here = replace(job, store_path=self.segments[0].path, directory=self.directory, state=saved)
-        self.pool.start(index, function, here)
-
-    def exchange(self, news: Down, wait: float) -> Reply:
-        """Take the run's news, and answer as soon as a worker has sent something, or after `wait` seconds."""
-        self.copy.take(news)
-        if not any(self.copy.channels[w].waiting for w in self.workers):
-            self.bell.wait(wait)
-        ended = self.pool.poll_ended()
-        often = bool(ended) or time.monotonic() - self.looked > OUTPUT_POLL_SECONDS
-        reply = Reply({w: self.copy.collect_results(w, often) for w in sorted(self.workers)}, ended=ended)
-        paused = [w for w, up in reply.workers.items() if up.row[Counter.PAUSED] > self.paused.get(w, 0)]
-        if often or paused:
-            self.looked = time.monotonic()
-            self._read_new_output(reply)
-            self.paused |= {w: float(reply.workers[w].row[Counter.PAUSED]) for w in paused}
-        self.workers -= {e.index for e in ended}
-        if self.copy.replicas and (news.due or ended or paused):  # after the counters, which tell of nothing newer
-            reply.changes = self.copy.replicas.collect_news(whole=bool(ended or paused))
+    def exchange(self, request: Request) -> Reply:
+        """Carry out a request, and reply as soon as a job needs that."""
+        setting = self.setting
+        # The fastest message gives the best estimate.
+        setting.clock_offset = max(setting.clock_offset, request.clock - time.monotonic())
+        for folder in request.gathered:
+            self._add_gathered_folder(folder)
+        if request.closes_idle_hosts:
+            setting.pool.close_idle_hosts()
+        for number, command in request.commands:
+            if number not in self.jobs:
+                self.jobs[number] = NodeJobs(setting, self.directory / str(number))
+            command(self.jobs[number])
+        self.jobs = {number: jobs for number, jobs in self.jobs.items() if not jobs.is_closed}
+        for number, news in request.news.items():
+            if copy := self.jobs[number].copy:
+                copy.take(news)
+        if not request.commands:
+            self._await_jobs()
+        due = {number for number, news in request.news.items() if news.due}
+        reply = Reply({number: jobs.collect_progress(number in due) for number, jobs in self.jobs.items()})
+        if request.commands or time.monotonic() > self.gathered_at + GATHER_SECONDS:
+            self.gathered_at = time.monotonic()
+            reply.gathered = {folder: reader.read_new() for folder, reader in self.gathered.items()}
         return reply
 
-    def _read_new_output(self, reply: Reply) -> None:
-        for room in ("workers", "bad"):
-            for file in sorted((self.directory / room).glob("[!.]*")):
-                with suppress(OSError):
-                    changed = file.stat().st_mtime_ns
-                    if changed != self.sent.get(file):
-                        self.sent[file] = changed
-                        reply.files[f"{room}/{file.name}"] = file.read_bytes()
-        log = self.directory / "log.jsonl"
-        if log.exists():
-            with log.open("rb") as opened:
-                opened.seek(self.read)
-                reply.lines = opened.read()
-            reply.lines = reply.lines[: reply.lines.rfind(b"\n") + 1]
-            self.read += len(reply.lines)
+    def _add_gathered_folder(self, original: str) -> None:
+        if original not in self.gathered:
+            folder = self.directory / f"gathered-{len(self.gathered)}"
+            folder.mkdir()
+            self.gathered[original] = FileReader(folder)
+            self.setting.relocation = self.setting.relocation.add_places({original: str(folder)})
 
-    def kill(self, index: int) -> None:
-        """Kill a worker at once."""
-        self.pool.kill(index)
-
-    def dump(self, index: int) -> None:
-        """Make a worker print its stack."""
-        self.pool.dump(index)
+    def _await_jobs(self) -> None:
+        deadline = time.monotonic() + HOLD_SECONDS
+        while self.jobs and time.monotonic() < deadline:
+            for jobs in self.jobs.values():
+                jobs.wait(POLL_SECONDS / len(self.jobs))
+                if jobs.needs_exchange():
+                    return
 
     def close(self) -> None:
-        """End everything here."""
-        self.pool.close()
-        self.bell.close()
-        self.store.close()
-        for segment in self.segments:
-            segment.close()
+        """Close the simulators, and leave nothing behind."""
+        for jobs in self.jobs.values():
+            jobs.close()
+        self.setting.pool.close()
         self.room.cleanup()

@@ -16,6 +16,7 @@ from slipstream.training.race.scheduling.messages import (
     Decision,
     Event,
     Failed,
+    Resized,
     Setting,
     Stopped,
     Trained,
@@ -25,7 +26,7 @@ from slipstream.training.race.scheduling.scheduler import Scheduler
 from slipstream.training.race.scheduling.timetable import Strategy
 
 FILE = "race.jsonl"
-EVENTS = {kind.__name__: kind for kind in (Trained, Validated, Failed, Stopped)}
+EVENTS = {kind.__name__: kind for kind in (Trained, Validated, Failed, Stopped, Resized)}
 
 
 class LoggedScheduler:

@@ -13,14 +13,12 @@ from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.time_limits import estimate_speed
 from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
 from slipstream.training.race.scheduling.messages import TimeSlice, Train
-from slipstream.training.race.state import BudgetState, count_node_cores
+from slipstream.training.race.state import BudgetState
 from slipstream.training.race.trainer import Trainer
 from slipstream.training.race.validation_set import CALL_SECONDS, START_SECONDS
 from slipstream.training.session.result import Result
-from slipstream.training.trials import on_cluster
 
 PILOT_FRACTION, MIN_PILOT_SECONDS, MAX_PILOT_SECONDS = 0.005, 0.7, 10.0
-MIN_CLUSTER_PILOT_SECONDS = 4 * on_cluster.REPORT_SECONDS
 MAX_PILOT_FRACTION = 0.125  # of the budget, for a start that is slow
 MEASURING_FRACTION = 0.05  # of the budget, for finding the end of an episode
 LEARNING_SECONDS = 1.5e-5  # for each step of a policy gradient with a small MLP
@@ -29,10 +27,10 @@ MIN_STEP_SECONDS = 1e-6
 
 
 def count_pilot_cores(state: BudgetState) -> int:
-    """Count the cores of the first time slice. Whole runs are compared on equal cores, and nodes one by one."""
+    """Count the cores of the first time slice. Whole runs are compared on equal cores."""
     plan = state.plan
-    if plan.run.cluster or state.has_fixed_steps:
-        return max(1, min(plan.machine.cores // state.ledger.slots, count_node_cores(plan)))
+    if state.has_fixed_steps:
+        return max(1, plan.machine.cores // state.ledger.slots)
     return plan.machine.cores
 
 
@@ -61,8 +59,7 @@ def fly_pilot(state: BudgetState, trainer: Trainer, trial: TrialRecord, slices: 
     """
     ledger = state.ledger
     cores = count_pilot_cores(state)
-    shortest = MIN_CLUSTER_PILOT_SECONDS if state.plan.run.cluster else MIN_PILOT_SECONDS
-    seconds = max(shortest, min(MAX_PILOT_SECONDS, PILOT_FRACTION * ledger.seconds))
+    seconds = max(MIN_PILOT_SECONDS, min(MAX_PILOT_SECONDS, PILOT_FRACTION * ledger.seconds))
     end = min(state.end_of_training, state.now + MAX_PILOT_FRACTION * ledger.seconds + seconds)
     begun = state.now
     result = trainer.train_alone(Train(trial.number, cores, end, slices), measured_seconds=seconds)

@@ -24,7 +24,7 @@ ALGORITHM = "cmaes"
 def find_refiner(state: BudgetState, candidates: list[Candidate]) -> Candidate | None:
     """Find the candidate that refines policies. It gains nothing with discrete actions."""
     plan = state.plan
-    if plan.run.cluster or plan.run.base or state.has_fixed_steps or not get_race_profile(plan.run).can_be_refined:
+    if plan.run.base or state.has_fixed_steps or not get_race_profile(plan.run).can_be_refined:
         return None
     if plan.facts is None or plan.facts.actions != "gaussian":
         return None

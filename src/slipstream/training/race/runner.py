@@ -19,6 +19,7 @@ from slipstream.training.race.scheduling.messages import (
     Event,
     Failed,
     Finish,
+    Resized,
     Setting,
     Stopped,
     Train,
@@ -82,6 +83,8 @@ class RaceRunner:
         """Carry out decisions until there is none, and tell whether the race goes on."""
         state = self.state
         ledger = self.ledger
+        if (cores := state.count_cores()) != self.scheduler.setting.cores:
+            self._tell(Resized(cores))
         while True:
             bracket = ledger.bracket
             decision = self.logged.ask(state.now, self._count_idle_cores())

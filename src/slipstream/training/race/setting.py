@@ -11,7 +11,7 @@ from slipstream.planning.portfolio import label_candidate, list_wider_networks
 from slipstream.planning.resolver import resolve_again
 from slipstream.training.race.refinement import find_refiner
 from slipstream.training.race.scheduling.messages import Candidate, Setting
-from slipstream.training.race.state import BudgetState, count_node_cores
+from slipstream.training.race.state import BudgetState
 
 
 def name_candidate(plan: Plan, key: str, options: Json) -> str:
@@ -40,7 +40,7 @@ def describe_setting(state: BudgetState, portfolio: dict[str, Json]) -> Setting:
         candidates,
         profiles,
         plan.machine.cores,
-        count_node_cores(plan),
+        plan.machine.cores,
         state.end_of_training,
         plan.run.seed,
         fixed_steps=plan.run.total_steps if state.has_fixed_steps else 0,

@@ -17,6 +17,7 @@ from slipstream.envs import registry
 from slipstream.experience.logs.step_log import StepLog, read_logged_steps
 from slipstream.experience.replay_buffer.shared_steps import write_shared_steps
 from slipstream.planning.learner_kind import get_race_profile
+from slipstream.processes.simulator_pool import find_other_nodes
 from slipstream.training.race.state import BudgetState
 
 MAX_BYTES = 2**23  # of one time slice's file
@@ -38,13 +39,7 @@ def can_share_steps(state: BudgetState) -> bool:
     is_single = facts.agents == 1 and not (facts.game or facts.vector_size)
     is_wrappable = registry.find_family(state.objects.env or run.env).wraps
     is_off_policy = facts.actions == "categorical" or (facts.actions == "gaussian" and facts.bounded)
-    return (
-        is_plain
-        and is_single
-        and is_wrappable
-        and is_off_policy
-        and not (run.cluster or run.max_rows or run.constraints)
-    )
+    return is_plain and is_single and is_wrappable and is_off_policy and not (run.max_rows or run.constraints)
 
 
 def add_step_log(state: BudgetState, source: int = 0) -> UserObjects:
@@ -54,6 +49,8 @@ def add_step_log(state: BudgetState, source: int = 0) -> UserObjects:
         return state.objects
     with suppress(OSError):
         _locate_log(state).mkdir(parents=True, exist_ok=True)
+    if nodes := find_other_nodes(state.objects):
+        nodes.gather_folder(_locate_log(state))
     log = partial(StepLog, folder=_locate_log(state), source=source)
     return replace(state.objects, wrappers={"time_budget": log})
 

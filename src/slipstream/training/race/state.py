@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
@@ -24,11 +25,11 @@ from slipstream.planning.plan import OptionSource, Origin, Plan, list_values
 from slipstream.planning.race_profile import RaceProfile
 from slipstream.planning.resolver import LAYOUT_OPTIONS, resolve_again
 from slipstream.policies.policy import exists_once
+from slipstream.processes.simulator_pool import find_other_nodes
 from slipstream.store import checkpoint
 from slipstream.training.race.ledger_file import write_ledger
 from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
 from slipstream.training.race.tables import format_live_table
-from slipstream.training.trials import on_cluster
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.watch import terminal
 from slipstream.watch.digits import format_figure
@@ -77,6 +78,16 @@ class BudgetState:
     def has_fixed_steps(self) -> bool:
         """Whether the user has given the steps of each trial."""
         return "total_steps" in self.plan.request.stated
+
+    def count_cores(self) -> int:
+        """Count the cores of all trials. Nodes come and go, but simulators that wait keep their number."""
+        nodes = find_other_nodes(self.objects)
+        return self.plan.machine.cores if nodes is None or self.plan.run.waits else nodes.count_cores()
+
+    def count_lost_nodes(self) -> int:
+        """Count the nodes that have been lost in this call."""
+        nodes = find_other_nodes(self.objects)
+        return 0 if nodes is None else nodes.count_losses()
 
     def find_profile(self, trial: TrialRecord) -> RaceProfile:
         """Find the profile of a trial's learner."""
@@ -173,28 +184,17 @@ def count_slots(state: BudgetState) -> int:
         return 1
     chosen = "workers" in plan.request.stated or plan.request.config is not None
     slots = plan.machine.cores // (plan.run.worker_count if chosen else 1)
-    if plan.facts is not None and not plan.run.cluster:
+    if plan.run.cluster:  # each trial has its learner on this machine
+        slots = min(slots, max(2, count_usable_cores()))
+    elif plan.facts is not None:
         each = estimate_mib(resolve_again(plan, cores=1).run, plan.facts)
         slots = int(min(slots, USABLE_FRACTION * plan.machine.free_mib / each))
     return max(1, slots)
 
 
-def count_node_cores(plan: Plan) -> int:
-    """Count the most cores of one trial in a race, which does not span the nodes of a cluster."""
-    return on_cluster.measure_capacity(plan.run.cluster, "cpu")[1] if plan.run.cluster else plan.machine.cores
-
-
-def uses_node(state: BudgetState, cores: int) -> bool:
-    """Tell whether a trial with so many cores is a whole run on one node of a cluster."""
-    plan = state.plan
-    return bool(plan.run.cluster) and (state.ledger.is_race or cores < plan.machine.cores)
-
-
 def resolve_trial(state: BudgetState, options: Json, cores: int, plan: Plan | None = None) -> Plan:
     """Make the plan of a trial from `plan`, by default the budget's."""
     plan = plan or state.plan
-    if uses_node(state, cores):
-        options = options | {"cluster": "", "keep_open": False}  # no process outlives a time slice there
     if cores < plan.machine.cores:
         plan = replace(plan, machine=replace(plan.machine, free_mib=plan.machine.free_mib / state.ledger.slots))
     plan = decide_precision(resolve_again(plan, options, cores), state.objects, None)

@@ -21,7 +21,7 @@ from slipstream.training.race.scheduling.messages import TimeSlice, Train, Train
 from slipstream.training.race.scheduling.timetable import round_steps
 from slipstream.training.race.sharing import add_step_log, share_steps
 from slipstream.training.race.speed_meter import SpeedMeter
-from slipstream.training.race.state import BudgetState, list_layout, resolve_trial, uses_node
+from slipstream.training.race.state import BudgetState, list_layout, resolve_trial
 from slipstream.training.session.result import Result, StopCause, get_stop_cause
 from slipstream.training.trials.trial import Trial
 
@@ -90,7 +90,7 @@ class Trainer:
         share_steps(state, trial.number, training.run, first_step, last_step)
         training = replace(training, restarts_episodes=self._can_restart_episodes(training.run, last_step - first_step))
         try:
-            result = state.runner.train(training, uses_node(state, order.cores))
+            result = state.runner.train(training)
         finally:
             state.progress.pop(trial.number, None)
         is_measured = meter.seconds >= min(MIN_MEASURED_SECONDS, result.seconds / 2)
@@ -156,7 +156,7 @@ class Trainer:
         facts = self.state.plan.facts
         keeps_buffer = not run.has_replay or (facts is not None and not facts.images)
         has_schedules = get_race_profile(run).has_schedules
-        return keeps_buffer and has_schedules and not (self.state.has_fixed_steps or run.exclusive or run.cluster)
+        return keeps_buffer and has_schedules and not (self.state.has_fixed_steps or run.exclusive)
 
     def _can_restart_episodes(self, run: Run, steps: int) -> bool:
         """Only negligible steps are repeated, if the time slice is long enough for new episodes to end."""

@@ -128,8 +128,11 @@ class Validator:
 
     def _play_policy(self, finished: FinishedRun, name: str) -> list[PlayedEpisode]:
         try:
+            losses = self.state.count_lost_nodes()
             known = self._find_staging(finished)
             episodes = self._open_validation(finished).play_policy(finished, known)
+            if self.state.count_lost_nodes() > losses and len(episodes) < self._get_episodes().episodes:
+                episodes = self._open_validation(finished).play_policy(finished, known)
         except SlipstreamError as error:
             self.state.say(f"the validation of {name} has failed: {format_one_line(error)}")
             return []

@@ -107,7 +107,7 @@ class Checkpointing:
     def _drain_independent_actors(self, seconds: float) -> None:
         """Let independent actors finish their rollouts, and the learner learn from the last, smaller batch."""
         context, run = self.context, self.context.run
-        if run.processes.topology is Topology.INDEPENDENT and not (run.cluster or context.local_actor):
+        if run.processes.topology is Topology.INDEPENDENT and not context.local_actor:
             self.store.control[Word.FINISH] = 1
             self._wait(seconds, lambda index: index < run.worker_count or context.steps < context.collected_steps)
 

@@ -6,7 +6,6 @@ import math
 from collections.abc import Callable
 from pathlib import Path
 
-from slipstream.config.machine import count_usable_cores
 from slipstream.config.user_objects import UserObjects
 from slipstream.errors import ConfigError
 from slipstream.evaluation.advice import suggest_test
@@ -57,7 +56,7 @@ def refuse_unfair_test(control: Control | None) -> None:
 def measure_duration(plan: Plan, control: Control, policy_seconds: float = 0.0) -> Duration:
     """Return the costs of a plan's test. Until a policy has played, its episodes are taken for the controller's."""
     run = plan.run
-    cores = count_usable_cores() if run.cluster else plan.machine.cores  # the test runs on this machine
+    cores = plan.machine.cores
     processes = run.worker_count if run.waits else min(cores, run.max_envs or cores)
     if run.backend == "thread" and not run.waits:
         processes = 1

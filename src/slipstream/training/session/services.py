@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from functools import partial
 
 from slipstream.assembly.features import list_features
@@ -10,10 +11,11 @@ from slipstream.assembly.remedies import list_causes_of_no_progress
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.processes.launcher import Launcher
+from slipstream.processes.loan import plan_loan
 from slipstream.processes.process_pool import MixedPool, ProcessPool, ThreadPool
 from slipstream.processes.simulator_pool import PooledJobs, find_open_pool
-from slipstream.training.cluster.connection import count_required_gpus
-from slipstream.training.cluster.pool import ClusterPool
+from slipstream.training.cluster.jobs import ClusterJobs
+from slipstream.training.cluster.pool import open_cluster_pool
 from slipstream.training.session.context import Context, Service
 from slipstream.training.session.periodic_eval import PeriodicEvaluation
 from slipstream.training.session.periodic_video import PeriodicVideo
@@ -25,12 +27,15 @@ from slipstream.watch.wrong_behaviour import EndsEarly
 def make_pool(context: Context, launcher: Launcher | None) -> ProcessPool | ThreadPool:
     """Make the pool that starts the workers."""
     run, directory, local_actor = context.run, context.directory, context.local_actor
+    if run.cluster:
+        loan = plan_loan(run, context.objects, run.worker_count, run.copies)
+        jobs = open_cluster_pool(run, context.objects, launcher).lend(directory, run, loan)
+        jobs.is_preparing = True
+        return jobs
     if pool := find_open_pool(run, context.objects):
-        return PooledJobs(directory, pool, run, context.objects, run.worker_count, run.copies)
+        return PooledJobs(directory, pool, plan_loan(run, context.objects, run.worker_count, run.copies))
     if local_actor is not None and run.backend == "process":
         return MixedPool(directory, launcher, local_actor)
-    if run.cluster:
-        return ClusterPool(directory, launcher, run.worker_count, count_required_gpus(run))
     return ThreadPool(directory) if run.backend == "thread" else ProcessPool(directory, launcher)
 
 
@@ -38,7 +43,7 @@ def make_services(run: Run) -> list[Service]:
     """Make the run's services, in the order in which they are polled."""
     kinds: list[type[Service]] = []
     if run.cluster:
-        kinds.append(ClusterTraffic)
+        kinds.append(ClusterWatch)
     for feature in list_features(run):
         kinds += feature.list_services()
     kinds += [NoProgressAlarm, EarlyEndAlarm, PlanAlarm]
@@ -49,19 +54,26 @@ def make_services(run: Run) -> list[Service]:
     return [kind() for kind in kinds]
 
 
-class ClusterTraffic(Service):
-    """Describes the run to the cluster's pool, and reports the bytes sent between nodes."""
+class ClusterWatch(Service):
+    """Sends the workers to the nodes, also to new ones, and reports lost nodes and the traffic."""
 
     def start(self, context: Context) -> None:
         """See `Service.start`."""
-        assert isinstance(context.supervisor.pool, ClusterPool)
+        assert isinstance(context.supervisor.pool, ClusterJobs)
         self.context, self.pool = context, context.supervisor.pool
         self.pool.parts = context.parts.to_dict()
+        self.pool.is_preparing = False
+
+    def poll(self) -> None:
+        """See `Service.poll`."""
+        self.pool.use_new_nodes()
+        with suppress(IndexError):  # all trials take from them
+            self.context.log("warning", self.pool.reservation.warnings.popleft())
 
     def metrics(self) -> list[Json]:
         """See `Service.metrics`."""
         hours = max(time.perf_counter() - self.context.meter.started, 1e-3) / 3600
-        return [{"bytes_network": self.pool.bytes, "network_gb_per_hour": self.pool.bytes / 1e9 / hours}]
+        return [{"bytes_network": self.pool.nbytes, "network_gb_per_hour": self.pool.nbytes / 1e9 / hours}]
 
 
 def _is_game(described: Json) -> bool:

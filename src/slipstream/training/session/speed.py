@@ -42,6 +42,8 @@ class SpeedMeasurement:
     """Of rollouts or gradients, from the workers."""
     parameters: int = 0
     """Of the network."""
+    policy_lag: float = 0.0
+    """Mean over the rollouts or samples that a learner has taken."""
 
     @property
     def samples(self) -> float:
@@ -84,6 +86,7 @@ def read_trial(lines: list[Json], workers: int, copies: int, critical_batch: flo
     shares = {k: sum(x.get(k, 0.0) * s for x, s, _ in spans) / seconds for k in sorted(names)}
     sent = "bytes_trajectories" if end.get("bytes_trajectories") else "bytes_up"
     stale = sum(x["staleness_mean"] * u for x, _, u in spans) / max(1, updates)
+    lags = [x["policy_lag_mean"] for x, _, _ in spans if x.get("policy_lag_mean")]
     return SpeedMeasurement(
         workers=workers,
         copies=copies,
@@ -94,6 +97,7 @@ def read_trial(lines: list[Json], workers: int, copies: int, critical_batch: flo
         critical_batch=critical_batch,
         shares=shares,
         bytes_per_second=(end.get(sent, 0) - start.get(sent, 0)) / seconds,
+        policy_lag=sum(lags) / max(1, len(lags)),
     )
 
 

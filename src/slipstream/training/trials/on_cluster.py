@@ -1,19 +1,25 @@
-"""Trials on the nodes of a Ray cluster: each is a whole run there, and is pruned from here."""
+"""The trials of a search on the nodes of a Ray cluster: each is a whole run there, and is pruned from here."""
 
 from __future__ import annotations
 
 import shutil
 import tempfile
 import time
+from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
+from zlib import crc32
 
-from slipstream.config.files import write_file
+from slipstream.config.files import run_to_dict, write_file
 from slipstream.config.user_objects import UserObjects
+from slipstream.envs.core.module_state import find_user_modules
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.store.checkpoint import list_checkpoints
 from slipstream.training.cluster import connection
+from slipstream.training.cluster.installation import Checksums, Installation, hash_package
+from slipstream.training.cluster.user_code import list_named_files, list_user_modules
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard
 from slipstream.training.trials.trial import Trial
@@ -52,12 +58,35 @@ class TrialMailbox:
         return self.said
 
 
+def _confirm_code(installation: Installation, modules: dict[str, Checksums], files: Checksums) -> None:
+    """The project is not shipped, as a trial stores the paths of its files. So the node must have it."""
+    import ray
+
+    node = f"node {ray.util.get_node_ip_address()}"
+    replace(installation, defining=installation.defining | modules).confirm(node)
+    for file, checksum in files.items():
+        if not Path(file).is_file() or crc32(Path(file).read_bytes()) != checksum:
+            raise ConfigError(f"cluster: {file} differs on {node}, or is missing; a search needs it on every node")
+
+
+def _describe_code(trial: Trial) -> Callable[[], None]:
+    """Return `_confirm_code` for the modules and files that a trial names, and the imported files beside those."""
+    named = set(list_named_files(run_to_dict(trial.run)))
+    folders = {Path(file).parent for file in named}
+    beside = {str(each.__file__) for each in list_user_modules() if Path(str(each.__file__)).parent in folders}
+    files = {file: crc32(Path(file).read_bytes()) for file in named | beside}
+    packages = {module.__name__.partition(".")[0] for module in find_user_modules(trial.run.env)}
+    modules = {name: hash_package(name) for name in packages}
+    return partial(_confirm_code, Installation.from_run(trial.run, trial.objects), modules, files)
+
+
 def _train_for_desk(
-    trial: Trial, seconds: float, files: dict[str, bytes], desk: Any
+    trial: Trial, seconds: float, files: dict[str, bytes], confirm_code: Callable[[], None], desk: Any
 ) -> tuple[Result, dict[str, bytes]]:
     """Train on a node, from the `files` of an earlier part if there are any. Return the result and the new files."""
     import ray
 
+    confirm_code()
     last = 0.0
 
     def should_stop(steps: int, mean_return: float) -> str:
@@ -120,7 +149,7 @@ def train_on_node(trial: Trial, gpus: float = 0.0) -> Result:
     options, should_stop = replace(trial.run, device="cuda") if gpus else trial.run, trial.should_stop
     earlier = _read_files(trial.directory) if list_checkpoints(trial.directory) else {}
     bare = Trial(trial.name, options, trial.directory, trial.objects, changes=trial.changes)
-    sent = bare, trial.deadline - time.monotonic(), earlier
+    sent = bare, trial.deadline - time.monotonic(), earlier, _describe_code(trial)
     resources = {"num_cpus": max(1, options.worker_count), "num_gpus": gpus}
     work = ray.remote(_train_for_desk).options(**resources, max_retries=0).remote(*sent, desk)
     why = ""

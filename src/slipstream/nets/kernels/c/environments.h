@@ -1,8 +1,8 @@
 /* The loop over uneventful steps of Python environments; `Copies.step` in envs/core/sync_vector.py does the rest. */
 
 static const double HEARTBEAT_SECONDS = 1e-3;
-static PyObject *step_name, *copy_name, *array_type; /* "step", "copy" and numpy.ndarray */
-static PyObject *scalar_types;                       /* NumPy's real numbers */
+static PyObject *step_name, *copy_name, *item_name;
+static PyObject *array_type, *scalar_types; /* numpy.ndarray, and NumPy's real numbers */
 
 static bool find_python_names(void) {
     PyObject *numpy = PyImport_ImportModule("numpy");
@@ -13,7 +13,8 @@ static bool find_python_names(void) {
     Py_DECREF(numpy);
     step_name = PyUnicode_InternFromString("step");
     copy_name = PyUnicode_InternFromString("copy");
-    return array_type && scalar_types && step_name && copy_name;
+    item_name = PyUnicode_InternFromString("item");
+    return array_type && scalar_types && step_name && copy_name && item_name;
 }
 
 /* Copy a contiguous array of floats or doubles into a row of `batch`; false for anything else. */

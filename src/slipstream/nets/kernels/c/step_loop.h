@@ -6,17 +6,30 @@ enum { OBSERVATIONS, REWARDS, FLAGS, ENDED, INFO_SUMS, POSITION, LOOP_ARRAYS };
 enum { MOST_INFO_KEYS = 64 };
 
 typedef struct {
-    PyObject *envs, *histories, *info_keys, *draw_key, *decode, *begin_episode, *heartbeat;
+    PyObject *envs, *histories, *info_keys, *draw_key, *decode, *begin_episode, *store_mask, *heartbeat;
     Py_ssize_t max_history, rows;
     Py_buffer arrays[LOOP_ARRAYS];
     double last_beat;
 } Loop;
 
 /* Read a Python or NumPy scalar that is a real number; false for anything else. */
-static bool read_number(PyObject *value, double *number) {
+static bool read_scalar(PyObject *value, double *number) {
     if (!PyFloat_Check(value) && !PyLong_Check(value) && PyObject_IsInstance(value, scalar_types) != 1) return false;
     *number = PyFloat_AsDouble(value);
     return *number != -1 || !PyErr_Occurred();
+}
+
+/* The same for such a scalar, or an array of one. */
+static bool read_number(PyObject *value, double *number) {
+    if ((PyObject *)Py_TYPE(value) != array_type) return read_scalar(value, number);
+    Py_buffer view;
+    if (PyObject_GetBuffer(value, &view, PyBUF_RECORDS_RO)) return false;
+    const bool is_one_number = view.len == view.itemsize && strchr("?bBhHiIlLqQefd", view.format[0]);
+    PyBuffer_Release(&view);
+    PyObject *item = is_one_number ? PyObject_CallMethodObjArgs(value, item_name, NULL) : NULL;
+    const bool is_read = item && read_scalar(item, number);
+    Py_XDECREF(item);
+    return is_read;
 }
 
 /* Whether `Infos.add` passes over this value. */
@@ -67,6 +80,11 @@ static bool store_result(Loop *loop, Py_ssize_t row, PyObject *result) {
     if (truncated < 0) return false;
     if ((terminated || truncated) && (loop->begin_episode == Py_None || PyDict_Size(info))) return false;
     if (!store_observation(PyTuple_GetItem(result, 0), loop->arrays + OBSERVATIONS, row)) return false;
+    if (loop->store_mask != Py_None) {
+        PyObject *none = PyObject_CallFunction(loop->store_mask, "nOOi", row, Py_None, info, terminated || truncated);
+        if (!none) return false;
+        Py_DECREF(none);
+    }
     if (!add_info(loop, info)) return false;
     set_row(loop, row, reward, terminated, truncated, false);
     return true;
@@ -151,7 +169,7 @@ static bool check_loop_arrays(Loop *loop) {
 }
 
 /* play_steps(before, after, arrays, envs, histories, max_history, info_keys, draw_key, decode, begin_episode,
- *            heartbeat, end, seconds)
+ *            store_mask, heartbeat, end, seconds)
  *
  * Plays from step `position[STEP]` until step `end`, or for `seconds`, and then returns None. Otherwise Python has to
  * finish that step from `position[ROW]` on: a tuple is returned, with that row's result if it has been stepped, or that
@@ -162,9 +180,9 @@ static PyObject *play_steps(PyObject *Py_UNUSED(module), PyObject *arguments) {
     PyObject *lists[2], *arrays, *outcome = NULL;
     Py_ssize_t end, held = 0;
     double seconds;
-    if (!PyArg_ParseTuple(arguments, "OOO!OOnO!OOOOnd", lists, lists + 1, &PyTuple_Type, &arrays, &loop.envs,
+    if (!PyArg_ParseTuple(arguments, "OOO!OOnO!OOOOOnd", lists, lists + 1, &PyTuple_Type, &arrays, &loop.envs,
                           &loop.histories, &loop.max_history, &PyDict_Type, &loop.info_keys, &loop.draw_key,
-                          &loop.decode, &loop.begin_episode, &loop.heartbeat, &end, &seconds))
+                          &loop.decode, &loop.begin_episode, &loop.store_mask, &loop.heartbeat, &end, &seconds))
         return NULL;
     for (PyObject *array; held < LOOP_ARRAYS && (array = PyTuple_GetItem(arrays, held)); held++)
         if (PyObject_GetBuffer(array, loop.arrays + held, PyBUF_CONTIG)) break;

@@ -40,7 +40,7 @@ def provide_clone(run: Run, objects: UserObjects, directory: Path, should_stop: 
     """Return the objects with the clone's files: those that an earlier trial has delivered, or new ones."""
     if all((directory / name).exists() for name in FILES):
         return replace(objects, clone={name: (directory / name).read_bytes() for name in FILES})
-    make_pool = borrow_simulators(run, objects, 1, run.copies)
+    make_pool = borrow_simulators(run, objects, 1, run.copies, uses_files=True)
     for files in run_jobs([partial(clone_teacher, run, objects)], run.backend == "thread", should_stop, make_pool):
         objects = replace(objects, clone=files)
     return objects

@@ -157,5 +157,12 @@ class Stopped:
     """A signal has come: what is trained is still validated, and nothing else begins."""
 
 
+@dataclass(frozen=True)
+class Resized:
+    """A cluster has lost or gained a node."""
+
+    cores: int
+
+
 Decision = Train | Validate | Deliver | Finish
-Event = Trained | Validated | Failed | Stopped
+Event = Trained | Validated | Failed | Stopped | Resized

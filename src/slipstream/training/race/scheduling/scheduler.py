@@ -7,6 +7,7 @@ that are known at that moment.
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 
 from slipstream.training.race.scheduling import standings
 from slipstream.training.race.scheduling.ledger import BestCheckpoint, Bracket, Ledger, TrialRecord
@@ -17,6 +18,7 @@ from slipstream.training.race.scheduling.messages import (
     Event,
     Failed,
     Finish,
+    Resized,
     Setting,
     Stopped,
     TimeSlice,
@@ -89,6 +91,11 @@ class Scheduler:
         ledger = self.ledger
         if isinstance(event, Stopped):
             self.is_stopped = True
+            return
+        if isinstance(event, Resized):
+            self.setting = replace(self.setting, cores=event.cores, node_cores=event.cores, end=self.timetable.end)
+            self.timetable = Timetable(ledger, self.setting, self.strategy)
+            self.proposer = Proposer(self.timetable)
             return
         del self.due[event.trial]
         if isinstance(event, Trained):

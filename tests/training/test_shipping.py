@@ -1,0 +1,125 @@
+"""The user's project on its way to another node, and the places of the workers. No test here starts Ray."""
+
+from __future__ import annotations
+
+import io
+import os
+import pickle
+import shutil
+import zipfile
+from collections import Counter
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import slipstream as ss
+from slipstream.config.run import UserObjects
+from slipstream.config.user_objects import ModuleState
+from slipstream.training.cluster.installation import Installation
+from slipstream.training.cluster.job_files import FileReader, write_files
+from slipstream.training.cluster.placement import assign_workers_to_nodes
+from slipstream.training.cluster.project import Project
+from slipstream.training.cluster.relocation import Relocation, pack, unpack
+from slipstream.training.cluster.unpacking import unpack_project
+
+SHIPPED = {"plant.py": "today", "data/prices ä.csv": "1;2", "solver": "#!/bin/sh"}
+LEFT_OUT = {".env": "secret", "runs/a/parts.json": "[]", "env/pyvenv.cfg": "", "large.bin": "x" * 101}
+
+
+@pytest.fixture
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setattr("slipstream.training.cluster.project.MAX_FILE_BYTES", 100)
+    for name, text in (SHIPPED | LEFT_OUT).items():
+        (file := tmp_path / "project" / name).parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+    (tmp_path / "project/solver").chmod(0o755)
+    (tmp_path / "project/data/loop").symlink_to(tmp_path / "project")
+    return tmp_path / "project"
+
+
+def arrive(project: Project, folder: Path) -> Relocation:
+    zipfile.ZipFile(io.BytesIO(project.archive)).extractall(folder.parent / "ray")
+    return unpack_project(project.manifest, folder.parent / "ray", folder.parent / "node", "node B")
+
+
+def list_shipped(folder: Path) -> set[str]:
+    return {Path(file).relative_to(folder).as_posix() for file in Project([folder]).manifest.files}
+
+
+def test_only_code_and_small_data_are_shipped(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert list_shipped(folder) == set(SHIPPED)
+    monkeypatch.setenv("HOME", str(folder))
+    assert list_shipped(folder) == {"plant.py"}
+
+
+@pytest.mark.heavy
+def test_ignored_files_stay(folder: Path) -> None:
+    pytest.importorskip("ray")
+    (folder / ".gitignore").write_bytes(b"\xef\xbb\xbfdata/\r\n")
+    assert list_shipped(folder) == {"plant.py", "solver"}
+
+
+def test_a_node_without_the_project_finds_every_path(folder: Path) -> None:
+    project = Project([folder])
+    prices = folder / "data/prices ä.csv"
+    state = ModuleState("", {("plant", "", "DATA"): pickle.dumps({"prices": prices})})
+    data = pack([f"{folder}/plant.py:Plant", folder / "solver", state, "/no/path", f"{folder}2"], [str(folder)])
+    shutil.rmtree(folder)
+    env, solver, state, *others = unpack(data, arrive(project, folder))
+    assert Path(env.removesuffix(":Plant")).read_text() == "today"
+    assert os.access(solver, os.X_OK)
+    assert pickle.loads(state.values["plant", "", "DATA"])["prices"].read_text() == "1;2"
+    assert others == ["/no/path", f"{folder}2"]
+
+
+def test_an_older_copy_gives_only_its_large_files(folder: Path) -> None:
+    project = Project([folder])
+    (folder / "plant.py").write_text("older")
+    copy = Path(arrive(project, folder).translate(str(folder)))
+    assert (copy / "plant.py").read_text() == "today"
+    assert (copy / "large.bin").read_text() == LEFT_OUT["large.bin"]
+    (folder / "large.bin").write_text("y" * 101)
+    os.utime(folder / "large.bin", (0, 0))
+    with pytest.raises(ss.ConfigError, match=r"large\.bin differs on node B"):
+        arrive(project, folder)
+
+
+def test_a_shared_folder_is_used_where_it_is(folder: Path) -> None:
+    assert arrive(Project([folder]), folder).translate(str(folder)) == str(folder)
+
+
+@pytest.mark.heavy
+def test_other_installed_code_is_named() -> None:
+    installation = Installation.from_run(ss.Run(env="CartPole-v1"), UserObjects())
+    assert installation.confirm("node B") == []
+    file = "gymnasium/envs/classic_control/cartpole.py"
+    installation.defining["gymnasium"][file] += 1
+    with pytest.raises(ss.ConfigError, match=f"{file} differs on node B"):
+        installation.confirm("node B")
+    assert file in replace(installation, defining={}, imported=installation.defining).confirm("node B")[0]
+
+
+def test_growing_files_arrive_once_and_in_whole_lines(tmp_path: Path) -> None:
+    (there := tmp_path / "node").mkdir()
+    reader = FileReader(there)
+    for written, arrived in (("a\nb", "a\n"), ("", "a\n"), ("c\n", "a\nbc\n")):
+        with (there / "log.jsonl").open("a") as log:
+            log.write(written)
+        write_files(tmp_path, reader.read_new())
+        assert (tmp_path / "log.jsonl").read_text() == arrived
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_only_the_workers_of_a_lost_or_for_a_new_node_move(seed: int) -> None:
+    rng = np.random.default_rng(seed)
+    cores = {name: int(rng.integers(1, 65)) for name in ("", "a", "b")}
+    workers = int(rng.integers(1, 200))
+    before = assign_workers_to_nodes(workers, cores)
+    assert before[0] == ""
+    lost = assign_workers_to_nodes(workers, cores | {"b": 0}, before)
+    assert [index for index in before if lost[index] != before[index]] == [i for i in before if before[i] == "b"]
+    joined = assign_workers_to_nodes(workers, cores | {"c": 30}, before)
+    assert all(joined[index] in (before[index], "c") for index in before)
+    assert Counter(joined.values()) == Counter(assign_workers_to_nodes(workers, cores | {"c": 30}).values())
