@@ -40,7 +40,7 @@ demo: $(VENV)/.core
 	@echo "The run is in runs/demo. Next:"
 	@echo "  $(BIN)/slipstream replay runs/demo                          execute it again, bit for bit"
 	@echo "  $(BIN)/tensorboard --logdir runs                            its curves"
-	@echo "  $(BIN)/slipstream train Acrobot-v1 --update hogwild         another environment, another rule"
+	@echo "  $(BIN)/slipstream train Acrobot-v1 --update hogwild         another environment, another update rule"
 
 lint: $(VENV)/.dev
 	$(BIN)/ruff check .

@@ -53,6 +53,7 @@ nav:
       - guides/runs.md
       - guides/reproducibility.md
       - guides/logging.md
+      - guides/notebooks.md
       - guides/callbacks.md
       - guides/fine-tuning.md
       - guides/exporting.md

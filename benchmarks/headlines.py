@@ -1,4 +1,4 @@
-"""Measure the README's table with the default options, and write it there and into RESULTS.md.
+"""Measure the README's table with each algorithm's default options, and write it there and into RESULTS.md.
 
     python -m benchmarks.headlines [--parts simulators ppo ...] [--seeds 3]
 
@@ -69,10 +69,10 @@ def speed(env: str, algorithm: str, steps: int, their_steps: int, seed: int) -> 
 
 
 PARTS: dict[str, tuple[str, Callable[[int], Pair], str]] = {
-    "simulators": ("PPO on eight simulators that wait: the fraction of their own speed", simulators, ".0%"),
+    "simulators": ("PPO on eight imitated external simulators: the time that each is busy", simulators, ".0%"),
     "ppo": ("PPO on Pendulum, steps/s", partial(speed, "Pendulum-v1", "ppo", 200_000, 30_000), ",.0f"),
     "copy": ("the same with your own loss, in torch", partial(speed, "Pendulum-v1", "copy", 200_000, 30_000), ",.0f"),
-    "mujoco": ("PPO on HalfCheetah, steps/s", partial(speed, "HalfCheetah-v5", "ppo", 40_000, 8_000), ",.0f"),
+    "mujoco": ("PPO on HalfCheetah-v5, steps/s", partial(speed, "HalfCheetah-v5", "ppo", 40_000, 8_000), ",.0f"),
     "sac": ("SAC on Pendulum, steps/s of the first 2,500", partial(speed, "Pendulum-v1", "sac", 2_500, 2_500), ",.0f"),
 }
 

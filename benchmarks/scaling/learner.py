@@ -35,6 +35,7 @@ from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.facts import Facts
 from slipstream.config.run import Run, UserObjects
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.nets.kernels.timing import time_overhead
 from slipstream.planning import throughput
 from slipstream.planning.completion import complete_run
 from slipstream.planning.plan import Plan
@@ -206,6 +207,7 @@ def print_model(turns: int) -> None:
     measured = [vars(measure_costs()) for _ in range(min(turns, 3))]
     costs = Costs(**{name: statistics.median_low(each[name] for each in measured) for name in measured[0]})
     print("\nus: " + ", ".join(f"{name} {1e6 * seconds:.2f}" for name, seconds in list(vars(costs).items())[:-1]))
+    print(f"REFERENCE_OVERHEAD: {1e6 * time_overhead():.1f} us")
     print("\n| cores | measured steps/s | the model | its error |\n" + "| --- " * 4 + "|")
     for cores in (1, 2):
         speeds = [measure_speed(cores, seed) for seed in range(min(turns, 3))]

@@ -45,7 +45,7 @@ class Work(NamedTuple):
 WORK = {"ppo": Work("ppo", 102_400, 8), "ppo-64": Work("ppo", 102_400, 64), "sac": Work("sac", 10_000, 1)}
 
 
-def ours(work: Work, cores: int, seed: int) -> tuple[float, float]:
+def ours(work: Work, cores: int, seed: int, checkout: Path | None = None) -> tuple[float, float]:
     """Steps/s of `slipstream train`, and the return of its deterministic policy."""
     layout = (
         f"--workers {cores} --copies {work.environments // cores} --algo.rollout-steps {BATCH // work.environments}"
@@ -53,7 +53,9 @@ def ours(work: Work, cores: int, seed: int) -> tuple[float, float]:
     own = f"{PPO} {layout}" if work.algorithm == "ppo" else SAC
     with tempfile.TemporaryDirectory() as place:
         options = f"{COMMON} {own} --total-steps {work.steps} --seed {seed} --json".split()
-        result = on_cores(cores, [sys.executable, "-m", "slipstream", "train", *options, "--run", f"{place}/run"])
+        variables = {"PYTHONPATH": str(checkout.resolve() / "src")} if checkout else {}
+        command = [sys.executable, "-m", "slipstream", "train", *options, "--run", f"{place}/run"]
+        result = on_cores(cores, command, **variables)
         return result["steps_per_second"], ss.evaluate(f"{place}/run", 20).mean
 
 
@@ -93,6 +95,7 @@ def main() -> None:
     """Measure and print the table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rltools", required=True, metavar="PYTHON", help="an interpreter that has RLtools")
+    parser.add_argument("--release", type=Path, help="a checkout of another version, with its kernels built")
     parser.add_argument("--turns", type=int, default=5)
     parser.add_argument("--algos", nargs="+", default=list(WORK), choices=list(WORK))
     a = parser.parse_args()
@@ -108,6 +111,8 @@ def main() -> None:
             found["one core"].append(ours(work, 1, seed))
             fractions += [found["one core"][-1][0] / bound()] if work.algorithm == "ppo" else []
             found["two cores"].append(ours(work, 2, seed))
+            for cores in (1, 2) if a.release else ():
+                found.setdefault(f"the release on {cores}", []).append(ours(work, cores, seed, a.release))
         print(f"\n| {title} | steps/s | times RLtools | return |\n| --- | --- | --- | --- |")
         for name, results in found.items():
             rates, returns = zip(*results, strict=True)

@@ -48,6 +48,7 @@ _declare_places(
     compressions="rules.compression",
     learners="learners",
     features="training.features",
+    notebook="tools.notebook",
     former_names="compat",
     preloaded_jobs="evaluation.protocol.control",
 )

@@ -154,7 +154,7 @@ def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
         [sys.executable, "-m", "slipstream", *command], cwd=place, capture_output=True, text=True, timeout=200
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    assert f"slipstream replay {OLD}" in done.stdout
+    assert f"The run is in {OLD}." in " ".join(done.stdout.split())
     return place / OLD
 
 

@@ -26,7 +26,8 @@ from slipstream.errors import ConfigError
 from slipstream.planning.completion import complete_run
 from slipstream.tools.report import charts, control, server
 from slipstream.tools.report.listing import find_runs
-from slipstream.tools.report.page import format_duration, format_number, render_content, render_document
+from slipstream.tools.report.markup import format_duration, format_number
+from slipstream.tools.report.page import render_content, render_document
 from slipstream.tools.report.run_files import group_runs, list_commands, read_run
 from slipstream.tools.report.write import report
 from slipstream.watch.reader import Metrics, sample_metrics

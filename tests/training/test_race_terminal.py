@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 from harness import environment
 
+from slipstream.evaluation.ending import summarize_verdict
 from slipstream.evaluation.estimate import Rate
-from slipstream.evaluation.verdict import Verdict, summarize_verdict
+from slipstream.evaluation.verdict import Verdict
 
 TWO_TRIALS = """
 import sys
@@ -28,7 +29,7 @@ sys.exit(main.run(sys.argv[1:]))
 
 def test_a_caution_stands_above_the_summary() -> None:
     failures = Rate.from_count(9, 100)
-    verdict = Verdict(-3.0, 0.5, 91, True, failures=failures, first_error="ValueError", advice="Mend it; then go on.")
+    verdict = Verdict(-3.0, 0.5, 91, True, failures=failures, first_error="ValueError", advice="Mend it; `go` on.")
     cautions, rows = summarize_verdict(verdict, "PPO", 80).split("\n\n")
     assert "ValueError" in cautions
     assert [row.split()[0] for row in rows.splitlines()] == ["policy", "return", "next"]

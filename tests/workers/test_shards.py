@@ -90,7 +90,9 @@ def test_shards_that_cannot_act_get_a_warning(tmp_path: Path) -> None:
 def plan_on(cores: int, step_seconds: float, threads_per_core: int = 1, **options: Any) -> Run:
     facts = Facts("gaussian", features=8, dimensions=1, batched_step_seconds=step_seconds)
     plan = plan_for("Plant", {"total_steps": 30_000_000, **options}, facts)
-    machine = replace(plan.machine, time_gradient=lambda *_: 2e-6, threads_per_core=threads_per_core)
+    machine = replace(
+        plan.machine, time_gradient=lambda *_: 2e-6, time_overhead=None, threads_per_core=threads_per_core
+    )
     return complete_run(resolve_again(replace(plan, machine=machine), cores=cores).run)
 
 

@@ -32,7 +32,7 @@ class Judge:
 def run_command(arguments: list[str]) -> int:
     """Run `slipstream judge`, and return the exit code."""
     asked = parse_options(Judge, arguments, "slipstream judge")
-    show = "none" if asked.json else "plain"
+    show = "none" if asked.json else "auto"
     verdict = judge(asked.run, asked.episodes, env=asked.env, base=asked.base, against=asked.against, show=show)
     if asked.json:
         put(verdict.to_dict())

@@ -15,9 +15,8 @@ from slipstream.cli.train_options import (
     split_env_argument,
 )
 from slipstream.config.files import load_config
-from slipstream.config.run import EXTERNAL
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError, quote_shell_word
+from slipstream.errors import ConfigError
 from slipstream.processes.launcher import Launcher
 from slipstream.watch.digits import format_figure
 from slipstream.watch.terminal import is_interactive
@@ -79,12 +78,14 @@ def resume_command(arguments: list[str], launcher: Launcher | None) -> int:
 
 def print_result(result: Any, as_json: bool, verdict_shown: bool = True, in_terminal: bool = False) -> int:
     """Print the end of a run, and return the exit code."""
+    from slipstream.training.session.conclusion import format_ending
+
     s = result.summary
     code = int(not s["steps"] and s["steps_asked"] > 0)  # the time ran out before the first step
     if as_json:
         put(s)
         return code
-    if in_terminal and "attempts" in s:  # the summary of its verdict is the last word
+    if in_terminal and "verdict" in s:  # training has printed the ending
         return code
     if not verdict_shown and result.verdict is not None:
         print(result.verdict)
@@ -92,16 +93,7 @@ def print_result(result: Any, as_json: bool, verdict_shown: bool = True, in_term
         _print_budget_figures(s)
     else:
         _print_run_figures(s)
-    if "policy" in s:
-        print(f"policy: {s['policy']}")
-    d = s["run"]
-    can_replay = s.get("can_replay", True) and (Path(d) / "schedule.bin").exists()
-    again = f"  slipstream replay {quote_shell_word(d)}\n" if can_replay else ""
-    use = "serve" if s["env"] == EXTERNAL else "eval"
-    print(
-        f"\nrun: {d}\nnext:\n  slipstream {use} {quote_shell_word(d)}\n{again}  tensorboard --logdir "
-        f"{quote_shell_word(d)}"
-    )
+    print(f"\n{format_ending(s)}" if "verdict" in s else f"\nrun: {s['run']}")
     return code
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import textwrap
+
 from slipstream.cli.parsing import format_entry
 from slipstream.config.reference import Option, group_options
 from slipstream.config.registry import shorten_name
@@ -11,28 +13,26 @@ from slipstream.errors import unknown
 
 COMMON = """usage: {usage} [options]
 
-Train a policy. ENV is a Gymnasium id, file.py:Class or module:Class; `slipstream envs` lists the ids.
-Options that you leave out come from the environment's preset, or are derived from the environment.
+Train a policy. ENV is file.py:Class, module:Class or a Gymnasium id.
 
-  --algo NAME               ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, cmaes, lqr, mbpg, ./file.py
-  --time-budget 10m         try several configurations in this time; or --total-steps N, over all workers
-  --workers N               worker processes; default: as many as help; each has --num-envs N environments
-  --seed N                  the seed of the run
-  --env-kwargs YAML         arguments of the environment, such as '{{gravity: 5.0}}'
-  --algo.learning-rate X    a hyperparameter; nested options are written with a dot
-  --net.hidden N [N ...]    widths of the MLP's layers; --net.core lstm makes the policy recurrent
-  --update RULE             lock, sync, server, gossip or hogwild
-  --evaluate-every N        evaluate every N steps and keep the best policy
-  --target-return X         stop at this mean return
-  --run DIR                 the run directory; default: runs/<env>-<algorithm>-<time>; --resume continues it
-  --base FILE.py:NAME       keep your controller in the policy, and learn a correction of it
-  --init RUN|FILE           start from a policy, a Stable-Baselines3 zip, file.py:controller or log.csv
-  --config FILE             options from a YAML file; --no-preset derives them even where there is a preset
-  --show auto|plain|none    progress display; --json prints one JSON object instead
-  --notify URL|COMMAND      gets the run's summary when it ends
+  --time-budget 10m       try several learners in this time, and keep the best
+  --against FILE.py:NAME  compare the policy with your controller
+  --base FILE.py:NAME     learn a correction of your controller
+  --env-kwargs YAML       the environment's arguments, as in '{{gravity: 5.0}}'
+  --scenarios FILE        episodes for training, validation and test
+  --constraints YAML      limits on figures of an episode, as in '{{cost: 10}}'
+  --run DIR               the run directory; default: a new one in runs/
+  --total-steps N         train one learner for so many steps
+  --workers N             parallel processes; default: as many as help
+  --algo NAME             ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3,
+                          tqc, xqc, cmaes, lqr, mbpg, or ./file.py
 
-More options, with their current values: --help GROUP, or --help all
-  {groups}
+Also: --seed N, --metrics YAML, --init RUN|FILE, --cluster auto, --resume,
+--config FILE, --no-preset, --show auto|plain|none, --json, --notify URL|COMMAND
+and nested options such as --algo.learning-rate X. The others are derived.
+
+More options, with their current values: --help all, or --help GROUP
+{groups}
 """
 
 
@@ -44,7 +44,8 @@ def format_help(run: Run, prog: str, group: str | None) -> str:
     """
     by_group = group_options(run)
     if group is None:
-        return COMMON.format(usage=prog if prog.endswith("RUN") else f"{prog} ENV", groups=", ".join(by_group))
+        groups = textwrap.fill(", ".join(by_group), 80, initial_indent="  ", subsequent_indent="  ")
+        return COMMON.format(usage=prog if prog.endswith("RUN") else f"{prog} ENV", groups=groups)
     if group != "all" and group not in by_group:
         raise unknown("--help", group, [*by_group, "all"])
     lines = []

@@ -23,6 +23,7 @@ class Machine:
         free_mib: the memory that a run may take.
         time_gradient: measures the seconds for each sample of an MLP with these inputs and hidden widths.
         threads_per_core: how many of the `cores` share a physical one.
+        time_overhead: measures `throughput.REFERENCE_OVERHEAD`.
     """
 
     cores: int
@@ -31,6 +32,7 @@ class Machine:
     free_mib: float = math.inf
     time_gradient: Callable[[int, tuple[int, ...]], float] | None = None
     threads_per_core: int = 1
+    time_overhead: Callable[[], float] | None = None
 
 
 @dataclass(frozen=True)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import inspect
 from dataclasses import replace
+from importlib.util import find_spec
 from pathlib import Path
 
 from slipstream.assembly.metrics import list_missing_metrics
@@ -16,6 +18,8 @@ from slipstream.evaluation.verdict import Verdict
 from slipstream.planning.learner_kind import find_learner
 from slipstream.policies.policy import exists_once
 from slipstream.watch.digits import format_figure
+from slipstream.watch.python_advice import translate_advice
+from slipstream.watch.terminal import is_in_notebook
 
 WIDE_LEAD = 0.9  # of a baseline's return; where that diverges, few episodes give no useful interval
 MORE_DATA = "More steps on the same data will not help; train on more data, or on more varied data."
@@ -23,6 +27,34 @@ MORE_DATA = "More steps on the same data will not help; train on more data, or o
 
 def advise(finished: FinishedRun, verdict: Verdict) -> str:
     """Return one or two sentences that follow from the figures of the verdict."""
+    return fit_advice(_choose_advice(finished, verdict), finished.run, finished.objects)
+
+
+def fit_advice(text: str, run: Run, objects: UserObjects) -> str:
+    """Word advice in Python for a notebook, and for a run whose objects no command could import."""
+    lacking = name_lacking_objects(run, objects)
+    return translate_advice(text, lacking) if lacking or is_in_notebook() else text
+
+
+def name_lacking_objects(run: Run, objects: UserObjects) -> dict[str, str]:
+    """Name what only the run's own program has, by the keywords that take it; `...` stands for one without a name."""
+    given = {name: vars(objects)[name] for name, place in locate_callables(objects).items() if not place["import"]}
+    if run.base and not is_controller(run.base):
+        given["base"] = objects.base
+    if run.against and not (is_controller(run.against) or Path(run.against).is_absolute()):
+        given["against"] = objects.against.value
+    if list_missing_metrics(run, UserObjects()):
+        given["metrics"] = None
+    return {keyword: _name_object(value) for keyword, value in given.items()}
+
+
+def _name_object(value: object) -> str:
+    is_named = inspect.isclass(value) or inspect.isfunction(value)
+    name = value.__qualname__ if is_named else ""  # type: ignore[attr-defined]
+    return name if name.isidentifier() else "..."
+
+
+def _choose_advice(finished: FinishedRun, verdict: Verdict) -> str:
     if finished.run.env == EXTERNAL and not verdict.delivers_clone:
         return "A larger total_steps continues the run."
     if verdict.is_incomplete:
@@ -48,18 +80,8 @@ def _advise_on_limits(finished: FinishedRun, verdict: Verdict) -> str:
 
 def suggest_test(run: Run, objects: UserObjects, directory: Path) -> str:
     """Give the command that completes a run's test, or the call where only this program has the run's objects."""
-    lacking = [name for name, place in locate_callables(objects).items() if not place["import"]]
-    if run.base and not is_controller(run.base):
-        lacking.append("base")
-    if run.against and not (is_controller(run.against) or Path(run.against).is_absolute()):
-        lacking.append("against")
-    if list_missing_metrics(run, UserObjects()):
-        lacking.append("metrics")
-    command = f"slipstream judge {quote_shell_word(directory)}"
-    if lacking:
-        command = f"ss.judge({', '.join([repr(str(directory)), *(f'{name}=...' for name in lacking)])})"
     outcome = ", and delivers the correction if it wins" if run.base else ""
-    return f"`{command}` completes the test{outcome}"
+    return fit_advice(f"`slipstream judge {quote_shell_word(directory)}` completes the test{outcome}", run, objects)
 
 
 def _warn(finished: FinishedRun, verdict: Verdict) -> str:
@@ -128,7 +150,7 @@ def _recommend(finished: FinishedRun, verdict: Verdict) -> str:
     if not verdict.fresh or (is_undecided and not finished.rules):
         return f"{_suggest_evaluation(finished)}."
     if finished.rules:
-        return f"It has not been shown to beat your rule. {_suggest_budget(finished)}."
+        return f"It has not been shown to beat your controller. {_suggest_budget(finished)}."
     return f"{_suggest_budget(finished)}."
 
 
@@ -172,5 +194,6 @@ def _suggest_evaluation(finished: FinishedRun) -> str:
 
 def _suggest_export(finished: FinishedRun) -> str:
     has_parts = finished.env is not None and finished.env.team is None and finished.env.decoder.parts
-    option = " --format policy" if has_parts or finished.run.hierarchy.every else ""
+    has_onnx = all(map(find_spec, ("onnx", "onnxruntime", "onnxscript")))
+    option = " --format policy" if has_parts or finished.run.hierarchy.every or not has_onnx else ""
     return f"`slipstream export {quote_shell_word(finished.directory)}{option}` writes this policy to a file"

@@ -72,6 +72,7 @@ def pass_verdict(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
             base=finished.base_name,
             form=finished.run.residual.form if finished.run.base else "",
             rules=tuple(finished.rules),
+            target=None if finished.summary.get("solved_at") is None else finished.run.target_return,
         )
         if limits.episodes:
             _require_larger_test(finished, verdict)
@@ -171,7 +172,14 @@ def _judge_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Verdi
     verdict = _describe_test(verdict, finished, test, delivered)
     verdict = measured.add_to_verdict(verdict, delivered)
     _keep_curves(finished, test, delivered)
+    shown = {"policy": delivered} | {name: name for name in finished.rules if name in estimates}
+    verdict = replace(verdict, intervals={label: _list_interval(estimates[name]) for label, name in shown.items()})
     return _test_against_base(verdict, measured, delivered)
+
+
+def _list_interval(player: Estimate) -> list[float | None]:
+    figures = _summarize_estimate(player)
+    return [figures.mean, figures.low, figures.high]
 
 
 def _has_met_all(player: Estimate) -> bool:

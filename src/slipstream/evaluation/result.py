@@ -17,10 +17,12 @@ from slipstream.evaluation.episodes import PlayedEpisode, list_completed, list_r
 from slipstream.evaluation.estimate import Estimate, Rate, keep_finite
 from slipstream.evaluation.metric_results import MetricResult
 from slipstream.evaluation.repeats import count_distinct
-from slipstream.evaluation.traces import Curves, keep_curves
+from slipstream.evaluation.traces import PLOT_FILE, Curves, keep_curves
 from slipstream.store import checkpoint
+from slipstream.watch.display import show_briefly
 from slipstream.watch.intervals import bootstrap_iqm
 from slipstream.watch.iqm import compute_iqm
+from slipstream.watch.reader import read_json
 
 
 @dataclass(frozen=True)
@@ -111,6 +113,8 @@ class Evaluation:
     scenarios: list[Json] = field(default_factory=list, repr=False)
     split: str = ""
 
+    _repr_pretty_ = show_briefly
+
     def to_dict(self) -> Json:
         """Return the fields as a JSON-compatible dict, without the curves."""
         return {name: value for name, value in asdict(replace(self, curves={})).items() if name != "curves"}
@@ -195,6 +199,7 @@ def summarize_info(episodes: Sequence[PlayedEpisode]) -> dict[str, dict[str, flo
 def keep_evaluation(run: str | os.PathLike[str], evaluation: Evaluation) -> None:
     """Leave an evaluation in the run's directory, where its report finds it; on a full disk the one before stays."""
     if (directory := checkpoint.find_run_directory(Path(run))).is_dir():  # a policy file and a controller have none
-        keep_curves(directory, evaluation.curves)
+        if len(evaluation.curves) > 1 or len(read_json(directory / PLOT_FILE)) < 2:  # an episode of both says more
+            keep_curves(directory, evaluation.curves)
         with suppress(OSError):
             checkpoint.write_file(directory / "evaluation.json", json.dumps(evaluation.to_dict(), indent=1).encode())

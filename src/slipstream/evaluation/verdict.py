@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import math
-import textwrap
-from dataclasses import asdict, dataclass, field, fields, replace
+from dataclasses import asdict, dataclass, field, fields
 
 from slipstream.config.values import Json
 from slipstream.evaluation.comparison import ONE_EPISODE, Comparison
@@ -13,6 +12,7 @@ from slipstream.evaluation.metric_results import MetricResult
 from slipstream.evaluation.trend import Trend
 from slipstream.examination.seeding import Order
 from slipstream.watch.digits import format_figure
+from slipstream.watch.display import show_briefly
 
 TRENDS = {
     "improving": "The return of training was still improving",
@@ -25,7 +25,7 @@ ORDERS = {
     "in order": "The seed does not determine an episode, so each player met the first ones of a new environment.",
     "unseeded": "The seed does not determine an episode, so the players' episodes are not paired.",
 }
-HOW_TO_ADD_A_RULE = "`--against FILE.py:RULE` (against=) of train or eval compares it with your own rule"
+HOW_TO_ADD_A_RULE = "`--against FILE.py:NAME` (against=) compares it with your own controller"
 UNCHANGED = "Nothing was learned: the weights are unchanged since the start of the run."
 MAX_SHOWN_CORRECTIONS = 3
 FEW_DISTINCT = 0.5  # of the episodes, below which the repeats are worth a sentence
@@ -44,7 +44,7 @@ class Verdict:
         deterministic: whether the policy takes its deterministic action by default.
         deterministic_mean, sampled_mean: the mean return of each kind of action, if it was played.
         cut_at: the steps after which some episodes were truncated; 0 if all ended by themselves.
-        comparisons: with the user's rules (`against`, `init`), random play, and the best of a few constant actions.
+        comparisons: with the user's players (`against`, `init`), random play, and the best of a few constant actions.
         unmeasured: the players that have no return, with the reason unless it is a lack of time.
         trend: the trend of the training return: `improving`, `level`, `falling` or `unknown`.
         trend_returns: the mean training return in the third and in the last quarter of the steps.
@@ -62,7 +62,7 @@ class Verdict:
             without such data, if fresh episodes with the same noise are far from it.
         better_checkpoint: a policy of the run that is better than the delivered one.
         env_kwargs: the arguments, as text, in which the environment differed from that of training.
-        lacks_rule: the user has given no rule to compare with.
+        lacks_rule: the user has given no controller to compare with.
         is_unchanged: training has changed no weight.
         rules: the names of the user's own players, and `clipped` those whose actions have exceeded the bounds.
         base, form: the name of the controller of `base`, and the form of its correction.
@@ -83,6 +83,8 @@ class Verdict:
         listed: the length of the test's list, if it has several scenarios.
         worst_scenario: the name of that of `worst_return`.
         leaked_scenario: one of the test that another list has too.
+        intervals: the mean return and its 95 % interval, of the learned `policy` and of each of the user's players.
+        target: the `target_return`, if training has met it.
     """
 
     mean: float | None = None
@@ -141,6 +143,10 @@ class Verdict:
     listed: int = 0
     worst_scenario: str = ""
     leaked_scenario: str = ""
+    intervals: dict[str, list[float | None]] = field(default_factory=dict, hash=False, repr=False)
+    target: float | None = None
+
+    _repr_pretty_ = show_briefly
 
     @property
     def delivers_base(self) -> bool:
@@ -179,69 +185,38 @@ class Verdict:
 
     def __str__(self) -> str:
         *first, advice = self._describe_returns().split("\n")
-        metrics = [f"{name}: {result}" for name, result in _label_metrics(self).items()]
-        lines = [_describe_infeasibility(self), *first, *metrics, _describe_yardstick(self)]
+        metrics = [f"{name}: {result}" for name, result in label_metrics(self).items()]
+        lines = [describe_infeasibility(self), *first, *metrics, describe_yardstick(self)]
         return "\n".join([*filter(None, lines), advice])
 
     def _describe_returns(self) -> str:
         if self.delivers_base:
             return _describe_delivered_base(self)
         if self.mean is None:
-            advice = _join_sentences(UNCHANGED if self.is_unchanged else "", self.advice)
+            advice = join_sentences(UNCHANGED if self.is_unchanged else "", self.advice)
             return f"The policy was not measured, as {self.reason}.\n{advice}"
         lines = [
-            _join_sentences(_describe_defeat(self), _describe_return(self, self.mean)),
-            _join_sentences(_describe_comparisons(self), _describe_missing_players(self), _describe_clipping(self)),
-            _join_sentences(
-                _describe_corrections(self),
-                _describe_risks(self),
-                _describe_repeats(self),
-                _describe_gap_to_training(self),
+            join_sentences(_describe_defeat(self), describe_return(self, self.mean)),
+            join_sentences(describe_comparisons(self), describe_missing_players(self), describe_clipping(self)),
+            join_sentences(
+                describe_corrections(self),
+                describe_risks(self),
+                describe_repeats(self),
+                describe_gap_to_training(self),
             ),
-            _join_sentences(_describe_trend(self), self.advice),
+            join_sentences(_describe_trend(self), self.advice),
         ]
         return "\n".join(filter(None, lines))
 
 
-def summarize_verdict(verdict: Verdict, policy: str, columns: int) -> str:
-    """Give the cautions, and then a few rows: the kind of policy, its return, the comparison and one next step."""
-    mean = verdict.base_mean if verdict.delivers_base else verdict.mean
-    if mean is None or not verdict.fresh or verdict.delivers_clone or verdict.peak_steps or verdict.proven_steps:
-        return f"{verdict}\npolicy: {policy}"
-    cautions = _describe_clipping(verdict)
-    figure = _describe_mean(verdict, mean)
-    if verdict.delivers_base:
-        cautions = _join_sentences(cautions, _describe_repeats(verdict), _describe_gap_to_training(verdict))
-        figure += f" in {_describe_fresh_episodes(verdict)}"
-        comparison = f"the learned policy ({format_figure(verdict.learned_mean or 0.0)}) has not beaten it"
-        if verdict.feasible is False:
-            comparison += " within the limits"
-        if withheld := _get_base_comparison(verdict).withheld:
-            comparison += f", as {withheld}"
-    else:
-        cautions = _join_sentences(cautions, _list_cautions(verdict))
-        figure += f" in {_describe_fresh_episodes(verdict)}"
-        if not verdict.deterministic:
-            figure += ", with sampled actions"
-        comparison = _summarize_comparisons(verdict)
-    steps = verdict.advice.removesuffix(".").split("; ")
-    next_step = next((step for step in steps if "slipstream export" in step), steps[0])
-    cautions = _join_sentences(_describe_infeasibility(verdict), cautions, _describe_yardstick(verdict))
-    metrics = [("metric", f"{name}: {result}") for name, result in _label_metrics(verdict).items()]
-    rows = [("policy", policy), ("return", figure), ("compared", comparison), *metrics, ("next", next_step)]
-    lines = [textwrap.fill(cautions, columns), ""] if cautions else []
-    for name, text in rows:
-        wrapper = textwrap.TextWrapper(columns, f"{name:<10}", " " * 10, break_long_words=False, break_on_hyphens=False)
-        lines += wrapper.wrap(text)
-    return "\n".join(lines)
-
-
-def _label_metrics(verdict: Verdict) -> dict[str, MetricResult]:
+def label_metrics(verdict: Verdict) -> dict[str, MetricResult]:
+    """Name each metric, with its owner where the controller is delivered."""
     owner = " of the learned policy" if verdict.delivers_base else ""
     return {name + owner: result for name, result in verdict.metrics.items()}
 
 
-def _describe_infeasibility(verdict: Verdict) -> str:
+def describe_infeasibility(verdict: Verdict) -> str:
+    """Say who violates a limit."""
     shown = (verdict.base,) if verdict.delivers_base else verdict.rules
     rules = " and ".join(name for name in shown if name in verdict.infeasible_players)
     if verdict.feasible:
@@ -257,7 +232,7 @@ def _describe_infeasibility(verdict: Verdict) -> str:
     return f"{text} {rules[0].upper()}{rules[1:]} violates a limit." if rules else text
 
 
-def _describe_yardstick(verdict: Verdict) -> str:
+def describe_yardstick(verdict: Verdict) -> str:
     """Say which lists were missing, and what a limit does not promise."""
     sentences = []
     if verdict.split in ("train", "validation"):
@@ -272,33 +247,16 @@ def _describe_yardstick(verdict: Verdict) -> str:
         )
     if verdict.feasible:
         sentences.append("A limit on the mean is no guarantee for one episode.")
-    return _join_sentences(*sentences)
+    return join_sentences(*sentences)
 
 
-def _list_cautions(verdict: Verdict) -> str:
-    has_risks = verdict.catastrophe is not None or verdict.successes or (verdict.failures and verdict.failures.count)
-    return _join_sentences(
-        UNCHANGED if verdict.is_unchanged else "",
-        _describe_corrections(verdict) if verdict.form == "input" else "",
-        _describe_risks(verdict) if has_risks else "",
-        _describe_repeats(verdict),
-        _describe_gap_to_training(verdict),
-        _describe_missing_players(verdict),
-    )
-
-
-def _summarize_comparisons(verdict: Verdict) -> str:
-    """Name the user's own rules, and the baselines only if there is none or the policy has not beaten them."""
-    shown = [other for other in verdict.comparisons if other.name in verdict.rules or other.outcome != "better"]
-    text = _describe_comparisons(replace(verdict, comparisons=tuple(shown) or verdict.comparisons))
-    return text.removeprefix("That is ").removesuffix(".")
-
-
-def _join_sentences(*sentences: str) -> str:
+def join_sentences(*sentences: str) -> str:
+    """Join those that are not empty."""
     return " ".join(filter(None, sentences))
 
 
-def _get_base_comparison(verdict: Verdict) -> Comparison:
+def get_base_comparison(verdict: Verdict) -> Comparison:
+    """Return the comparison with the controller of `base`."""
     return next(other for other in verdict.comparisons if other.name == verdict.base)
 
 
@@ -311,18 +269,18 @@ def _describe_delivered_base(verdict: Verdict) -> str:
         reason = verdict.reason or "; ".join(verdict.unmeasured)
         second = f"The learned policy was not compared with it{', as' if verdict.reason else ':'} {reason}."
     else:
-        other = _get_base_comparison(verdict)
+        other = get_base_comparison(verdict)
         interval = "" if verdict.is_one_episode else describe_interval(other.low, other.high)
         difference = ", ".join(filter(None, [format_figure(other.difference), interval]))
         second = (
-            f"It returns {_describe_mean(verdict, verdict.base_mean)}, and the learned policy "
-            f"{format_figure(verdict.learned_mean or 0.0)}. The difference in {_describe_fresh_episodes(verdict)} is "
+            f"It returns {describe_mean(verdict, verdict.base_mean)}, and the learned policy "
+            f"{format_figure(verdict.learned_mean or 0.0)}. The difference in {describe_fresh_episodes(verdict)} is "
             f"{difference}."
         )
         if other.withheld:
             second += f" That decides nothing, as {other.withheld}."
-    third = _join_sentences(_describe_repeats(verdict), _describe_gap_to_training(verdict))
-    lines = [first, _join_sentences(second, _describe_clipping(verdict)), third, verdict.advice]
+    third = join_sentences(describe_repeats(verdict), describe_gap_to_training(verdict))
+    lines = [first, join_sentences(second, describe_clipping(verdict)), third, verdict.advice]
     return "\n".join(filter(None, lines))
 
 
@@ -334,11 +292,13 @@ def _describe_defeat(verdict: Verdict) -> str:
     return f"The policy loses to {lost[0].name}{how}."
 
 
-def _describe_clipping(verdict: Verdict) -> str:
-    return _join_sentences(*(f"Actions of {name} exceeded the bounds, and were clipped." for name in verdict.clipped))
+def describe_clipping(verdict: Verdict) -> str:
+    """Name the players whose actions were clipped."""
+    return join_sentences(*(f"Actions of {name} exceeded the bounds, and were clipped." for name in verdict.clipped))
 
 
-def _describe_corrections(verdict: Verdict) -> str:
+def describe_corrections(verdict: Verdict) -> str:
+    """Say by how much the policy changes its controller."""
     shown = list(verdict.corrections.items())[:MAX_SHOWN_CORRECTIONS]
     if not shown:
         return ""
@@ -353,14 +313,15 @@ def _describe_corrections(verdict: Verdict) -> str:
 
 
 def _count_episodes(count: int, kind: str = "") -> str:
-    return _join_sentences(str(count), kind, "episode" if count == 1 else "episodes")
+    return join_sentences(str(count), kind, "episode" if count == 1 else "episodes")
 
 
 def _has_few_distinct(verdict: Verdict) -> bool:
     return 0 < verdict.distinct < FEW_DISTINCT * verdict.episodes
 
 
-def _describe_mean(verdict: Verdict, mean: float) -> str:
+def describe_mean(verdict: Verdict, mean: float) -> str:
+    """Give a mean with its interval."""
     text = format_figure(mean)
     if verdict.low is not None and verdict.high is not None:
         sides = sorted([mean - verdict.low, verdict.high - mean])
@@ -371,8 +332,9 @@ def _describe_mean(verdict: Verdict, mean: float) -> str:
     return f"{text} +/- {format_figure(verdict.margin)}"
 
 
-def _describe_return(verdict: Verdict, mean: float) -> str:
-    value = _describe_mean(verdict, mean)
+def describe_return(verdict: Verdict, mean: float) -> str:
+    """Give the delivered policy's return in a sentence."""
+    value = describe_mean(verdict, mean)
     if not verdict.fresh and verdict.delivers_clone:
         where = f"{_count_episodes(verdict.episodes)} of cloning, with exploration"
         after_rl = format_figure(verdict.sampled_mean or 0.0)
@@ -382,7 +344,7 @@ def _describe_return(verdict: Verdict, mean: float) -> str:
             f"The last {_count_episodes(verdict.episodes, 'training')} returned {value}, with exploration. The final "
             f"policy was not evaluated, as {verdict.reason}."
         )
-    where = _describe_fresh_episodes(verdict)
+    where = describe_fresh_episodes(verdict)
     if verdict.proven_steps:
         newer = "The newer policy has not been tested."
         if verdict.deterministic_mean is not None:
@@ -404,7 +366,8 @@ def _describe_return(verdict: Verdict, mean: float) -> str:
     return f"The policy returns {value} in {where} and samples its actions, as deterministic ones return {other_mean}."
 
 
-def _describe_fresh_episodes(verdict: Verdict) -> str:
+def describe_fresh_episodes(verdict: Verdict) -> str:
+    """Say which episodes were played."""
     kind = "fresh"
     if verdict.failures is not None and verdict.failures.count:
         kind = "completed"
@@ -433,7 +396,8 @@ def _describe_player(other: Comparison, verdict: Verdict) -> str:
     return f"{other.name} ({format_figure(other.mean)}{failures}{limits})"
 
 
-def _describe_comparisons(verdict: Verdict) -> str:
+def describe_comparisons(verdict: Verdict) -> str:
+    """Give the outcome against each player."""
     by_relation: dict[str, list[str]] = {}
     by_reason: dict[str, list[str]] = {}
     for other in sorted(verdict.comparisons, key=lambda other: other.outcome, reverse=True):
@@ -450,10 +414,11 @@ def _describe_comparisons(verdict: Verdict) -> str:
             sentences.append(f"In this one episode that is above {' and '.join(names)}.")
         else:
             sentences.append(f"The comparison with {' and '.join(names)} is not decided, as {reason}.")
-    return _join_sentences(*sentences)
+    return join_sentences(*sentences)
 
 
-def _describe_missing_players(verdict: Verdict) -> str:
+def describe_missing_players(verdict: Verdict) -> str:
+    """Name the players that were not measured, or not given."""
     sentences = []
     if verdict.unmeasured:
         sentences.append(f"Not measured: {', '.join(verdict.unmeasured)}.")
@@ -461,10 +426,11 @@ def _describe_missing_players(verdict: Verdict) -> str:
         sentences.append(f"Such baselines are weak; {HOW_TO_ADD_A_RULE}.")
     elif verdict.lacks_rule:
         sentences.append(f"{HOW_TO_ADD_A_RULE}.")
-    return _join_sentences(*sentences)
+    return join_sentences(*sentences)
 
 
-def _describe_risks(verdict: Verdict) -> str:
+def describe_risks(verdict: Verdict) -> str:
+    """Tell of failures, successes and the worst episodes."""
     sentences = []
     if verdict.failures is not None and verdict.failures.count:
         sentences.append(f"The environment failed in {verdict.failures}, first with {verdict.first_error}.")
@@ -481,23 +447,25 @@ def _describe_risks(verdict: Verdict) -> str:
         else:
             lowest = format_figure(verdict.catastrophe)
             sentences.append(f"The interval allows for rare returns as low as {lowest}, which this run has met.")
-    return _join_sentences(*sentences)
+    return join_sentences(*sentences)
 
 
-def _describe_repeats(verdict: Verdict) -> str:
+def describe_repeats(verdict: Verdict) -> str:
+    """Tell of episodes that repeat each other."""
     risk = "if they replay data, the policy may have learned it by heart"
     remedy = verdict.remedy or ORDERS[verdict.order]  # an earlier version has stored only the order
     if verdict.is_one_episode:
-        return _join_sentences(f"All {verdict.played} episodes were the same one; {risk}.", verdict.remedy)
+        return join_sentences(f"All {verdict.played} episodes were the same one; {risk}.", verdict.remedy)
     if _has_few_distinct(verdict):
-        return _join_sentences(f"The episodes repeat {verdict.distinct} distinct ones; {risk}.", remedy)
+        return join_sentences(f"The episodes repeat {verdict.distinct} distinct ones; {risk}.", remedy)
     counted = verdict.episodes if verdict.failures is None else verdict.failures.total
     if verdict.played > counted:
-        return _join_sentences(f"{verdict.played - counted} further episodes repeated these.", remedy)
+        return join_sentences(f"{verdict.played - counted} further episodes repeated these.", remedy)
     return remedy
 
 
-def _describe_gap_to_training(verdict: Verdict) -> str:
+def describe_gap_to_training(verdict: Verdict) -> str:
+    """Tell of returns that are far from those of training."""
     if verdict.training_mean is not None and verdict.overfits:
         return (
             f"On the test data the learned policy is far below the {format_figure(verdict.training_mean)} of its last "

@@ -39,6 +39,7 @@ from slipstream.planning.decisions.steps import needs_global_seeds
 from slipstream.planning.env_limits import MemoryShortage
 from slipstream.planning.plan import OptionSource
 from slipstream.policies.policy import announce_steps
+from slipstream.watch.display import show_briefly
 
 RANDOM_PLAY_SECONDS = 2.0  # of the random play that the figures are of
 SEEDING_SECONDS = 0.1  # of each trajectory in the test of seeding
@@ -89,8 +90,10 @@ class EnvCheck:
     problems: list[Problem] = field(default_factory=list)
     measured: Json = field(default_factory=dict)
     reasons: list[str] = field(default_factory=list)
-    config: Json = field(default_factory=dict)
-    sources: dict[str, dict[str, str]] = field(default_factory=dict)
+    config: Json = field(default_factory=dict, repr=False)
+    sources: dict[str, dict[str, str]] = field(default_factory=dict, repr=False)
+
+    _repr_pretty_ = show_briefly
 
     @property
     def ok(self) -> bool:

@@ -32,7 +32,7 @@ from slipstream.examination.given_players import check_base_of_policy, name_base
 from slipstream.experience.logs.data_frames import is_data_frame, store_data_frame
 from slipstream.experience.logs.steps import is_table
 from slipstream.nets.kernels import library
-from slipstream.nets.kernels.timing import time_gradient
+from slipstream.nets.kernels.timing import time_gradient, time_overhead
 from slipstream.planning.checks import check_section
 from slipstream.planning.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.planning.env_limits import WORKER_MIB
@@ -133,7 +133,9 @@ def describe_machine() -> Machine:
     free = measure_free_memory()
     cores = max(1, min(count_usable_cores(), int(free // WORKER_MIB)))
     missing = kernels if isinstance(kernels, str) else ""
-    return Machine(cores, missing, compute_path.covers_original, free, time_gradient, count_threads_per_core())
+    return Machine(
+        cores, missing, compute_path.covers_original, free, time_gradient, count_threads_per_core(), time_overhead
+    )
 
 
 def find_access(request: Request, objects: UserObjects) -> Access:

@@ -36,7 +36,7 @@ from slipstream.planning.env_limits import fit_environments
 from slipstream.planning.features import list_features
 from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.plan import OptionSource, Origin, Plan, list_values
-from slipstream.planning.throughput import Costs
+from slipstream.planning.throughput import Costs, scale_overheads
 from slipstream.planning.time_limits import estimate_speed, get_time_limit, shorten_rollouts
 
 MAX_LIGHT_WEIGHTS = 50_000  # of an MLP's hidden layers, up to which learning is faster than a Python environment
@@ -411,7 +411,8 @@ def _measure_costs(plan: Plan, facts: Facts) -> Costs | None:
     if time_gradient is None or not facts.batched_step_seconds or not _has_light_network(plan, facts):
         return None
     gradient = time_gradient(facts.features, tuple(plan.run.net.hidden))
-    return Costs(facts.batched_step_seconds, gradient, threads_per_core=plan.machine.threads_per_core)
+    costs = Costs(facts.batched_step_seconds, gradient, threads_per_core=plan.machine.threads_per_core)
+    return scale_overheads(costs, plan.machine.time_overhead()) if plan.machine.time_overhead else costs
 
 
 def _divide_batch(plan: Plan, division: BatchPlan) -> Plan:

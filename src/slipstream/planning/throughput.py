@@ -6,7 +6,7 @@ The actors collect a batch while the learner learns from the last, so the slower
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from slipstream.config.run import Run
 
@@ -15,11 +15,13 @@ MIN_SHARD_ROWS = 30
 MAX_SHARDS = 16
 TOLERANCE = 0.05  # of the best speed, within which fewer cores are preferred
 FORWARD_FRACTION = 1 / 3  # of a gradient
+REFERENCE_OVERHEAD = 1e-5  # the seconds of `time_overhead` on the AMD EPYC that has the default costs
+OVERHEADS = ("call", "rollout", "update", "shard", "sample", "part", "thread")
 
 
 @dataclass(frozen=True)
 class Costs:
-    """Seconds of one core. A plan measures the first two; the others are from a Xeon at 2.0 GHz.
+    """Seconds of one core. A plan measures the first two; `scale_overheads` fits the others to its machine.
 
     Attributes:
         step: of one environment among many.
@@ -44,6 +46,11 @@ class Costs:
     part: float = 80e-6
     thread: float = 1.9e-3
     threads_per_core: int = 1
+
+
+def scale_overheads(costs: Costs, overhead: float) -> Costs:
+    """Scale the costs beside the arithmetic by a machine's `time_overhead`. Measuring each would take seconds."""
+    return replace(costs, **{name: vars(costs)[name] * overhead / REFERENCE_OVERHEAD for name in OVERHEADS})
 
 
 def predict_actor_seconds(run: Run, costs: Costs) -> float:

@@ -27,7 +27,7 @@ from slipstream.rollout import Array
 class LinearWeights:
     """One block: each output changes by `weights [inputs, outputs]` for one unit of an input. The last input is 1.
 
-    `units` tanh units add to the outputs. With `is_correction` all of that is added to a frozen network's outputs.
+    `units` tanh units add to the outputs. With `is_correction` all of that is added to a frozen policy's outputs.
     """
 
     inputs: list[str]
@@ -51,7 +51,8 @@ def list_linear_weights(policy: Policy) -> list[LinearWeights]:
     blocks = SmallKind(policy.run).lay_out_blocks(policy.description)
     own = policy.weights[-blocks.size :]
     features = list_feature_quantities(policy)
-    actions = list_action_quantities(policy.description.action_space, policy.run.net.has_frozen_network)
+    is_correction = policy.run.net.has_frozen_network or bool(policy.run.net.lags)
+    actions = list_action_quantities(policy.description.action_space, is_correction)
     listed = []
     for block in blocks.each:
         inputs = _list_inputs(blocks, block, features)
@@ -62,7 +63,7 @@ def list_linear_weights(policy: Policy) -> list[LinearWeights]:
         weights = np.vstack([slopes, constant]) * [each.factor for each in outputs]
         weights[-1] += [each.offset for each in outputs]
         names = [*(each.name for each in inputs), "constant"], [each.name for each in outputs]
-        listed.append(LinearWeights(*names, weights, count_used_units(blocks, own), policy.run.net.has_frozen_network))
+        listed.append(LinearWeights(*names, weights, count_used_units(blocks, own), is_correction))
     return listed
 
 

@@ -57,12 +57,13 @@ from slipstream.training.race.ledger_file import (
 )
 from slipstream.training.race.scheduling.ledger import Ledger
 from slipstream.training.segments import Segments, apply_overrides, choose_fastest_workers, join_cluster
-from slipstream.training.session.conclusion import TIME_FRACTION
+from slipstream.training.session.conclusion import TIME_FRACTION, format_ending
 from slipstream.training.session.first_control import control_before_training, describe_single_test, refuse_unfair_test
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory, store_inputs
 from slipstream.training.session.yardstick import UNSAFE_TRAINING, prepare_yardstick
 from slipstream.watch.reader import read_metrics
+from slipstream.watch.terminal import is_interactive
 
 
 class Pending(NamedTuple):
@@ -214,6 +215,8 @@ def repeat_request(
         named = request.env if env or request.config else None
         result = requeue.get_finished_result(directory, changes, objects, named)
         if result is not None:
+            if is_interactive(segments.show) and result.verdict is not None:
+                print(format_ending(result.summary), flush=True)
             return result
     if objects.against.value is not None:  # its name may not find it
         changes["against"] = objects.against.value
@@ -238,6 +241,8 @@ def reopen_run(
         settings["against"], given = name_opponent(settings["against"], given)
     base = settings.pop("base", None)
     ledger = read_ledger(directory)
+    if ledger is not None and settings.get("against") == restore_inputs(ledger)[0].stated.get("against"):
+        settings.pop("against", None)  # it is only given again
     asks_for_time = set(settings) - {"metrics"} == {"time_budget"} and parse_duration(settings["time_budget"])
     if ledger is not None and (not ledger.finished or (asks_for_time and _can_go_on(directory, ledger))):
         objects = replace(load_user_objects(run, env, torso), against=given.against)

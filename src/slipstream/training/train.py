@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Unpack
 
+from slipstream.config.files import load_config
 from slipstream.config.request import read_request
 from slipstream.config.run import Run
 from slipstream.config.typed_options import TrainOptions
 from slipstream.errors import ConfigError, Interrupted, TooManyCopies
+from slipstream.evaluation.advice import fit_advice
 from slipstream.examination.planning import make_request
 from slipstream.processes.launcher import Launcher
 from slipstream.processes.simulator_pool import close_pool
@@ -142,6 +145,9 @@ def finish(pending: Pending, notify: str = "") -> Result:
             discard(work.directory, pending.made_directory)
             if isinstance(error, Interrupted):  # its advice to resume no longer holds
                 error.args = Interrupted.by(error, " before training began").args
+        if isinstance(error, Interrupted):
+            with suppress(ConfigError):  # the directory was removed
+                error.args = (fit_advice(str(error), load_config(work.directory / "config.yaml"), objects),)
         if notify:
             text = f"{place} ended: {error or type(error).__name__}"
             notifying.notify(notify, text, {"run": place, "error": str(error)})

@@ -113,7 +113,12 @@ def _read_worker_seconds(directory: Path, run: Run) -> tuple[str, list[dict[str,
     kept = json.loads(file.read_text(encoding="utf-8")).get("times") if file.exists() else None
     if kept is None:
         raise ConfigError(f"{directory}: has not ended, and is not traced; train with --trace to look into it")
-    return "summary", kept
+    return "summary", [_book_untimed_environment(seconds) for seconds in kept]
+
+
+def _book_untimed_environment(seconds: dict[str, float]) -> dict[str, float]:
+    """A custom learner, or a stored run, may not have timed its environments apart from its policy."""
+    return seconds if seconds["environment"] else seconds | {"environment": seconds["act"], "act": 0.0}
 
 
 def budget(directory: str | Path, run: Run | None = None) -> Json:

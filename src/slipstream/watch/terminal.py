@@ -11,6 +11,7 @@ from typing import Any, TextIO
 from slipstream.config.values import Json
 from slipstream.watch.digits import format_figure
 from slipstream.watch.episode_metrics import select_episode_metrics
+from slipstream.watch.python_advice import translate_advice
 
 BARS = "▁▂▃▄▅▆▇█"
 MAX_TERMS = 6  # of the loss that fit a line
@@ -262,20 +263,56 @@ class Notebook(Plain):
         self.handle.update({"text/plain": text}, raw=True)
 
 
+class NotebookBoard(Plain):
+    """As `Board`, under a notebook's cell."""
+
+    def __init__(self) -> None:
+        super().__init__(io.StringIO(), 0)
+        self.handle = open_notebook_display()
+        self.said: list[str] = []
+        self.text = ""
+
+    def draw(self, text: str) -> None:
+        """Replace the text."""
+        self.text = text
+        self.handle.update({"text/plain": "\n".join([*self.said, text]).rstrip()}, raw=True)
+
+    def say(self, text: str) -> None:
+        """Add a line above the text."""
+        self.said.append(translate_advice(text))
+        self.draw(self.text)
+
+    def close(self) -> None:
+        """Erase the text."""
+        self.draw("")
+
+
 View = Plain | Live | Silent
+
+
+def is_in_notebook() -> bool:
+    """Tell whether this process is the kernel of a notebook."""
+    if "ipykernel" not in sys.modules:
+        return False
+    from IPython import get_ipython  # type: ignore[attr-defined]
+
+    return hasattr(get_ipython(), "kernel")  # type: ignore[no-untyped-call]
 
 
 def open_notebook_display() -> Any:
     """A place under the notebook's cell that runs now, or None anywhere else."""
-    if "ipykernel" not in sys.modules:
+    if not is_in_notebook():
         return None
-    from IPython import get_ipython  # type: ignore[attr-defined]
     from IPython.display import display
 
-    shell = get_ipython()  # type: ignore[no-untyped-call]
-    if shell is None or not hasattr(shell, "kernel"):
-        return None
     return display({"text/plain": ""}, raw=True, display_id=True)  # type: ignore[no-untyped-call]
+
+
+def make_board(mode: str) -> Board | NotebookBoard | None:
+    """Make the view of a race, if a person watches it."""
+    if mode == "auto" and is_in_notebook():
+        return NotebookBoard()
+    return Board(sys.stdout) if is_interactive(mode) else None
 
 
 def is_interactive(mode: str) -> bool:

@@ -62,12 +62,14 @@ class Actor:
         begun = perf_counter()
         version = context.row[Counter.PULLED] = self.store.read(self.pulled)
         steps = 0
+        self.explorer.acting_seconds = 0.0
         while not steps or (steps < allowed and perf_counter() < begun + SLICE_SECONDS):
             step = self.explorer.step(version)
             self.channel.send(context.index, self.explorer.transition)
             self._report(step)
             steps += 1
         context.row[Counter.ROLLOUTS] += 1
+        context.spans.add(Counter.T_ENVIRONMENT, begun + self.explorer.acting_seconds)
         context.spans.add(Counter.T_COLLECT, begun, version, steps)
         if steps == allowed:
             self.store.bell.ring(self.store.layout.actors)

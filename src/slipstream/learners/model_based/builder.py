@@ -33,6 +33,8 @@ from slipstream.store.replay_result import Replay
 class ModelBasedBuilder(Builder):
     """The store has the models and the replay buffer, so that each version and each checkpoint is whole."""
 
+    times_environments = True
+
     def make_policy(self) -> PolicyKind:
         return SkipMLPKind(self.run)
 

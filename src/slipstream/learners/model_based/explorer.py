@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import asdict, dataclass
+from time import perf_counter
 
 import numpy as np
 
@@ -59,6 +60,7 @@ class Explorer:
         self.rng = np.random.default_rng(derive_seeds(run, Role.ACTIONS, worker, incarnation))
         self.noise = np.zeros(env.head.outputs)
         self.position = Position()
+        self.acting_seconds = 0.0  # the rest of its time is the environment's
 
     def step(self, version: int) -> Step:
         """Make one step, which `transition` then holds. `version` is that of the policy's weights."""
@@ -72,8 +74,10 @@ class Explorer:
         noise = self._sample_noise(version)
         failures: list[str] = []
         while True:
+            begun = perf_counter()
             obs = env.obs.flatten()
             action = self._choose_action(obs, noise)
+            self.acting_seconds += perf_counter() - begun
             step = env.step(self.policy.centre + self.policy.limit * action)
             failures += step.failures
             if step.valid[0]:

@@ -33,6 +33,8 @@ from slipstream.store.replay_result import Replay
 class SearchBuilder(Builder):
     """The store has the search's state in the place of an optimizer's, and a board of the open episodes."""
 
+    times_environments = True
+
     def make_policy(self) -> PolicyKind:
         return SmallKind(self.run) if self.run.traits.design_feedback is None else FeedbackKind(self.run)
 

@@ -23,7 +23,7 @@ from slipstream.tools.compare.statistics import (
     summarize_cell,
 )
 from slipstream.tools.compare.target import TARGET_FRACTION
-from slipstream.tools.report import charts, page
+from slipstream.tools.report import charts, markup, page
 from slipstream.tools.report.charts import PHASES, Chart
 
 Table = tuple[str, list[list[str]]]
@@ -242,9 +242,9 @@ def render_page(c: GridResult) -> str:
     caveats = "".join(f"<li>{html.escape(line)}</li>" for line in list_caveats(c))
     parts = [f"<h1>{html.escape(format_title(c))}</h1><ul>{caveats}</ul>"]
     for index, (title, (head, *rows)) in enumerate(build_tables(c)):
-        parts.append(page.render_section(f"table-{index}", title, page.render_table(head, rows, title)))
-    figures = "".join(map(page.render_figure, drawn))
-    parts.append(page.render_section("curves", "Charts", f'<div class="charts">{figures}</div>'))
+        parts.append(markup.render_section(f"table-{index}", title, markup.render_table(head, rows, title)))
+    figures = "".join(map(markup.render_figure, drawn))
+    parts.append(markup.render_section("curves", "Charts", f'<div class="charts">{figures}</div>'))
     content = page.Content(format_title(c), "\n".join(parts), {chart["name"]: chart for chart in drawn})
     return page.render_document(content)
 

@@ -13,13 +13,11 @@ from numpy.typing import NDArray
 
 from slipstream.config.values import Json
 from slipstream.errors import SlipstreamError
-from slipstream.evaluation.traces import PLOT_FILE
 from slipstream.tools.report.run_files import RunFiles, read_options_without_imports
 from slipstream.watch.budget import WHAT, budget
 from slipstream.watch.episode_metrics import PREFIX
 from slipstream.watch.intervals import bootstrap_iqm
 from slipstream.watch.iqm import compute_iqm
-from slipstream.watch.reader import read_json
 
 Array = NDArray[np.float64]
 Groups = dict[str, list[RunFiles]]
@@ -45,13 +43,13 @@ class Lines:
     faint: str = ""
 
 
-LEARNING = (
+RETURNS = (
     Lines(
         "return-steps",
         "Return",
         "reward an episode",
         {"return": "mean of the last episodes"},
-        about="Raw rewards, summed over an episode.",
+        about="In training, with exploration.",
         faint="return_interval",
     ),
     Lines(
@@ -70,6 +68,8 @@ LEARNING = (
         {"evaluation_return": "mean"},
         about="In separate environments, with the deterministic policy.",
     ),
+)
+LEARNING = (
     Lines("success", "Success", "share of episodes", {"success_rate": "of the last episodes"}),
     Lines("length", "Length of episodes", "steps", {"length": "mean of the last episodes"}),
     Lines("entropy", "Entropy", "nats", {"entropy": "entropy"}, about="Entropy of the action distribution."),
@@ -119,7 +119,7 @@ MACHINE = (
 
 def list_run_specific_charts(runs: Sequence[RunFiles]) -> tuple[list[Lines], list[Lines]]:
     """Charts of the metrics that vary by run: further loss terms, and values from `info`."""
-    drawn = {m for spec in (*LEARNING, *LOSSES) for m in spec.metrics}
+    drawn = {m for spec in (*RETURNS, *LEARNING, *LOSSES) for m in spec.metrics}
     terms = dict.fromkeys(t for r in runs for t in r.metrics.terms if t not in drawn)
     said = dict.fromkeys(c for r in runs for c in r.metrics.columns if c.startswith("info_"))
     losses = [Lines(f"term-{i}", t.replace("_", " "), "", {t: t}) for i, t in enumerate(terms)]
@@ -138,21 +138,6 @@ def list_metric_charts(runs: Sequence[RunFiles]) -> list[Lines]:
     return [
         Lines(f"metric-{index}", name, "in an episode", {column: name}, about=about)
         for index, (column, name) in enumerate(names.items())
-    ]
-
-
-def plot_episode(left: RunFiles) -> list[Chart]:
-    """Plot each column of the episode that the verdict or the last evaluation has kept, for each of its players."""
-    by_column: dict[str, list[Json]] = {}
-    for hue, (player, curves) in enumerate(read_json(left.directory / PLOT_FILE).items()):
-        for column, values in curves.items():
-            curve = make_curve([(np.arange(len(values), dtype=np.float64), np.array(values, np.float64))])
-            if curve["x"]:
-                by_column.setdefault(column, []).append({"name": player, "hue": hue, "dash": hue} | curve)
-    common = {"kind": "lines", "unit": "", "x": "steps of the episode", "about": "", "extremes": True}
-    return [
-        {"name": f"episode-{index}", "title": column, "series": series, **common}
-        for index, (column, series) in enumerate(by_column.items())
     ]
 
 

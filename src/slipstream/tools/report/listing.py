@@ -13,7 +13,8 @@ import numpy as np
 from slipstream.config.files import read_config
 from slipstream.errors import ConfigError
 from slipstream.store.run_lock import find_trainer
-from slipstream.tools.report.page import Content, e, format_number, render_part
+from slipstream.tools.report.markup import e, format_number, render_part
+from slipstream.tools.report.page import Content
 from slipstream.tools.report.run_files import is_run, log_end, read_state
 from slipstream.watch.reader import read_json, sample_metrics
 from slipstream.watch.reader import to_number as as_number

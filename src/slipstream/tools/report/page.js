@@ -138,18 +138,20 @@
     const all = chart.series, most = all.reduce((a, s) => (s.x.length > a.x.length ? s : a));
     const xs = extent(all.flatMap((s) => s.x));
     let ys = extent(all.flatMap((s) => [...s.y, ...(s.low || []), ...(s.high || [])]));
-    if (ys[0] > 0 && ys[0] < 0.7 * ys[1]) ys[0] = 0;
+    const lift = (v) => Math.max(chart.floor ?? v, v);
+    ys[0] = lift(ys[0]);
+    if (!chart.extremes && ys[0] > 0 && ys[0] < 0.7 * ys[1]) ys[0] = 0;
     if (xs[0] > 0 && xs[0] < 0.1 * xs[1]) xs[0] = 0;
     if (ys[0] === ys[1]) ys = ys[0] ? [Math.min(0, 2 * ys[0]), Math.max(0, 2 * ys[0])] : [0, 1];
     legend(box, chart);
     const f = frame(box, chart, box.clientWidth > 420 ? 250 : 200, xs, ys);
-    const path = (x, y) => x.map((v, i) => `${i ? "L" : "M"}${f.x(v).toFixed(1)} ${f.y(y[i]).toFixed(1)}`).join("");
+    const path = (x, y) => x.map((v, i) => `${i ? "L" : "M"}${f.x(v).toFixed(1)} ${f.y(lift(y[i])).toFixed(1)}`).join("");
     for (const s of all) if (s.low) {
       const back = path([...s.x].reverse(), [...s.low].reverse()).replace("M", "L");
       make("path", { class: `band ${look(s)}`, d: `${path(s.x, s.high)}${back}Z` }, f.svg);
     }
     for (const s of [...all].reverse()) {
-      if (s.x.length === 1) make("circle", { class: `dot ${look(s)}`, cx: f.x(s.x[0]), cy: f.y(s.y[0]), r: 3 }, f.svg);
+      if (s.x.length === 1) make("circle", { class: `dot ${look(s)}`, cx: f.x(s.x[0]), cy: f.y(lift(s.y[0])), r: 3 }, f.svg);
       else make("path", { class: `curve ${look(s)}${s.faint ? " faint" : ""}`, d: path(s.x, s.y) }, f.svg);
     }
     box.append(f.svg);
@@ -158,7 +160,7 @@
       make("line", { class: "cursor", x1: f.x(v), x2: f.x(v), y1: f.top, y2: f.height - f.bottom }, cursor);
       for (const s of all) {
         const n = nearest(s.x, v);
-        make("circle", { class: `dot ${look(s)}`, cx: f.x(s.x[n]), cy: f.y(s.y[n]), r: 3.5 }, cursor);
+        make("circle", { class: `dot ${look(s)}`, cx: f.x(s.x[n]), cy: f.y(lift(s.y[n])), r: 3.5 }, cursor);
         rows.push([s, exact(s.y[n]) + (s.low ? ` (${exact(s.low[n])} to ${exact(s.high[n])})` : "")]);
       }
       return { x: f.x(v), title: `${exact(v)} ${chart.x}`, rows };
@@ -228,6 +230,7 @@
   };
   const drawAll = () => document.querySelectorAll("figure[data-chart]").forEach(draw);
   drawAll();
+  document.addEventListener("toggle", (event) => { if (event.target.matches(".fold")) drawAll(); }, true); // now it has a width
   let width = innerWidth;
   addEventListener("resize", () => { if (innerWidth !== width) { width = innerWidth; drawAll(); } });
 

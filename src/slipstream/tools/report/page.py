@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import html
 import json
-import math
 import mimetypes
-import re
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
@@ -20,11 +17,26 @@ from slipstream.config.values import Json
 from slipstream.evaluation.comparison import Comparison, describe_reduction
 from slipstream.evaluation.metric_results import MetricResult
 from slipstream.tools.report import charts
+from slipstream.tools.report.answer import render_answer, render_verdicts
 from slipstream.tools.report.charts import Chart, Groups
+from slipstream.tools.report.episode import plot_episode
 from slipstream.tools.report.family import draw_family_tree
+from slipstream.tools.report.leaderboard import render_leaderboard
 from slipstream.tools.report.learned_model import describe_findings, make_model_charts
+from slipstream.tools.report.markup import (
+    e,
+    format_duration,
+    format_number,
+    format_percent,
+    render_figure,
+    render_fold,
+    render_part,
+    render_section,
+    render_table,
+)
 from slipstream.tools.report.race import make_race_chart
 from slipstream.tools.report.regulator import list_model_tables, make_step_chart
+from slipstream.tools.report.returns import frame_returns
 from slipstream.tools.report.run_files import RunFiles, group_runs, list_commands
 from slipstream.watch.reader import read_json
 
@@ -32,8 +44,7 @@ HERE = Path(__file__).parent
 VIDEO_BYTES = 1_500_000  # a larger video is named, not embedded
 LOG_LINES = 20
 MAX_SCENARIO_ROWS = 60
-DASH, MINUS = "\N{EN DASH}", "\N{MINUS SIGN}"
-e = html.escape
+SHOWN_CHARTS = {"episode": 3, "environment": 0, "losses": 0, "asynchrony": 0, "machine": 0}  # the others are folded
 WORK = {
     "control": "the control experiment",
     "examination": "opening and examining the environment",
@@ -77,98 +88,9 @@ def render_document(content: Content, live: str = "") -> str:
     )
 
 
-# -- pieces ------------------------------------------------------------------------------------------
-
-
-def format_number(value: object, digits: int = 4) -> str:
-    """A number as people read it: 12,345 or 0.00123; a dash where there is none."""
-    if not isinstance(value, int | float) or isinstance(value, bool) or not math.isfinite(value):
-        return DASH
-    plain = value == 0 or abs(value) >= 10 ** (digits - 1)
-    return (f"{value:,.0f}" if plain else f"{value:.{digits}g}").replace("-", MINUS)
-
-
-def format_duration(seconds: float | None) -> str:
-    """Format a duration as in 41 s, 12 min 30 s or 3 h 5 min."""
-    if seconds is None or not math.isfinite(seconds):
-        return DASH
-    if seconds < 60:
-        return f"{seconds:.3g} s"
-    minutes, rest = divmod(round(seconds), 60)
-    return f"{minutes} min {rest} s" if minutes < 60 else f"{minutes // 60:,} h {minutes % 60} min"
-
-
-def format_percent(share: float | None) -> str:
-    """A share as people read it."""
-    return DASH if share is None else f"{format_number(100 * share, 2)} %"
-
-
-def render_part(name: str, inner: str, tag: str = "div", more: str = "") -> str:
-    """An element that the live page replaces by itself when it has changed."""
-    return f'<{tag} id="{e(name)}" data-part {more}>{inner}</{tag}>'
-
-
-def render_table(head: Sequence[str], rows: Iterable[Sequence[str]], label: str) -> str:
-    """A table of plain text that scrolls by itself where it is too wide; the first cell of a row is its heading."""
-    top = "".join(f'<th scope="col">{e(x)}</th>' for x in head)
-    body = "".join(
-        f'<tr><th scope="row">{e(first)}</th>{"".join(f"<td>{e(x)}</td>" for x in rest)}</tr>' for first, *rest in rows
-    )
-    return (
-        f'<div class="wide" role="region" tabindex="0" aria-label="{e(label)}"><table><thead><tr>{top}</tr></thead>'
-        f"<tbody>{body}</tbody></table></div>"
-    )
-
-
-def render_section(name: str, title: str, inner: str) -> str:
-    """A section with its heading."""
-    return f'<section id="{name}" aria-labelledby="{name}-title"><h2 id="{name}-title">{e(title)}</h2>{inner}</section>'
-
-
 def render_badge(left: RunFiles) -> str:
     """The state of a run in a word."""
     return f'<span class="state {left.state}">{left.state}</span>'
-
-
-def render_figure(chart: Chart) -> str:
-    """Render a chart's frame and its text alternative; its numbers are shown as a table on demand."""
-    name = e(chart["name"])
-    about = f'<p class="about">{e(chart["about"])}</p>' if chart["about"] else ""
-    return (
-        f'<figure data-chart="{name}" class="{chart["kind"]}">'
-        f"<figcaption><h3>{e(chart['title'])}</h3>{about}</figcaption>"
-        f'<div class="plot"></div><details>{render_part(f"said-{name}", e(describe_chart(chart)), "summary")}'
-        '<div class="numbers"></div></details></figure>'
-    )
-
-
-def describe_chart(chart: Chart) -> str:
-    """A chart's text alternative."""
-    series = [s for s in chart["series"] if not s.get("faint")]
-    y, many, unit = series[0]["y"], len(series) > 1, chart["unit"]
-    if chart["kind"] == "stack":
-        return "; ".join(f"{s['name']} {format_number(s['y'][0], 2)} %" for s in series if s["y"][0] >= 0.5)
-    if chart["kind"] == "bars":
-        what = "" if " " in chart["x"] else f"{chart['x']} "
-        if len(y) <= 4 and not many:
-            every = (f"{what}{label}: {format_number(v)}" for label, v in zip(chart["labels"], y, strict=True))
-            return f"{', '.join(every)} {unit}"
-        tops = [(s["name"], max(s["y"]), chart["labels"][s["y"].index(max(s["y"]))]) for s in series]
-        return "; ".join(
-            f"{f'{n}: m' if many else 'M'}ost at {what}{at}, {format_number(v)} {unit}" for n, v, at in tops
-        )
-    if len(series) > 4:
-        highest = max(series, key=lambda s: float(s["y"][-1]))
-        return f"Highest at the end: {highest['name']}, {format_number(highest['y'][-1])}"
-    if chart.get("extremes"):
-        return "; ".join(
-            f"{s['name']}: {format_number(min(s['y']), 3)} to {format_number(max(s['y']), 3)}" for s in series
-        )
-    if many:
-        return "At the end: " + ", ".join(f"{s['name']} {format_number(s['y'][-1])}" for s in series)
-    subject = "The mean: " if str(chart["title"]).startswith("Mean ") else ""
-    text = f"{subject}{format_number(y[0], 3)} at first, {format_number(y[-1], 3)} at the end"
-    return text + (f"; between {format_number(min(y), 3)} and {format_number(max(y), 3)}" if len(y) > 2 else "")
 
 
 # -- sections ----------------------------------------------------------------------------------------
@@ -191,30 +113,36 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
         drawn = [c for c in found if c is not None]
         page.charts.update({c["name"]: c for c in drawn})
         if drawn or before:
-            inner = f'<div class="charts">{"".join(map(render_figure, drawn))}</div>' if drawn else ""
+            shown = SHOWN_CHARTS.get(name, len(drawn))
+            inner = _render_charts(drawn[:shown])
+            if rest := drawn[shown:]:
+                inner += render_fold(f"{'More charts' if shown else 'Charts'} ({len(rest)})", _render_charts(rest))
             add(name, heading, before + inner)
 
     def make_line_charts(specs: Sequence[charts.Lines]) -> list[Chart | None]:
         return [charts.make_line_chart(spec, by_group) for spec in specs]
 
     terms, said_in_info = charts.list_run_specific_charts(runs)
-    budget = read_json(first.directory / "budget.json") if len(runs) == 1 else {}
+    budget = first.budget if len(runs) == 1 else {}
+    answer = render_answer(first) if len(runs) == 1 else render_verdicts(runs)
+    figures = render_part("figures", _render_headline_figures(first, budget) if len(runs) == 1 else _render_runs(runs))
     if len(runs) == 1:
+        add_chart_section("episode", "One episode", plot_episode(first))
         add_chart_section("scenarios", "Scenarios", [], _render_scenarios(first))
-    add_chart_section("attempts", "Trials", [make_race_chart(budget)], _list_trials(budget))
-    learning = "Learning of the delivered trial" if len(budget.get("attempts", ())) > 1 else "Learning"
-    add_chart_section("learning", learning, make_line_charts([*charts.LEARNING, *charts.list_metric_charts(runs)]))
+        add_chart_section("attempts", "Trials", [make_race_chart(budget)], render_leaderboard(first))
+    learning = "Learning of the best trial" if len(budget.get("attempts", ())) > 1 else "Learning"
+    curves = [frame_returns(chart, runs) for chart in make_line_charts(charts.RETURNS)]
+    curves += make_line_charts([*charts.LEARNING, *charts.list_metric_charts(runs)])
+    add_chart_section("learning", learning, curves, figures if answer else "")
     if len(runs) == 1 and (tree := draw_family_tree(first.directory)):
         add("population", "Population", render_part("family", tree))
     if len(runs) == 1:
-        add_chart_section("core-seconds", "Where the time went", [], _render_work(first.summary))
         add_chart_section("weights", "Linear weights", [], _render_linear_weights(first))
         if (model := first.read_linear_model()) is not None:
-            add_chart_section("regulator", "Linear model", [make_step_chart(model)], _render_model_tables(model))
+            add_chart_section("regulator", "Linear model", [make_step_chart(model)], _render_model_tables(first, model))
         if (findings := first.read_findings()) is not None:
             about = render_part("findings", f"<p>{e(describe_findings(findings))}</p>")
             add_chart_section("learned-model", "Learned model", make_model_charts(findings, by_group), about)
-        add_chart_section("episode", "One episode", charts.plot_episode(first))
     add_chart_section("environment", "Means of the environment's info", make_line_charts(said_in_info))
     add_chart_section("evaluation", "Evaluation", [charts.make_evaluation_chart(by_group)], _render_evaluation(runs))
     add_chart_section(
@@ -222,6 +150,8 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
     )
     if len(runs) == 1 and (video := _render_video(first)):
         add("video", "The policy at play", video)
+    if len(runs) == 1:
+        add_chart_section("core-seconds", "Where the time went", [], _render_work(first.summary))
     add_chart_section("losses", "Losses", make_line_charts([*charts.LOSSES, *terms]))
     early = [charts.make_phase_chart(by_group), charts.make_staleness_chart(by_group)]
     add_chart_section("asynchrony", "Asynchrony", [*early, *make_line_charts(charts.ASYNCHRONY)])
@@ -235,11 +165,14 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
     add("log", "Log", render_part("lines", _render_log(runs)))
     add("again", "Do it again", render_part("commands", _render_commands(by_group)))
     links = "".join(f'<a href="#{name}">{e(heading)}</a>' for name, heading in sections.items())
-    figures = _show_verdict(first) + _render_headline_figures(first, budget) if len(runs) == 1 else _render_runs(runs)
-    top = render_part("figures", figures)
+    top = render_part("outcome", answer) if answer else figures
     contents = f'<nav class="contents" aria-label="Contents">{links}</nav>'
     page.html = "\n".join([above, _render_head(runs, by_group), top, contents, *pieces])
     return page
+
+
+def _render_charts(drawn: list[Chart]) -> str:
+    return f'<div class="charts">{"".join(map(render_figure, drawn))}</div>' if drawn else ""
 
 
 def _format_group_title(runs: list[RunFiles]) -> str:
@@ -252,7 +185,7 @@ def _render_head(runs: list[RunFiles], by_group: Groups) -> str:
     about = [
         first.format_option("env"),
         str(first.summary.get("policy") or first.format_option("algorithm")),
-        f"rule {first.format_option('update')}",
+        f"update rule {first.format_option('update')}",
         f"workers {first.format_option('workers')}, copies {first.format_option('copies')}",
     ]
     if len(runs) == 1:
@@ -265,12 +198,6 @@ def _render_head(runs: list[RunFiles], by_group: Groups) -> str:
     return render_part(
         "head", f'<h1>{e(title)}</h1><p class="about">{e(" · ".join(about))}</p><p>{state}</p>', "header"
     )
-
-
-def _show_verdict(left: RunFiles) -> str:
-    lines = left.summary.get("verdict", {}).get("lines", []) if left.state == "finished" else []
-    paragraphs = (re.sub(r"`([^`]+)`", r"<code>\1</code>", e(str(line)).replace("+/-", "&plusmn;")) for line in lines)
-    return f'<div class="verdict">{"".join(f"<p>{text}</p>" for text in paragraphs)}</div>' if lines else ""
 
 
 def _render_scenarios(left: RunFiles) -> str:
@@ -286,27 +213,10 @@ def _render_scenarios(left: RunFiles) -> str:
     return render_part("played", render_table(list(rows[0]), cells, "Scenarios") + rest)
 
 
-def _list_trials(state: Json) -> str:
-    """Tabulate the trials of a time budget, and the user's rules."""
-    rows = [
-        [
-            f"{trial['number']}: {trial['name']}" + (" (delivered)" if trial["number"] == state["best"] else ""),
-            format_number(trial["steps"]),
-            format_duration(trial["seconds"]),
-            trial["failure"]
-            or format_number(trial["score"]) + (" (not safely feasible)" if trial.get("violation") else ""),
-        ]
-        for trial in state.get("attempts", [])
-        if trial["steps"] or trial["failure"]
-    ]
-    rows += [[name, DASH, DASH, format_number(score)] for name, score in state.get("rules", {}).items()]
-    if not rows:
-        return ""
-    return render_part("tried", render_table(["trial", "steps", "time", "last validation return"], rows, "Trials"))
-
-
-def _render_model_tables(model: LinearModel) -> str:
-    parts = []
+def _render_model_tables(left: RunFiles, model: LinearModel) -> str:
+    parts = [_describe_role(left)]
+    if left.read_linear_weights():
+        parts.append("<p>This is the regulator before its fine-tuning; the policy adds the correction above.</p>")
     for text, head, rows in list_model_tables(model):
         cells = [[name, *map(format_number, values)] for name, values in rows]
         parts.append(f"<p>{e(text)}</p>{render_table(head, cells, head[0])}")
@@ -336,8 +246,18 @@ def _render_linear_weights(left: RunFiles) -> str:
             text += f" The policy adds {block.units} tanh units, so this table alone does not give its actions."
         if block.is_correction:
             text += " All of it is a correction, which is added to the outputs of the policy that the run began with."
+        text += " Actions are clipped to their bounds."
         parts.append(f"<p>{text}</p>{render_table(['input', *block.outputs], rows, 'Linear weights')}")
-    return render_part("linear", "".join(parts)) if parts else ""
+    return render_part("linear", _describe_role(left) + "".join(parts)) if parts else ""
+
+
+def _describe_role(left: RunFiles) -> str:
+    """Say that learned weights are not the whole of what is delivered."""
+    if left.verdict is not None and left.verdict.delivers_base:
+        return "<p>This is the learned policy, which is not delivered.</p>"
+    if left.options.get("base") and left.options.get("residual.form") != "none":
+        return f"<p>An action here is a correction of the controller's {e(left.format_option('residual.form'))}.</p>"
+    return ""
 
 
 def _show_evaluation_details(evaluation: Json) -> str:
@@ -412,7 +332,7 @@ def _list_effort(left: RunFiles, budget: Json) -> list[tuple[str, str, str]]:
     if budget["finished"] and "policy_steps" in left.summary:  # it counts the steps of a shared clone once
         steps = left.summary["steps"]
     return [
-        ("Steps", format_number(steps), f"of all trials; {format_number(own_steps)} of the delivered one"),
+        ("Steps", format_number(steps), f"of all trials; {format_number(own_steps)} of the best one"),
         ("Time", format_duration(budget["used"]), f"of a budget of {format_duration(budget['seconds'])}"),
         ("Speed", format_number(steps / budget["used"]), "steps a second"),
     ]
@@ -509,9 +429,8 @@ def _render_options(by_group: Groups) -> str:
         top = "<p>Every option has its default.</p>" if default else "<p>This version does not know its options.</p>"
         if differ:
             top = f"<p>{own} of {len(rows)} options were chosen for this run; preset or defaults gave the rest.</p>"
-            top += render_table(
-                ["option", "this run", "preset", "default"], differ, "Options that are not the defaults"
-            )
+            label = "Options that are not the defaults"
+            top += render_fold(label, render_table(["option", "this run", "preset", "default"], differ, label))
     head = ["option", *(firsts if len(firsts) > 1 else ["value"])]
     every = render_table(head, ([n, *v] for n, v in rows.items()), "Options")
     return f"{top}<details><summary>All {len(rows)} options</summary>{every}</details>"

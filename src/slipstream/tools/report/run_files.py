@@ -7,6 +7,7 @@ import math
 import os
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -19,10 +20,13 @@ from slipstream.config.registry import list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.source_files import hide_folder
 from slipstream.config.values import KWARGS, Json, flatten_options, nest_options
+from slipstream.envs.controllers import is_controller
 from slipstream.errors import ConfigError, nearest
+from slipstream.evaluation.verdict import Verdict
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import find_trainer
 from slipstream.system.desktop import join_command
+from slipstream.watch.python_advice import translate_command
 from slipstream.watch.reader import Metrics, read_json
 
 if TYPE_CHECKING:
@@ -63,6 +67,18 @@ class RunFiles:
     def name(self) -> str:
         """The directory's own name."""
         return self.directory.name or self.directory.resolve().name
+
+    @cached_property
+    def budget(self) -> Json:
+        """The ledger of a time budget; empty for any other run."""
+        return read_json(self.directory / "budget.json")
+
+    @cached_property
+    def verdict(self) -> Verdict | None:
+        """That of a finished run, unless its summary is damaged."""
+        with suppress(LookupError, TypeError, AttributeError):
+            return Verdict.from_dict(self.summary["verdict"]) if self.state == "finished" else None
+        return None
 
     def _read_policy_traits(self) -> PolicyTraits:
         """Loading a custom algorithm or torso would run its code, so such a policy shows nothing."""
@@ -220,6 +236,9 @@ def read_state(directory: Path, log: list[Json], summary: Json, steps: float | N
     pid = find_trainer(directory)
     if pid is not None:
         return "running", f"process {pid}"
+    budget = read_json(directory / "budget.json")
+    if budget.get("interruption"):
+        return "interrupted", str(budget["interruption"])
     for line in reversed([line for line in log if line.get("worker") is None]):  # those of the parent
         text = line["message"]
         if text.startswith("stopped by "):
@@ -229,7 +248,7 @@ def read_state(directory: Path, log: list[Json], summary: Json, steps: float | N
         if text.startswith("resuming at step"):
             break
     done = summary.get("steps")
-    if isinstance(done, int | float) and done >= (steps or 0):
+    if isinstance(done, int | float) and done >= (steps or 0) and budget.get("finished", True):
         return "finished", ""
     return "interrupted", "it was killed: no end is on record"
 
@@ -241,27 +260,42 @@ def list_commands(left: RunFiles) -> list[tuple[str, str]]:
     """List (purpose, command) pairs for a run, beginning with the command that repeats its training."""
     d = str(left.directory)
     again = []
-    if not left.callables:  # a command line cannot hold Python objects
+    lacking = _list_lacking_objects(left)
+    if not (left.callables or lacking):  # a command line cannot hold Python objects
         preset = left.standard[0] and has_preset(left.format_option("env"), left.format_option("algorithm"))
         if preset and not left.options.get("unit_invariant"):
             again.append(("Train the same again", build_train_command(left)))  # a derived one depends on the machine
         again.append(("The same from its file", join_command(["slipstream", "train", "--config", f"{d}/config.yaml"])))
-    if (left.directory / "schedule.bin").exists():
+    if (left.directory / "schedule.bin").exists() and left.summary.get("can_replay", True):
         again.append(("Execute this run again, bit for bit", join_command(["slipstream", "replay", d])))
     if left.checkpoints:
         again.append(("Measure its policy", join_command(["slipstream", "eval", d])))
-        again.append(
-            (
-                "Go on with it",
-                join_command(["slipstream", "resume", d, "--total-steps", str(_choose_resumed_budget(left))]),
-            )
-        )
+        again.append(("Go on with it", join_command(["slipstream", "resume", d, *_list_resume_options(left)])))
+    if lacking:
+        return [(purpose, translate_command(line, lacking)) for purpose, line in again]
     return again
 
 
-def _choose_resumed_budget(left: RunFiles) -> int:
-    budget = int(left.options.get("total_steps") or 0)
-    return budget if left.state in ("interrupted", "failed") else 2 * budget
+def _list_lacking_objects(left: RunFiles) -> dict[str, str]:
+    """List the objects that no command can import, as `translate_command` takes them."""
+    places = read_json(left.directory / "given.json")
+    names = [name for name, place in places.items() if not (isinstance(place, dict) and place.get("import"))]
+    if (base := left.options.get("base")) and not is_controller(base):
+        names.append("base")
+    return dict.fromkeys(names, "...")
+
+
+def _list_resume_options(left: RunFiles) -> list[str]:
+    if not left.budget.get("finished", True):
+        return []
+    if left.budget and "attempts" in left.summary and left.state == "finished":
+        return ["--time-budget", f"{left.budget['seconds']:.0f}s"]
+    steps = int(left.options.get("total_steps") or 0)
+    done = int(left.metrics.get_last("steps") or 0)
+    return [
+        "--total-steps",
+        str(steps if left.state in ("interrupted", "failed") and done < steps else max(2 * steps, done + 1)),
+    ]
 
 
 def build_train_command(left: RunFiles) -> str:

@@ -19,7 +19,8 @@ from urllib.parse import parse_qs, quote, unquote, urlsplit
 
 from slipstream.errors import ConfigError
 from slipstream.tools.report import control, listing
-from slipstream.tools.report.page import Content, e, render_content, render_document, render_part
+from slipstream.tools.report.markup import e, render_part
+from slipstream.tools.report.page import Content, render_content, render_document
 from slipstream.tools.report.run_files import is_run, read_run
 from slipstream.watch.reader import Metrics
 

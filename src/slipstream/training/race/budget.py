@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from copy import deepcopy
 from dataclasses import replace
 from pathlib import Path
@@ -81,7 +82,7 @@ class TimeBudget:
         state.view.say(
             f"run {self.directory}: {self.ledger.seconds - self.ledger.used:,.0f} s of the time budget are left"
         )
-        with hold_directory(self.directory):
+        with hold_directory(self.directory), self._note_interruption():
             try:
                 with state.runner:
                     state.runner.call(self._run_control, state.poll)
@@ -97,6 +98,17 @@ class TimeBudget:
                 state.view.close()
                 state.save()
             return self._conclude()
+
+    @contextmanager
+    def _note_interruption(self) -> Iterator[None]:
+        """Let a report tell a signal from a kill."""
+        self.ledger.interruption = ""
+        try:
+            yield
+        except Interrupted as error:
+            self.ledger.interruption = str(error).partition(";")[0]
+            self.state.save()
+            raise
 
     def _run_control(self) -> None:
         """Measure the user's own players, and reserve the time of their test. A new budget refuses an unfair one."""

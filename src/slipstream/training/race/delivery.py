@@ -22,6 +22,7 @@ from slipstream.planning.plan import Plan
 from slipstream.planning.resolver import resolve_again
 from slipstream.system.desktop import join_command
 from slipstream.system.files import copy_tree, replace_path
+from slipstream.watch.terminal import is_in_notebook
 
 # TensorBoard shows the trials themselves.
 NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json", "sources.json")
@@ -92,12 +93,14 @@ def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects,
     options = options if plain else {"config": str(trial / "config.yaml")}
     if not get_race_profile(trained).has_schedules:  # its deadline has ended it
         options["total_steps"] = min(steps, trained.total_steps)
-    if objects.env is not None or objects.torso is not None or objects.controller or (objects.base and trained.base):
+    has_objects = objects.env is not None or objects.torso is not None or objects.controller
+    if has_objects or (objects.base and trained.base) or is_in_notebook():
         options.pop("base", None)
+        base = name_controller(trained.base) if objects.base else repr(trained.base)
         keywords = [f"{name}={value!r}" for name, value in nest_options(options).items()]
         keywords += ["torso=..."] if objects.torso else []
         keywords += [f"init={name_controller(objects.controller)}"] if objects.controller else []
-        keywords += [f"base={name_controller(trained.base)}"] if trained.base else []
+        keywords += [f"base={base}"] if trained.base else []
         return f"ss.train({', '.join([request.env if objects.env else repr(request.env), *keywords])})"
     words = [
         "slipstream",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import math
-import sys
 import threading
 import time
 from contextlib import suppress
@@ -50,7 +49,7 @@ class BudgetState:
         lock: guards the ledger's file, the delivery and the terminal.
         progress: the steps and the training return of each running trial, by its number.
         control: the control experiment of the user's own players, on the test data.
-        board: shows the trials in a terminal; a log gets lines instead.
+        board: shows the trials in a terminal or a notebook; a log gets lines instead.
     """
 
     def __init__(self, plan: Plan, objects: UserObjects, directory: Path, ledger: Ledger, show: str) -> None:
@@ -58,7 +57,7 @@ class BudgetState:
         self.objects = objects
         self.directory = directory
         self.ledger = ledger
-        self.board = terminal.Board(sys.stdout) if terminal.is_interactive(show) else None
+        self.board = terminal.make_board(show)
         self.view = self.board or terminal.make_view("plain" if show == "auto" else show, "", 0)
         self.begun = time.monotonic() - ledger.used
         self.used_before = ledger.used
@@ -144,7 +143,7 @@ class BudgetState:
                 states += f"; {len(running) - MAX_SHOWN_TRIALS} more are running"
             self.say(states)
 
-    def _draw_trials(self, board: terminal.Board, running: dict[int, int]) -> None:
+    def _draw_trials(self, board: terminal.Board | terminal.NotebookBoard, running: dict[int, int]) -> None:
         with self.lock:
             if self.ledger.bracket is not None:
                 board.draw(format_live_table(self.ledger, self.ledger.bracket, running, self.now))

@@ -17,6 +17,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.config.values import Json
 from slipstream.errors import Interrupted, RunFailed
+from slipstream.evaluation.ending import summarize_verdict
 from slipstream.evaluation.finished_run import FinishedRun, find_refusal
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.judge import pass_verdict
@@ -24,10 +25,10 @@ from slipstream.evaluation.opponents import Opponents
 from slipstream.evaluation.protocol.claims import MIN_EQUAL_EPISODES
 from slipstream.evaluation.protocol.control import Control
 from slipstream.evaluation.protocol.duration import Duration
-from slipstream.evaluation.verdict import Verdict, summarize_verdict
+from slipstream.evaluation.verdict import Verdict
 from slipstream.training.session.result import Result
 from slipstream.training.session.stop_signals import catch_stop_signals
-from slipstream.watch.terminal import is_interactive
+from slipstream.watch.terminal import is_in_notebook, is_interactive
 
 TIME_FRACTION = 0.1
 SHORT_RUN_SECONDS = 1.0  # a tenth of a run of a few seconds would measure nothing
@@ -126,14 +127,20 @@ def conclude_run(
     if is_finished:
         with suppress(OSError):
             write_file(directory / "summary.json", json.dumps(summary, indent=1).encode())
-    if is_interactive(show) and "attempts" in summary:
-        columns = shutil.get_terminal_size().columns
-        print(f"\n{summarize_verdict(verdict, str(summary['policy']), columns)}", flush=True)
+    if is_interactive(show) or (show == "auto" and is_in_notebook()):
+        print(f"\n{format_ending(summary)}", flush=True)
     elif shown:
         print(f"\n{verdict}", flush=True)
     if signals:
         raise Interrupted.by(signals[0], f" after training had finished; the policy is in {directory}")
     return summary
+
+
+def format_ending(summary: Json) -> str:
+    """Format the last lines of a run that has a verdict, for the width of the terminal."""
+    verdict = Verdict.from_dict(summary["verdict"])
+    columns = shutil.get_terminal_size().columns
+    return summarize_verdict(verdict, summary.get("policy") or "", columns, summary.get("run", ""))
 
 
 def _describe_delivery(verdict: Verdict, learned: str) -> str:

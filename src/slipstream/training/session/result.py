@@ -5,11 +5,14 @@ from __future__ import annotations
 import dataclasses
 import json
 import math
+import os
 import statistics
 from contextlib import suppress
 from enum import StrEnum
 from pathlib import Path
+from typing import Any
 
+from slipstream import plugins
 from slipstream.assembly.builder import make_builder, make_policy_kind
 from slipstream.config.files import write_file
 from slipstream.config.user_objects import UserObjects
@@ -18,6 +21,7 @@ from slipstream.evaluation.feasibility import EXTREMES, summarize_extremes
 from slipstream.evaluation.verdict import Verdict
 from slipstream.store.counters import Counter
 from slipstream.training.session.context import Context
+from slipstream.watch.display import show_briefly
 
 
 class StopCause(StrEnum):
@@ -58,7 +62,7 @@ class Result:
     seconds: float
     steps_per_second: float
     interrupted: str | None
-    summary: Json
+    summary: Json = dataclasses.field(repr=False)
     given: UserObjects = dataclasses.field(default_factory=UserObjects, repr=False, compare=False)
     """The run's Python objects, so that `slipstream.evaluate` need not be given them again."""
 
@@ -66,6 +70,25 @@ class Result:
     def verdict(self) -> Verdict | None:
         """The measured quality of the policy; None for a finished run of a version without verdicts."""
         return Verdict.from_dict(self.summary["verdict"]) if "verdict" in self.summary else None
+
+    @property
+    def trials(self) -> list[Json]:
+        """A row for each trial of a time budget, the best first. It prints as a table, and pandas takes it."""
+        rows: list[Json] = plugins.load_module("notebook", "summaries").list_trials(self.directory)
+        return rows
+
+    def plot(self, *names: str) -> Any:  # matplotlib is optional
+        """Plot the learning curve, and one episode of the policy beside the controller; return the matplotlib figure.
+
+        `names` choose the panels, among the run's metrics and the episode's columns. It needs the extra `notebook`.
+        """
+        return plugins.load_module("notebook", "figures").plot_run(self.directory, names)
+
+    def report(self, out: str | os.PathLike[str] | None = None) -> Path:
+        """Write the HTML report, by default into the run directory, and return its path. A notebook also shows it."""
+        return Path(plugins.load_module("notebook", "figures").show_report(self.directory, out))
+
+    _repr_pretty_ = show_briefly
 
     def __fspath__(self) -> str:
         return str(self.directory)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from time import perf_counter
+
 import numpy as np
 
 from slipstream.assembly.compute_path import get_kernels
@@ -57,6 +59,7 @@ class PopulationPlayer:
         self.totals = np.zeros(run.copies)
         self.first_steps = np.zeros(run.copies, np.int64)  # the values of `steps` at which they began
         self.steps = 0
+        self.acting_seconds = 0.0  # the rest of its time is the environments'
         self.next_cut = self.limit
         self.measured = 0  # open episodes with a measurement
         kernels = get_kernels(run) if run.revised_search and not find_edited_file() else None
@@ -102,12 +105,15 @@ class PopulationPlayer:
             loop, program, outputs = self._get_loop(count)
             played, begun = loop.play(program, 0, steps_to_cut, seconds)
             self.steps += played
+            self.acting_seconds += loop.acting_seconds
             if begun is None:
                 return []
             raw = self._select_modes(outputs)
         else:
+            chosen_from = perf_counter()
             with np.errstate(all="ignore"):  # a diverged plant has a bad return, which says enough
                 raw = self._choose_actions(count)
+            self.acting_seconds += perf_counter() - chosen_from
         rewards, ended = self.episodes.step(raw, begun)
         self.totals[:count] += rewards
         self.steps += 1

@@ -54,6 +54,7 @@ class SearchWorker:
         row[Counter.PHASE] = Phase.COLLECT
         begun = perf_counter()
         steps = 0
+        player.acting_seconds = 0.0
         while (player.jobs or self.waiting) and (left := begun + SLICE_SECONDS - perf_counter()) > 0:
             while self.waiting and player.has_room:
                 player.begin(self.waiting.popleft())
@@ -62,6 +63,7 @@ class SearchWorker:
             steps += episodes * (player.steps - steps_before)
         row[Counter.STEPS] += steps
         row[Counter.ROLLOUTS] += 1
+        self.context.spans.add(Counter.T_ENVIRONMENT, begun + player.acting_seconds)
         self.context.spans.add(Counter.T_COLLECT, begun, 0, steps)
         report_failures(self.context, player.episodes.copies)
 

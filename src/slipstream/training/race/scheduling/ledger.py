@@ -136,6 +136,7 @@ class Ledger:
         is_piloting: the first trial is still to measure the speed, by which `is_race` is decided.
         validated_episodes: the most that any validation was to play.
         is_one_episode: every seed gives the same episode.
+        interruption: what has stopped the last call, if that was a signal.
     """
 
     request: Json
@@ -165,6 +166,7 @@ class Ledger:
     is_piloting: bool = False
     validated_episodes: int = 0
     is_one_episode: bool = False
+    interruption: str = ""
 
     def add_work(self, kind: str, core_seconds: float) -> None:
         """Account for the time of some work."""

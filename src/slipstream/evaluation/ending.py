@@ -1,0 +1,98 @@
+"""The few lines with which a run ends: the outcome, the cautions, and rows with one next step."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from dataclasses import replace
+
+from slipstream.evaluation import verdict as wording
+from slipstream.evaluation.outcome import decide_outcome
+from slipstream.evaluation.verdict import UNCHANGED, Verdict, join_sentences
+from slipstream.watch.digits import format_figure
+from slipstream.watch.python_advice import translate_advice
+from slipstream.watch.terminal import is_in_notebook
+
+LABEL_COLUMNS, MIN_COLUMNS, MAX_COLUMNS = 10, 30, 100
+GLUE = "\0"  # in the place of a command's spaces
+
+
+def summarize_verdict(verdict: Verdict, policy: str, columns: int, directory: str = "") -> str:
+    """Give the outcome with its cautions, and then the kind of policy, its return, the comparison and the next step."""
+    columns = min(max(columns, MIN_COLUMNS), MAX_COLUMNS)
+    place = f"The run is in {directory}." if directory else ""
+    lines = _wrap_text(str(decide_outcome(verdict)), columns)
+    lines += [*_wrap_text(join_sentences(describe_cautions(verdict), place), columns), ""]
+    rows = [("policy", policy), ("return", _summarize_return(verdict)), ("compared", _summarize_comparisons(verdict))]
+    rows += [("metric", f"{name}: {result}") for name, result in wording.label_metrics(verdict).items()]
+    for label, text in [*rows, ("next", choose_next_step(verdict))]:
+        lines += _wrap_text(text, columns, label.ljust(LABEL_COLUMNS))
+    return "\n".join(lines)
+
+
+def _wrap_text(text: str, columns: int, label: str = "") -> list[str]:
+    """A command stays on one line, so that it can be copied."""
+    text = translate_advice(text) if is_in_notebook() else text
+    glued = re.sub(r"`[^`]+`", lambda command: command[0].replace(" ", GLUE), text)
+    wrapper = textwrap.TextWrapper(columns, label, " " * len(label), break_long_words=False, break_on_hyphens=False)
+    return [line.replace(GLUE, " ") for line in wrapper.wrap(glued)]
+
+
+def choose_next_step(verdict: Verdict) -> str:
+    """Choose one part of the advice: the export, if that is advised. A part that only gives a reason keeps the next."""
+    steps = re.split(r"; (?=`)", verdict.advice.removesuffix("."))
+    if export := next((step for step in steps if re.match(r"`(slipstream |ss\.)export", step)), ""):
+        return export
+    return "; ".join(steps) if verdict.better_checkpoint else steps[0]
+
+
+def describe_cautions(verdict: Verdict) -> str:
+    """Say what the user must know beyond the figures."""
+    if verdict.delivers_base:
+        lost = f"The policy of step {verdict.proven_steps:,} has lost its proof." if verdict.proven_steps else ""
+        own = ["The controller is delivered unchanged.", lost]
+    else:
+        has_failures = (verdict.failures and verdict.failures.count) or verdict.training_failures
+        own = [
+            UNCHANGED if verdict.is_unchanged else "",
+            wording.describe_corrections(verdict) if verdict.form == "input" else "",
+            wording.describe_risks(verdict)
+            if verdict.catastrophe is not None or verdict.successes or has_failures
+            else "",
+        ]
+    return join_sentences(
+        wording.describe_infeasibility(verdict),
+        *own,
+        wording.describe_clipping(verdict),
+        wording.describe_repeats(verdict),
+        wording.describe_gap_to_training(verdict),
+        wording.describe_missing_players(replace(verdict, comparisons=())),
+        wording.describe_yardstick(verdict),
+    )
+
+
+def _summarize_return(verdict: Verdict) -> str:
+    mean = verdict.base_mean if verdict.delivers_base else verdict.mean
+    if mean is None:
+        return f"not measured, as {verdict.reason}" if verdict.reason else "not measured"
+    is_earlier_policy = verdict.delivers_clone or verdict.peak_steps or verdict.proven_steps
+    if not verdict.delivers_base and (is_earlier_policy or not verdict.fresh):
+        return wording.describe_return(verdict, mean)
+    actions = "" if verdict.deterministic or verdict.delivers_base else ", with sampled actions"
+    return f"{wording.describe_mean(verdict, mean)} in {wording.describe_fresh_episodes(verdict)}{actions}"
+
+
+def _summarize_comparisons(verdict: Verdict) -> str:
+    """Name the user's own players, and the baselines only if there is none or the policy has not beaten them."""
+    if not verdict.delivers_base:
+        shown = [other for other in verdict.comparisons if other.name in verdict.rules or other.outcome != "better"]
+        text = wording.describe_comparisons(replace(verdict, comparisons=tuple(shown) or verdict.comparisons))
+        return text.removeprefix("That is ").removesuffix(".")
+    if verdict.learned_mean is None:
+        return ""
+    text = f"the learned policy ({format_figure(verdict.learned_mean)}) has not beaten it"
+    if verdict.feasible is False:
+        text += " within the limits"
+    if withheld := wording.get_base_comparison(verdict).withheld:
+        text += f", as {withheld}"
+    return text

@@ -1,0 +1,46 @@
+"""The short texts by which results show themselves."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from slipstream.config.values import Json
+from slipstream.evaluation.ending import MAX_COLUMNS, summarize_verdict
+from slipstream.evaluation.result import Evaluation
+from slipstream.evaluation.result_text import format_evaluation
+from slipstream.evaluation.verdict import Verdict
+from slipstream.examination.check import EnvCheck
+from slipstream.tools.report import leaderboard
+from slipstream.tools.report.run_files import read_run
+from slipstream.training.session.result import Result
+
+
+def summarize_value(value: Result | Verdict | Evaluation | EnvCheck) -> str:
+    """Return the few lines that matter most."""
+    if isinstance(value, EnvCheck):
+        return str(replace(value, reasons=value.reasons[:1], sources={}))
+    if isinstance(value, Evaluation):
+        return "\n".join(filter(None, [format_evaluation(value, with_info=False), value.warning]))
+    if isinstance(value, Verdict):
+        return summarize_verdict(value, "", MAX_COLUMNS)
+    effort = f"{value.directory}: {value.steps:,} steps in {value.seconds:.0f} s"
+    if value.verdict is None:
+        return effort
+    return f"{effort}\n{summarize_verdict(value.verdict, value.summary.get('policy') or '', MAX_COLUMNS)}"
+
+
+class Trials(list[Json]):
+    """Rows that print as a table."""
+
+    def __repr__(self) -> str:
+        if not self:
+            return "no trials, as the run had no time budget"
+        rows = [leaderboard.HEAD, *map(leaderboard.format_trial, self)]
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
+
+
+def list_trials(directory: Path) -> Trials:
+    """Read the leaderboard of a run."""
+    return Trials(leaderboard.rank_trials(read_run(directory)))

@@ -1,0 +1,111 @@
+"""The top of a page: whether the policy has won, and its figures beside the controller's."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from slipstream.evaluation.comparison import Comparison
+from slipstream.evaluation.ending import choose_next_step, describe_cautions
+from slipstream.evaluation.outcome import decide_outcome, list_own_players
+from slipstream.evaluation.verdict import Verdict, describe_fresh_episodes
+from slipstream.tools.report.markup import (
+    DASH,
+    e,
+    format_interval,
+    format_number,
+    render_fold,
+    render_table,
+    render_text,
+)
+from slipstream.tools.report.run_files import RunFiles
+
+Figures = Sequence[float | None]  # a mean, and the ends of its interval
+
+
+def render_answer(run: RunFiles) -> str:
+    """Render the verdict of one run; nothing if it has none."""
+    verdict = run.verdict
+    if verdict is None:
+        return ""
+    outcome = decide_outcome(verdict)
+    step = choose_next_step(verdict)
+    notes = describe_cautions(verdict), step and f"Next: {step}."
+    banner = f'<div class="outcome {outcome.word}"><strong>{e(str(outcome))}</strong>{_render_lines(notes)}</div>'
+    whole = f'<div class="verdict">{_render_lines(run.summary["verdict"].get("lines", []))}</div>'
+    if not verdict.fresh:
+        return banner + whole
+    return banner + _render_returns(verdict) + _render_metrics(verdict) + render_fold("The whole verdict", whole)
+
+
+def _render_lines(lines: Sequence[str]) -> str:
+    return "".join(f"<p>{render_text(str(line))}</p>" for line in lines if line)
+
+
+def _get_policy_figures(verdict: Verdict) -> Figures:
+    """An earlier version has stored only the interval of what it delivered."""
+    if "policy" in verdict.intervals:
+        return verdict.intervals["policy"]
+    if verdict.learned_mean is not None:
+        return verdict.learned_mean, None, None
+    if verdict.low is None and verdict.mean is not None and verdict.margin is not None:
+        return verdict.mean, verdict.mean - verdict.margin, verdict.mean + verdict.margin
+    return verdict.mean, verdict.low, verdict.high
+
+
+def _list_rivals(verdict: Verdict) -> list[Comparison]:
+    """List the user's own players, or else the best baseline."""
+    own = [each for each in verdict.comparisons if each.name in list_own_players(verdict)]
+    return own or sorted(verdict.comparisons, key=lambda each: each.difference)[:1]
+
+
+def _render_returns(verdict: Verdict) -> str:
+    cards = [("the learned policy", _get_policy_figures(verdict))]
+    for other in _list_rivals(verdict):
+        cards.append((other.name, verdict.intervals.get(other.name, (other.mean, None, None))))
+        cards.append(("the policy's lead over it", (other.difference, other.low, other.high)))
+    inner = "".join(
+        f"<div><dt>{e(name)}</dt><dd><b>{format_number(mean)}</b><span>{format_interval(low, high)}</span></dd></div>"
+        for name, (mean, low, high) in cards
+    )
+    about = f"Mean returns with their 95 % intervals, in {describe_fresh_episodes(verdict)}."
+    return f'<dl class="figures returns">{inner}</dl><p class="about">{e(about)}</p>'
+
+
+def _format_figures(mean: float | None, low: float | None, high: float | None) -> str:
+    return format_number(mean) + ("" if low is None or high is None else f" ({format_interval(low, high)})")
+
+
+def _render_metrics(verdict: Verdict) -> str:
+    rows = [
+        [
+            name,
+            _format_figures(each.mean, each.low, each.high),
+            format_number(each.other_mean),
+            _format_figures(each.difference, each.difference_low, each.difference_high),
+            "; ".join(filter(None, [each.limit and f"{each.limit}: {each.status}", each.note])) or DASH,
+        ]
+        for name, each in verdict.metrics.items()
+    ]
+    other = next((each.other for each in verdict.metrics.values() if each.other), "controller")
+    return render_table(["metric", "the learned policy", other, "difference", "limit"], rows, "Metrics") if rows else ""
+
+
+def render_verdicts(runs: Sequence[RunFiles]) -> str:
+    """Tabulate the verdicts of several runs; nothing if none has one."""
+    if all(run.verdict is None for run in runs):
+        return ""
+    head = ["run", "outcome", "learned policy (95 % interval)", "compared with", "lead (95 % interval)", "delivered"]
+    about = "Each run has its own test. `slipstream eval RUN --against OTHER` compares two on the same episodes."
+    return f'{render_table(head, map(_list_cells, runs), "Verdicts")}<p class="about">{render_text(about)}</p>'
+
+
+def _list_cells(run: RunFiles) -> list[str]:
+    verdict = run.verdict
+    policy = str(run.summary.get("policy") or run.format_option("algorithm"))
+    if verdict is None or not verdict.fresh:
+        return [run.name, "not tested", DASH, DASH, DASH, policy]
+    rival = [DASH, DASH]
+    for other in _list_rivals(verdict)[:1]:
+        rival = [f"{other.name}: {format_number(other.mean)}", _format_figures(other.difference, other.low, other.high)]
+    word = decide_outcome(verdict).word + (", not feasible" if verdict.feasible is False else "")
+    return [run.name, word, _format_figures(*_get_policy_figures(verdict)), *rival, policy]

@@ -1,0 +1,51 @@
+"""Rewrites the commands and the flags in a message as calls and keywords, for a notebook or a script."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping
+
+# The function of each command, and the run's Python objects that it takes.
+FUNCTIONS = {
+    "resume": ("resume", ("env", "torso", "base", "against", "metrics")),
+    "judge": ("judge", ("env", "torso", "base", "against", "metrics")),
+    "eval": ("evaluate", ("env", "torso", "base")),
+    "export": ("export", ("env", "torso", "base")),
+    "replay": ("replay", ("env", "torso")),
+}
+FLAG = re.compile(r"(?<!\S)--([a-z][a-z-]+)(?: \(\w+=\)| (\d\w*))?")
+QUOTED_FLAG = re.compile(r"`--[^`]+` \((\w+=)\)")
+
+
+def translate_command(command: str, objects: Mapping[str, str] | None = None) -> str:
+    """Return the call for `slipstream COMMAND RUN --flags`, with the names of the `objects` that it needs again."""
+    if not re.match(rf"slipstream ({'|'.join(FUNCTIONS)}) ", command):
+        return command
+    lexer = shlex.shlex(command, posix=True)
+    lexer.whitespace_split = True
+    lexer.escape = lexer.commenters = ""  # the backslashes of Windows
+    _, name, run, *flags = lexer
+    function, taken = FUNCTIONS[name]
+    arguments = [repr(run)]
+    for flag, value in zip(flags, [*flags[1:], "--"], strict=False):
+        if flag.startswith("--"):
+            arguments.append(_format_keyword(flag[2:], "True" if value.startswith("--") else value))
+    arguments += [f"{key}={text}" for key, text in (objects or {}).items() if key in taken]
+    return f"ss.{function}({', '.join(arguments)})"
+
+
+def translate_advice(text: str, objects: Mapping[str, str] | None = None) -> str:
+    """Rewrite the commands between backticks, and the flags outside them."""
+    parts = QUOTED_FLAG.sub(r"`\1`", text).split("`")
+    parts[::2] = [FLAG.sub(lambda flag: _format_keyword(flag[1], flag[2] or ""), part) for part in parts[::2]]
+    try:
+        parts[1::2] = [translate_command(part, objects) for part in parts[1::2]]
+    except ValueError:  # a path with a backtick
+        return text
+    return "`".join(parts)
+
+
+def _format_keyword(flag: str, value: str) -> str:
+    literal = value if value in ("", "True") or value.isdigit() else repr(value)
+    return f"{flag.replace('-', '_')}={literal}"

@@ -1,0 +1,71 @@
+"""The outcome in a word, the ending of a run, and its advice in Python."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from slipstream.evaluation.comparison import ONE_EPISODE, Comparison
+from slipstream.evaluation.ending import summarize_verdict
+from slipstream.evaluation.estimate import Rate
+from slipstream.evaluation.metric_results import MetricResult
+from slipstream.evaluation.outcome import decide_outcome
+from slipstream.evaluation.verdict import Verdict
+from slipstream.watch.python_advice import translate_advice
+
+PI = "the controller PI"
+BETTER, LEVEL, WORSE = (Comparison.from_margin(PI, 5 - lead, 50, lead, 1) for lead in (2, 0.5, -2))
+RANDOM = replace(BETTER, name="random play")
+WON = Verdict(5.0, 1.0, 50, True, low=4.0, high=6.0, comparisons=(BETTER,), rules=(PI,), advice="Go on.")
+VIOLATED = {"cost": MetricResult(20.0, limit="at most 10", feasible=False)}
+
+
+@pytest.mark.parametrize(
+    ("changes", "word"),
+    [
+        ({}, "won"),
+        ({"base": PI, "beats_base": True}, "won"),
+        ({"comparisons": (WORSE,), "feasible": True, "infeasible_players": (PI,)}, "won"),
+        ({"comparisons": (RANDOM,), "rules": (), "target": 4.0}, "won"),
+        ({"comparisons": (RANDOM,), "rules": (), "target": 4.5}, "undecided"),
+        ({"comparisons": (RANDOM,)}, "undecided"),
+        ({"comparisons": (LEVEL,)}, "undecided"),
+        ({"comparisons": (BETTER.withhold(ONE_EPISODE),), "base": PI, "beats_base": True}, "undecided"),
+        ({"rules": (PI, "the controller MPC")}, "undecided"),
+        ({"fresh": False, "reason": "no time"}, "undecided"),
+        ({"fresh": False, "mean": None, "base": PI}, "undecided"),
+        ({"feasible": False}, "undecided"),
+        ({"failures": Rate.from_count(9, 50)}, "undecided"),
+        ({"feasible": False, "metrics": VIOLATED}, "lost"),
+        ({"comparisons": (WORSE,), "base": PI, "base_mean": 7.0, "learned_mean": 5.0}, "lost"),
+        ({"comparisons": (BETTER, replace(WORSE, name="random play"))}, "lost"),
+    ],
+)
+def test_every_verdict_ends_with_its_outcome_and_one_step(changes: dict[str, Any], word: str) -> None:
+    verdict = replace(WON, **changes)
+    assert decide_outcome(verdict).word == word
+    lines = summarize_verdict(verdict, "PPO", 60).splitlines()
+    assert lines[0].startswith(word.capitalize())
+    assert lines[-1] == "next      Go on"
+    assert max(map(len, lines)) <= 60
+
+
+def test_a_command_is_not_wrapped() -> None:
+    command = "`slipstream export 'my runs/a; b' --format policy`"
+    text = summarize_verdict(replace(WON, advice=f"Train on; {command} writes it."), "PPO", 40)
+    assert f"next      {command}\n" in text
+
+
+@pytest.mark.parametrize(
+    ("advice", "python"),
+    [
+        ("`slipstream resume 'a b' --time-budget 60s` x", "`ss.resume('a b', time_budget='60s', env=Tank)` x"),
+        ("`slipstream eval r --baselines --episodes 9`", "`ss.evaluate('r', baselines=True, episodes=9, env=Tank)`"),
+        ("--time-budget 10m tries, --base (base=) keeps", "time_budget='10m' tries, base= keeps"),
+        ("`--against FILE.py:NAME` (against=) of runs/a--b", "`against=` of runs/a--b"),
+    ],
+)
+def test_advice_in_python(advice: str, python: str) -> None:
+    assert translate_advice(advice, {"env": "Tank"}) == python
