@@ -16,6 +16,7 @@ from plants import PI, Alternate, Brittle, Calendar, Idle, Logged, Match, Room, 
 
 import slipstream as ss
 from slipstream.cli import main as cli
+from slipstream.config.run import UserObjects
 from slipstream.evaluation.advice import advise
 from slipstream.evaluation.trend import find_trend
 from slipstream.evaluation.verdict import Verdict
@@ -298,9 +299,8 @@ def test_sampled_actions_are_not_compared_with_the_episodes_of_a_search(tmp_path
 
 @pytest.mark.parametrize(("summary", "option"), [({}, "--total-steps 10"), ({"race_seconds": 70}, "--time-budget 70s")])
 def test_an_improving_race_is_continued_by_time_and_a_single_run_by_steps(summary: dict, option: str) -> None:
-    finished = Mock(directory=Path("run"), summary=summary, state={"steps": 5}, rules={})
-    finished.run.algorithm = "ppo"
-    finished.run.constraints = {}
+    finished = Mock(directory=Path("run"), summary=summary, state={"steps": 5}, rules={}, objects=UserObjects())
+    finished.run = ss.Run("CartPole-v1", algorithm="ppo")
     advice = advise(finished, Verdict(mean=1.0, fresh=True, trend="improving"))
     assert advice.startswith(f"`slipstream resume run {option}`")
 

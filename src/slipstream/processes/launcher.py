@@ -58,6 +58,7 @@ class Launcher:
         self.idle_since = time.monotonic()
         self.threads = 0
         self.whole = False  # it has imported everything
+        self.has_torch = False  # it has imported torch, or does so before its next job
         self.closed = False
 
     def _begin(self) -> tuple[socket.socket, subprocess.Popen[bytes]]:
@@ -81,6 +82,12 @@ class Launcher:
         """Ask for a job; it starts as soon as the launcher has imported everything."""
         self.open.add(job["id"])
         self._write(job)
+
+    def preload_torch(self) -> None:
+        """Have it import torch before its next job, so that not each of many new workers does."""
+        if not self.has_torch:
+            self.has_torch = True
+            self._write({"torch": True})
 
     def _write(self, message: dict[str, Any]) -> None:
         self.unsent += frame_message(pickle.dumps(message))
@@ -106,6 +113,7 @@ class Launcher:
             messages.append(json.loads(self.data[LENGTH.size : end]))
             del self.data[:end]
         for m in messages:
+            self.has_torch |= m.get("torch", False)
             if "ready" in m:
                 self.threads, self.whole = m["threads"], not m["broken"]
                 if m["ready"] != self.process.pid:  # the one that was started stands by, and has forked this
@@ -243,7 +251,8 @@ def main() -> None:
             served = [open_pidfd(command)]
         except ProcessLookupError:  # it has not waited
             os._exit(0)
-    send_message(channel, {"ready": os.getpid(), "threads": count_threads(), "broken": broken is not None})
+    state = {"threads": count_threads(), "broken": broken is not None, "torch": "torch" in sys.modules}
+    send_message(channel, {"ready": os.getpid(), **state})
     _serve(channel, broken, served)
     os._exit(0)  # at once, and its workers with it
 
@@ -256,6 +265,13 @@ def import_torch() -> None:
     import slipstream.workers.updates.autograd  # noqa: F401
 
     limit_to_one_thread()
+
+
+def _preload_torch(channel: socket.socket) -> None:
+    with suppress(ImportError, OSError, MemoryError):  # each worker then meets the error itself
+        send_message(channel, {"torch": True})
+        import_torch()
+        gc.freeze()
 
 
 class TorchNotice:
@@ -294,9 +310,7 @@ def _serve(channel: socket.socket, broken: BaseException | None, served: list[in
         if not ready or set(served) & set(ready):
             return
         if wake_read in ready and NEEDS_TORCH in os.read(wake_read, 4096):
-            with suppress(ImportError, OSError, MemoryError):  # each worker then meets the error itself
-                import_torch()
-                gc.freeze()
+            _preload_torch(channel)
         while jobs:
             pid, status = os.waitpid(-1, os.WNOHANG)
             if not pid:
@@ -311,6 +325,9 @@ def _serve(channel: socket.socket, broken: BaseException | None, served: list[in
             if not data:
                 return
             job = pickle.loads(data)
+            if "torch" in job:
+                _preload_torch(channel)
+                continue
             launcher = os.getpid()
             try:
                 if broken is not None:

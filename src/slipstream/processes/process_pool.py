@@ -63,6 +63,15 @@ class ProcessPool:
         self.jobs[self.next] = (index, launcher)
         self.next += 1
 
+    def has_torch(self) -> bool:
+        """Tell whether new jobs find torch imported, as an earlier one has needed it."""
+        return any(isinstance(launcher, Launcher) and launcher.has_torch for launcher in self.launchers)
+
+    def preload_torch(self) -> None:
+        """See `Launcher.preload_torch`."""
+        if self.launchers and isinstance(launcher := self.launchers[-1], Launcher):
+            launcher.preload_torch()
+
     def get_error_path(self, index: int) -> Path:
         """Return the file in which worker `index` saves its exception."""
         return self.room / f"{index}.error"

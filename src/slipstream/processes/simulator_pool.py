@@ -31,6 +31,7 @@ from slipstream.processes.loan import Loan
 from slipstream.processes.process_pool import Ended, ProcessPool
 from slipstream.system import signals
 from slipstream.system.files import remove_file
+from slipstream.system.wakeup import choose_sleep_seconds
 
 POLL_SECONDS, IDLE_POLL_SECONDS, CLOSING_SECONDS = 0.002, 0.02, 20.0
 
@@ -208,7 +209,7 @@ def _serve_jobs(file: Path, sent_once: list[object]) -> None:
         while True:
             begun = time.monotonic()
             while not file.exists():
-                time.sleep(POLL_SECONDS if time.monotonic() < begun + 1 else IDLE_POLL_SECONDS)
+                time.sleep(min(IDLE_POLL_SECONDS, choose_sleep_seconds(time.monotonic() - begun)))
             job: HostJob | None = Unpickler(io.BytesIO(file.read_bytes())).load()
             if job is None:
                 return

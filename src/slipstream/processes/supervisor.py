@@ -24,6 +24,7 @@ from slipstream.watch.log import Log
 
 SECONDS_PER_RESTART = 300.0  # seconds of work for each of which one restart is forgiven
 BACKOFF_SECONDS = 0.25  # seconds before a replacement that could not start is tried again; it doubles
+WATCH_SECONDS = 0.002  # for each worker, between two comparisons of all heartbeats
 SILENCE_SECONDS = 0.2  # seconds without a heartbeat before checking whether a signal has suspended the worker
 
 
@@ -71,6 +72,7 @@ class Supervisor:
         self.dead: list[Ended] = []  # ended badly, not yet dealt with
         self.aside: list[Ended] = []  # jobs of the pool that have no seat, such as an evaluation
         self.looked = time.monotonic()
+        self.watched = 0.0  # when the heartbeats were last compared
         self.read: dict[int, int] = {}  # bytes of each worker's output already in the log
 
     def start(self, incarnations: dict[int, int]) -> None:
@@ -94,6 +96,12 @@ class Supervisor:
     def busy(self) -> bool:
         """Whether any worker runs or is to be replaced (a server or learner alone has nothing to do)."""
         return any(i not in self.hubs for i in self.running) or bool(self.dead)
+
+    @property
+    def is_starting(self) -> bool:
+        """Whether a process has yet to finish its first start."""
+        phases = self.store.rows[:, Counter.PHASE].tolist()
+        return any(phases[index] == Phase.STARTING and not self.seats[index].restarts for index in self.running)
 
     @property
     def headless(self) -> bool:
@@ -129,8 +137,10 @@ class Supervisor:
         for ended in [e for e in self.dead if replace and self.seats[e.index].not_before <= self.looked]:
             self.dead.remove(ended)
             self._replace(ended)
-        for index in self.running:
-            self._kill_if_hung(index)
+        if self.looked > self.watched + WATCH_SECONDS * len(self.seats):
+            self.watched = self.looked
+            for index in self.running:
+                self._kill_if_hung(index)
 
     def _replace(self, ended: Ended) -> None:
         """Start a dead worker again, or raise if that is no use."""

@@ -18,6 +18,12 @@ MAX_WAIT_SECONDS = (
     5e-3  # the longest wait in seconds, for events without a wake-up (stop, pause, dead worker) and for lost ones
 )
 MIN_SLEEP_SECONDS, MAX_SLEEP_SECONDS = 50e-6, 2e-3  # without bells: a tenth of the time without work, within these
+MIN_POLL_SECONDS, MAX_POLL_SECONDS = 200e-6, 0.05
+
+
+def choose_sleep_seconds(waited: float) -> float:
+    """Poll less often in a long wait, or many waiting processes would take the cores of those that they wait for."""
+    return min(MAX_POLL_SECONDS, max(MIN_POLL_SECONDS, waited / 10))
 
 
 class SocketBell:

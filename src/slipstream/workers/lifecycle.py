@@ -22,6 +22,7 @@ from slipstream.store.parameters import Store
 from slipstream.store.recording import Recorder
 from slipstream.store.timing import get_trace_path
 from slipstream.system import signals
+from slipstream.system.wakeup import choose_sleep_seconds
 from slipstream.watch.log import Log
 from slipstream.workers.job import Job
 
@@ -151,7 +152,7 @@ def pause(member: Member, store: Store, directory: Path) -> None:
     row[Counter.PAUSED] = request
     while control[Word.RESUME] < request and not control[Word.STOP]:
         row[Counter.BEAT] += 1
-        sleep(200e-6)
+        sleep(choose_sleep_seconds(perf_counter() - begun))
     store.spans.add(Counter.T_PAUSED, begun)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -29,11 +30,12 @@ START_SECONDS = 120.0
 
 @dataclass
 class Shipment:
-    """What every node gets: see `ClusterNode.open`, and `Request` for `gathered`."""
+    """What every node gets: see `ClusterNode.open`, and `Request` for the last two."""
 
     project: Project
     installation: Installation
     objects: bytes
+    needs_torch: Callable[[], bool]
     gathered: list[str] = field(default_factory=list)
 
 
@@ -157,7 +159,8 @@ class Link(threading.Thread):
                 self.lock.wait(POLL_SECONDS)
             news = {number: jobs.source.collect_news() for number, jobs in self.jobs.items() if jobs.source}
             gathered = list(self.shipment.gathered)
-            request = Request(time.monotonic(), self.commands, news, gathered, self.closes_idle_hosts)
+            needs_torch = self.shipment.needs_torch()
+            request = Request(time.monotonic(), self.commands, news, gathered, self.closes_idle_hosts, needs_torch)
             self.commands = []
             self.closes_idle_hosts = False
             self.sent += 1

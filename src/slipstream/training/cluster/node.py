@@ -38,6 +38,7 @@ class Request:
     news: dict[int, Down]
     gathered: list[str]
     closes_idle_hosts: bool
+    needs_torch: bool
 
 
 @dataclass
@@ -85,6 +86,8 @@ class ClusterNode:
         setting.clock_offset = max(setting.clock_offset, request.clock - time.monotonic())
         for folder in request.gathered:
             self._add_gathered_folder(folder)
+        if request.needs_torch:
+            setting.pool.processes.preload_torch()
         if request.closes_idle_hosts:
             setting.pool.close_idle_hosts()
         for number, command in request.commands:

@@ -28,7 +28,8 @@ class ClusterPool:
         connect(run.cluster)
         project = Project(list_code_folders(run, objects))
         packed = pack(local.sent_once, project.manifest.roots)
-        self.reservation = Reservation(run, Shipment(project, Installation.from_run(run, objects), packed))
+        shipment = Shipment(project, Installation.from_run(run, objects), packed, local.processes.has_torch)
+        self.reservation = Reservation(run, shipment)
         self.seating = Seating(self.reservation, local)
         self.numbers = itertools.count()
         if not any(self.reservation.count_node_cores().values()):

@@ -5,6 +5,10 @@ from __future__ import annotations
 import time
 
 from slipstream.config.run import Run
+from slipstream.store.counters import Counter, Phase
+from slipstream.training.callbacks import Progress
+
+MAX_ABSENT_FRACTION = 0.1
 
 
 class SpeedMeter:
@@ -15,6 +19,12 @@ class SpeedMeter:
         self.skipped_steps = max(first_step, run.first_step + run.replay.start * run.has_replay)
         self.first: tuple[float, int] | None = None
         self.last: tuple[float, int] | None = None
+
+    def skip_start(self, progress: Progress) -> None:
+        """Begin again after an update that some workers were not there for. A straggler does not count."""
+        phases = progress.context.store.rows[:, Counter.PHASE]
+        if progress.context.supervisor.is_starting and (phases == Phase.STARTING).mean() > MAX_ABSENT_FRACTION:
+            self.first = None
 
     def note(self, steps: int) -> None:
         """Take the run's present count of steps."""

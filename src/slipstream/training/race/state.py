@@ -196,7 +196,11 @@ def resolve_trial(state: BudgetState, options: Json, cores: int, plan: Plan | No
     plan = plan or state.plan
     if cores < plan.machine.cores:
         plan = replace(plan, machine=replace(plan.machine, free_mib=plan.machine.free_mib / state.ledger.slots))
-    plan = decide_precision(resolve_again(plan, options, cores), state.objects, None)
+    own = resolve_again(plan, options, cores)
+    if "algorithm" not in options and own.run.algorithm != plan.run.algorithm:  # its steps are not the whole budget's
+        options = options | {"algorithm": plan.run.algorithm}
+        own = resolve_again(plan, options, cores)
+    plan = decide_precision(own, state.objects, None)
     chosen = options.keys() - state.plan.request.stated.keys()
     origins = plan.origins | dict.fromkeys(chosen, Origin(OptionSource.DERIVED, "for a trial of the time budget"))
     return replace(plan, run=complete_run(replace(plan.run, time_budget=0.0)), origins=origins)

@@ -29,6 +29,7 @@ LONG_RUN_SPEED_UP = 2  # of the options of a long run, which has fewer epochs
 LONG_RUN_PREFERENCE = 2  # of a variant, beside a default that has a shorter run's options; and again with groups
 STEP_ALLOWANCE = 3  # times the estimated steps, for a learner without schedules, which the deadline may end
 MIN_MEASURED_SECONDS, MEASURED_FRACTION = 2.0, 0.1  # of a time slice, before its speed corrects its schedules
+EPISODE_FRACTION = 0.05  # of the budget, for which a pilot waits for the end of an episode
 MAX_MISS = 0.15  # of its steps, by which a schedule may miss the deadline
 MIN_CORRECTED_SECONDS = 10.0  # that must be left
 OPENING_SLOWNESS = 2  # times the opening of the examined simulator, which had the machine to itself
@@ -118,6 +119,8 @@ class Trainer:
         run = training.run
         seconds = end - state.now
         may_correct = not (state.ledger.is_race or state.ledger.is_piloting) and self._can_correct_schedules(run)
+        # Otherwise one simulator would play an episode for its length afterwards, while the others are idle.
+        awaits_episode = run.waits and not state.ledger.episode_steps
 
         def should_stop(steps: int, mean_return: float) -> str:
             meter.note(steps)
@@ -128,9 +131,13 @@ class Trainer:
                 miss = abs(run.total_steps - steps - timetable.SAFETY * meter.speed * left)
                 if miss > MAX_MISS * (steps + meter.speed * left) and left > MIN_CORRECTED_SECONDS:
                     return StopCause.SPEED_IS_KNOWN
-            return StopCause.SPEED_IS_KNOWN if meter.seconds >= measured_seconds else ""
+            is_measured = meter.seconds >= measured_seconds
+            if awaits_episode and math.isnan(mean_return):
+                is_measured &= meter.seconds >= EPISODE_FRACTION * state.ledger.seconds
+            return StopCause.SPEED_IS_KNOWN if is_measured else ""
 
-        return replace(training, should_stop=should_stop)
+        callbacks = *training.callbacks, Callbacks(on_update=meter.skip_start)
+        return replace(training, should_stop=should_stop, callbacks=callbacks)
 
     def _wait_for_simulators(self, training: Trial, first_step: int, end: float) -> Trial:
         """Let a first time slice last until half of its time was spent in steps, as its worker may open simulators."""

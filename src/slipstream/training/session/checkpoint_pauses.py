@@ -36,6 +36,8 @@ class Checkpointing:
         )  # the interval doubles: at 5, 10, 20, 40 … seconds
         requested, context.save_soon = context.save_soon, False
         timed = 0 < min(every, early) <= time.monotonic() - self.saved
+        if timed and self.supervisor.is_starting:  # the pause would hold up the others until it has started
+            timed = time.monotonic() > self.saved + MAX_PAUSE_SECONDS
         return timed or requested or checkpoint.poll_request(context.directory)
 
     def _pause(self, patience: float, stopping: bool) -> bool:

@@ -11,7 +11,8 @@ from slipstream.config.values import Json
 from slipstream.envs.description import describe
 from slipstream.learners.search.batches import BatchEpisode
 from slipstream.learners.search.parts import MESSAGE_EPISODES, BoardShape
-from slipstream.learners.search.workers.exchange import EpisodeJob, JobReader, ResultRing
+from slipstream.learners.search.workers.exchange import JobReader, ResultRing
+from slipstream.learners.search.workers.job_queue import JobQueue
 from slipstream.learners.search.workers.player import PopulationPlayer
 from slipstream.rollout import Array, Saved
 from slipstream.store.counters import Counter, Phase
@@ -33,7 +34,7 @@ class SearchWorker:
         shape = BoardShape.from_run(context.run, describe(self.player.env))
         self.reader = JobReader(store, shape, context.index)
         self.ring = ResultRing(store, shape, context.index)
-        self.waiting: deque[EpisodeJob] = deque()
+        self.queue = JobQueue(context.run.copies, context.run.worker_count)
         self.unsent: deque[BatchEpisode] = deque()
 
     def save(self) -> Saved:
@@ -55,9 +56,9 @@ class SearchWorker:
         begun = perf_counter()
         steps = 0
         player.acting_seconds = 0.0
-        while (player.jobs or self.waiting) and (left := begun + SLICE_SECONDS - perf_counter()) > 0:
-            while self.waiting and player.has_room:
-                player.begin(self.waiting.popleft())
+        while (player.jobs or self.queue.due) and (left := begun + SLICE_SECONDS - perf_counter()) > 0:
+            while self.queue.due and player.has_room:
+                player.begin(self.queue.due.popleft())
             episodes, steps_before = len(player.jobs), player.steps
             self.unsent += player.step(left)
             steps += episodes * (player.steps - steps_before)
@@ -83,8 +84,10 @@ def play_jobs(worker: SearchWorker, store: Store, directory: Path) -> None:
     row[Counter.ACTIVE] = 1
     store.bell.ring(store.layout.actors)
     while keep_working(worker, store, directory):
-        worker.waiting += worker.reader.read_new()
-        if worker.waiting or worker.player.jobs:
+        worker.queue.add(worker.reader.read_new())
+        if not worker.player.jobs:
+            worker.queue.fill_gap()
+        if worker.queue.due or worker.player.jobs:
             worker.play_slice()
         else:
             row[Counter.PHASE] = Phase.WAIT
