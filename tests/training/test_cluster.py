@@ -526,6 +526,7 @@ def plant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
 
 
 @pytest.mark.trains
+@pytest.mark.quiet
 def test_a_budget_trains_and_tests_on_reserved_nodes(nodes: Any, plant: dict[str, Any], tmp_path: Path) -> None:
     import ray
 

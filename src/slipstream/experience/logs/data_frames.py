@@ -21,7 +21,8 @@ FILE = "DataFrame"
 
 def is_data_frame(value: object) -> bool:
     """Tell whether a value is a DataFrame, without importing pandas."""
-    return "pandas" in sys.modules and isinstance(value, sys.modules["pandas"].DataFrame)
+    pandas = sys.modules.get("pandas")
+    return pandas is not None and isinstance(value, pandas.DataFrame)
 
 
 def store_data_frame(frame: Any) -> Path:  # pandas is optional, and has no types here

@@ -1,4 +1,4 @@
-"""The chart of a time budget's race: each trial's validation return against time, beside the user's rules."""
+"""The chart of a time budget's race: each trial's validation return against time, beside the user's controllers."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def make_race_chart(budget: Json) -> Chart | None:
             "hue": hue,
             "dash": 0,
             "x": [seconds for seconds, _ in points],
-            "y": [max(floor, score) for _, score in points],
+            "y": [score for _, score in points],
         }
         for hue, (name, points) in enumerate(lines.items())
     ]
@@ -39,9 +39,10 @@ def make_race_chart(budget: Json) -> Chart | None:
     about = "All trials play the same episodes. A line ends where its trial has left the race."
     if len(validated) > MAX_TRIALS:
         about += f" These are the best {MAX_TRIALS} of {len(validated)}."
+    chart: Chart = {"name": "race", "title": "Validation return", "kind": "lines", "unit": "reward an episode"}
     if min(scores) < floor:
         about += f" Lower returns are drawn at {format_figure(floor)}."
-    chart = {"name": "race", "title": "Validation return", "kind": "lines", "unit": "reward an episode"}
+        chart["floor"] = floor
     return chart | {"x": "seconds of the budget", "about": about, "series": series}
 
 
