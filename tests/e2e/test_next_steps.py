@@ -168,3 +168,13 @@ def test_results_are_brief_in_a_real_kernel(tmp_path: Path) -> None:
     assert "delivered" in shown["trials"]
     assert shown["plot"].count("image/png") == 1
     assert "<iframe" in shown["report"]
+
+
+def test_a_budget_keeps_a_controller_that_only_its_program_has() -> None:
+    def hold(obs: Any) -> Any:
+        return 0 * obs
+
+    run = ss.train("dial.py:Dial", algo="cmaes", against=hold, time_budget=60, total_steps=2_000, show="none")
+    assert "against=" in run.summary["command"]
+    resumed = ss.resume(run, total_steps=run.steps + 2_000, against=hold, show="none")
+    assert "the controller hold" in [each.name for each in resumed.verdict.comparisons]

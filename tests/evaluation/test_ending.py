@@ -69,3 +69,16 @@ def test_a_command_is_not_wrapped() -> None:
 )
 def test_advice_in_python(advice: str, python: str) -> None:
     assert translate_advice(advice, {"env": "Tank"}) == python
+
+
+@pytest.mark.parametrize(("target", "word"), [(0.0, "won"), (2.0, "undecided"), (4.0, "lost")])
+def test_a_target_is_named_whether_or_not_it_is_reached(target: float, word: str) -> None:
+    outcome = decide_outcome(Verdict(mean=2.0, low=1.0, high=3.0, fresh=True, target=target))
+    assert outcome.word == word
+    assert "its target" in outcome.reason
+
+
+def test_options_of_groups_become_keywords() -> None:
+    text = "(try --net.core lstm); (try --algo.gamma 0.999); (--total-steps); --replay.throttle."
+    expected = "(try net=dict(core='lstm')); (try algo=dict(gamma=0.999)); (total_steps=); --replay.throttle."
+    assert translate_advice(text) == expected

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass, field
 
 from slipstream.cli.json_output import put
@@ -11,6 +12,7 @@ from slipstream.evaluation.evaluate import evaluate
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.result import keep_evaluation
 from slipstream.evaluation.result_text import format_evaluation
+from slipstream.watch.wrapping import print_wrapped
 
 
 @dataclass(frozen=True)
@@ -81,5 +83,5 @@ def run_command(arguments: list[str]) -> int:
     if asked.json:
         put(evaluation.to_dict())
     else:
-        print(format_evaluation(evaluation, bool(asked.scenarios or evaluation.split)))
+        print_wrapped(format_evaluation(evaluation, bool(asked.scenarios or evaluation.split)), sys.stdout)
     return 0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass
 from typing import Literal
 
@@ -9,6 +10,7 @@ from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
 from slipstream.config.argument_types import RunPath
 from slipstream.exporting.export import TOLERANCE, export
+from slipstream.watch.wrapping import print_wrapped
 
 
 @dataclass(frozen=True)
@@ -50,10 +52,8 @@ def run_command(arguments: list[str]) -> int:
         print(f"  takes  {i['name']:<12} {i['dtype']} {['rows', *i['shape']]}".replace("'", ""))
     print(f"  gives  {', '.join(e.outputs)}")
     if e.deployment:
-        print(f"  {e.deployment}")
+        print_wrapped(f"  {e.deployment}", sys.stdout)
     origin = "sampled from their space" if e.is_sampled else f"of {e.episodes} episodes"
-    print(
-        f"as the original on {e.observations:,} observations {origin}: largest difference "
-        f"{e.difference:.2g}, tolerance {e.tolerance:g}"
-    )
+    figures = f"largest difference {e.difference:.2g}, tolerance {e.tolerance:g}"
+    print_wrapped(f"as the original on {e.observations:,} observations {origin}: {figures}", sys.stdout)
     return 0

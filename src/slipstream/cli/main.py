@@ -12,6 +12,7 @@ from slipstream.cli.train import resume_command, train_command
 from slipstream.errors import ConfigError, Interrupted, SlipstreamError, limit_of, nearest
 from slipstream.processes.launcher import Launcher
 from slipstream.version import __version__
+from slipstream.watch.wrapping import print_wrapped
 
 USAGE = """slipstream: asynchronous deep reinforcement learning
 
@@ -108,7 +109,7 @@ def _report_error(error: SlipstreamError) -> int:
     if stopped and signal.getsignal(signal.SIGINT) is not signal.default_int_handler:  # this is the command's process
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, signal.SIG_IGN)
-    print(f"slipstream: {error}", file=sys.stderr)
+    print_wrapped(f"slipstream: {error}", sys.stderr)
     return 128 + signal.Signals[error.signal] if isinstance(error, Interrupted) else error.exit_code
 
 

@@ -98,7 +98,7 @@ def _warn(finished: FinishedRun, verdict: Verdict) -> str:
         verdict = replace(verdict, comparisons=tuple(kept))
     lost = [other.name for other in verdict.comparisons if other.outcome == "worse" and other.name in finished.rules]
     if any(finished.rules[name].controller is not None for name in lost) and not finished.run.base:
-        return "Do not use this policy yet. --base (base=) keeps your controller unless a correction beats it."
+        return "Do not use this policy yet. A new run with --base (base=) keeps your controller unless it is beaten."
     if verdict.delivers_clone:
         return f"RL has not improved on the clone. {_suggest_budget(finished)}."
     learner = find_learner(finished.run.algorithm)
@@ -181,8 +181,8 @@ def _suggest_budget(finished: FinishedRun) -> str:
     run = finished.run
     if run.population > 1 or run.limits.max_seconds or exists_once(run, finished.objects):  # it allows no race
         return _suggest_steps(finished)
-    option = "A longer --time-budget" if "attempts" in finished.summary else "--time-budget 10m"
-    return f"{option} tries other configurations"
+    option = "a longer --time-budget" if "attempts" in finished.summary else "--time-budget 10m"
+    return f"A new run with {option} tries other configurations"
 
 
 def _suggest_evaluation(finished: FinishedRun) -> str:

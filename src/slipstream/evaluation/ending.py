@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import textwrap
 from dataclasses import replace
 
 from slipstream.evaluation import verdict as wording
@@ -12,9 +11,9 @@ from slipstream.evaluation.verdict import UNCHANGED, Verdict, join_sentences
 from slipstream.watch.digits import format_figure
 from slipstream.watch.python_advice import translate_advice
 from slipstream.watch.terminal import is_in_notebook
+from slipstream.watch.wrapping import wrap_words
 
 LABEL_COLUMNS, MIN_COLUMNS, MAX_COLUMNS = 10, 30, 100
-GLUE = "\0"  # in the place of a command's spaces
 
 
 def summarize_verdict(verdict: Verdict, policy: str, columns: int, directory: str = "") -> str:
@@ -31,11 +30,8 @@ def summarize_verdict(verdict: Verdict, policy: str, columns: int, directory: st
 
 
 def _wrap_text(text: str, columns: int, label: str = "") -> list[str]:
-    """A command stays on one line, so that it can be copied."""
     text = translate_advice(text) if is_in_notebook() else text
-    glued = re.sub(r"`[^`]+`", lambda command: command[0].replace(" ", GLUE), text)
-    wrapper = textwrap.TextWrapper(columns, label, " " * len(label), break_long_words=False, break_on_hyphens=False)
-    return [line.replace(GLUE, " ") for line in wrapper.wrap(glued)]
+    return wrap_words(text, columns, label, len(label))
 
 
 def choose_next_step(verdict: Verdict) -> str:

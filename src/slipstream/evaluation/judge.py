@@ -72,7 +72,7 @@ def pass_verdict(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
             base=finished.base_name,
             form=finished.run.residual.form if finished.run.base else "",
             rules=tuple(finished.rules),
-            target=None if finished.summary.get("solved_at") is None else finished.run.target_return,
+            target=finished.run.target_return,
         )
         if limits.episodes:
             _require_larger_test(finished, verdict)

@@ -446,7 +446,7 @@ def describe_risks(verdict: Verdict) -> str:
             sentences.append("The interval allows for more such episodes.")
         else:
             lowest = format_figure(verdict.catastrophe)
-            sentences.append(f"The interval allows for rare returns as low as {lowest}, which this run has met.")
+            sentences.append(f"The interval allows for rare returns as low as {lowest}, as in an earlier episode.")
     return join_sentences(*sentences)
 
 

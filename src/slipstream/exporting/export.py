@@ -18,6 +18,7 @@ from slipstream.nets.policy_file import SUFFIX
 from slipstream.store.checkpoint import read_verdict
 from slipstream.system.files import replace_path
 from slipstream.version import __version__
+from slipstream.watch.display import show_briefly
 
 if TYPE_CHECKING:
     from slipstream.policies.policy import Policy
@@ -71,6 +72,8 @@ class Export:
     def to_dict(self) -> Json:
         """Return the fields as a JSON-compatible dict."""
         return asdict(self)
+
+    _repr_pretty_ = show_briefly
 
 
 def export(

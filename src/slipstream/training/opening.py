@@ -255,7 +255,7 @@ def reopen_run(
     old = load_config(directory / "config.yaml")
     _convert_time_budget(directory, settings, segments)
     objects = _load_objects(run, env, torso, old, settings)
-    if "against" in settings:
+    if "against" in settings or given.against.value is not None:
         objects = replace(objects, against=given.against)
     objects = _restore_base(base, objects, old.base)
     _check_stored_base(directory, objects)

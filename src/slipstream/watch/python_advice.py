@@ -14,12 +14,15 @@ FUNCTIONS = {
     "export": ("export", ("env", "torso", "base")),
     "replay": ("replay", ("env", "torso")),
 }
-FLAG = re.compile(r"(?<!\S)--([a-z][a-z-]+)(?: \(\w+=\)| (\d\w*))?")
+FLAG = re.compile(r"(?<![^\s(])--([a-z][a-z-]++)(?!\.\w)(?: \(\w+=\)| (\d\w*))?")
+GROUP_FLAG = re.compile(r"--(\w+)\.([\w-]+) (\d+(?:\.\d+)?\b|\w+(?=\)))")
 QUOTED_FLAG = re.compile(r"`--[^`]+` \((\w+=)\)")
 
 
 def translate_command(command: str, objects: Mapping[str, str] | None = None) -> str:
     """Return the call for `slipstream COMMAND RUN --flags`, with the names of the `objects` that it needs again."""
+    if command.startswith("slipstream check "):
+        return "ss.check_env"
     if not re.match(rf"slipstream ({'|'.join(FUNCTIONS)}) ", command):
         return command
     lexer = shlex.shlex(command, posix=True)
@@ -38,6 +41,7 @@ def translate_command(command: str, objects: Mapping[str, str] | None = None) ->
 def translate_advice(text: str, objects: Mapping[str, str] | None = None) -> str:
     """Rewrite the commands between backticks, and the flags outside them."""
     parts = QUOTED_FLAG.sub(r"`\1`", text).split("`")
+    parts[::2] = [GROUP_FLAG.sub(_format_group, part) for part in parts[::2]]
     parts[::2] = [FLAG.sub(lambda flag: _format_keyword(flag[1], flag[2] or ""), part) for part in parts[::2]]
     try:
         parts[1::2] = [translate_command(part, objects) for part in parts[1::2]]
@@ -46,6 +50,10 @@ def translate_advice(text: str, objects: Mapping[str, str] | None = None) -> str
     return "`".join(parts)
 
 
+def _format_group(flag: re.Match[str]) -> str:
+    return f"{flag[1]}=dict({_format_keyword(flag[2], flag[3])})"
+
+
 def _format_keyword(flag: str, value: str) -> str:
-    literal = value if value in ("", "True") or value.isdigit() else repr(value)
+    literal = value if value in ("", "True") or value.replace(".", "", 1).isdigit() else repr(value)
     return f"{flag.replace('-', '_')}={literal}"

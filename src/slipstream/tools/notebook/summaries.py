@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from slipstream.config.values import Json
 from slipstream.evaluation.ending import MAX_COLUMNS, summarize_verdict
@@ -15,8 +16,11 @@ from slipstream.tools.report import leaderboard
 from slipstream.tools.report.run_files import read_run
 from slipstream.training.session.result import Result
 
+if TYPE_CHECKING:
+    from slipstream.exporting.export import Export
 
-def summarize_value(value: Result | Verdict | Evaluation | EnvCheck) -> str:
+
+def summarize_value(value: Result | Verdict | Evaluation | EnvCheck | Export) -> str:
     """Return the few lines that matter most."""
     if isinstance(value, EnvCheck):
         return str(replace(value, reasons=value.reasons[:1], sources={}))
@@ -24,6 +28,8 @@ def summarize_value(value: Result | Verdict | Evaluation | EnvCheck) -> str:
         return "\n".join(filter(None, [format_evaluation(value, with_info=False), value.warning]))
     if isinstance(value, Verdict):
         return summarize_verdict(value, "", MAX_COLUMNS)
+    if not isinstance(value, Result):
+        return f"{value.file}: {value.bytes / 1024:,.0f} KiB, {value.format}\n{value.deployment}".strip()
     effort = f"{value.directory}: {value.steps:,} steps in {value.seconds:.0f} s"
     if value.verdict is None:
         return effort

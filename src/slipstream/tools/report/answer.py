@@ -23,10 +23,10 @@ Figures = Sequence[float | None]  # a mean, and the ends of its interval
 
 
 def render_answer(run: RunFiles) -> str:
-    """Render the verdict of one run; nothing if it has none."""
+    """Render the verdict of one run, or why it has none."""
     verdict = run.verdict
     if verdict is None:
-        return ""
+        return _render_interruption(run) if run.state == "interrupted" else ""
     outcome = decide_outcome(verdict)
     step = choose_next_step(verdict)
     notes = describe_cautions(verdict), step and f"Next: {step}."
@@ -35,6 +35,13 @@ def render_answer(run: RunFiles) -> str:
     if not verdict.fresh:
         return banner + whole
     return banner + _render_returns(verdict) + _render_metrics(verdict) + render_fold("The whole verdict", whole)
+
+
+def _render_interruption(run: RunFiles) -> str:
+    step = '<p><a href="#again">Resume it</a> to finish its training and its test.</p>' if run.checkpoints else ""
+    return (
+        f'<div class="outcome undecided"><strong>Undecided: the run was stopped before its test.</strong>{step}</div>'
+    )
 
 
 def _render_lines(lines: Sequence[str]) -> str:
@@ -79,15 +86,15 @@ def _render_metrics(verdict: Verdict) -> str:
     rows = [
         [
             name,
+            "; ".join(filter(None, [each.limit and f"{each.limit}: {each.status}", each.note])) or DASH,
             _format_figures(each.mean, each.low, each.high),
             format_number(each.other_mean),
             _format_figures(each.difference, each.difference_low, each.difference_high),
-            "; ".join(filter(None, [each.limit and f"{each.limit}: {each.status}", each.note])) or DASH,
         ]
         for name, each in verdict.metrics.items()
     ]
     other = next((each.other for each in verdict.metrics.values() if each.other), "controller")
-    return render_table(["metric", "the learned policy", other, "difference", "limit"], rows, "Metrics") if rows else ""
+    return render_table(["metric", "limit", "the learned policy", other, "difference"], rows, "Metrics") if rows else ""
 
 
 def render_verdicts(runs: Sequence[RunFiles]) -> str:
@@ -107,5 +114,6 @@ def _list_cells(run: RunFiles) -> list[str]:
     rival = [DASH, DASH]
     for other in _list_rivals(verdict)[:1]:
         rival = [f"{other.name}: {format_number(other.mean)}", _format_figures(other.difference, other.low, other.high)]
+        rival[0] += ", violates a limit" if other.name in verdict.infeasible_players else ""
     word = decide_outcome(verdict).word + (", not feasible" if verdict.feasible is False else "")
     return [run.name, word, _format_figures(*_get_policy_figures(verdict)), *rival, policy]

@@ -52,6 +52,8 @@ def _describe_leader(run: RunFiles) -> str:
     verdict = run.verdict
     if verdict is None:
         return "best so far"
+    if "attempts" not in run.summary:
+        return "best, and trained further since"
     if verdict.delivers_base:
         return "best, but the controller stays"
     return "best, but an earlier policy stays" if verdict.proven_steps or verdict.delivers_clone else "delivered"

@@ -193,8 +193,11 @@ def _render_head(runs: list[RunFiles], by_group: Groups) -> str:
         state = render_badge(first) + (f' <span class="why">{e(first.why[:300])}</span>' if first.why else "")
     else:
         title = _format_group_title(runs)
-        about = [f"{name} ({len(g)})" for name, g in by_group.items()]
-        state = "Curves are interquartile means over seeds with their 95 % bootstrap intervals."
+        about = list(by_group)
+        state = ""
+        if len(by_group) < len(runs):
+            about = [f"{name} ({len(g)})" for name, g in by_group.items()]
+            state = "Curves are interquartile means over seeds with their 95 % bootstrap intervals."
     return render_part(
         "head", f'<h1>{e(title)}</h1><p class="about">{e(" · ".join(about))}</p><p>{state}</p>', "header"
     )

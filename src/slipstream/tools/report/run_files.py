@@ -331,7 +331,9 @@ def group_runs(runs: list[RunFiles]) -> dict[str, list[RunFiles]]:
     out: dict[str, list[RunFiles]] = {}
     for members in grouped.values():
         options = members[0].options
-        said = [f"{'' if n in PLAIN else n.split('.')[-1] + ' '}{options.get(n)}" for n in differ[:4]]
+        said = [f"{'' if n in PLAIN else n.split('.')[-1] + ' '}{str(options.get(n)) or None}" for n in differ[:4]]
         name = ", ".join(said) if len(grouped) > 1 else f"{options.get('env')} {options.get('algorithm')}"
+        if len(grouped) == len(runs) and len(differ) > 2:  # no legend has room for that
+            name = members[0].name
         out[name if name not in out else f"{name} ({members[0].name})"] = members
     return out

@@ -16,6 +16,7 @@ from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json, nest_options
 from slipstream.envs.controllers import name_controller
 from slipstream.errors import ConfigError
+from slipstream.evaluation.advice import name_lacking_objects
 from slipstream.planning.completion import complete_run
 from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.plan import Plan
@@ -89,18 +90,21 @@ def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects,
             and not (objects.arguments or objects.clone or trained.scenarios or trained.controller_means)
         )
     options.pop("time_budget", None)
-    options.pop("against", None)
     options = options if plain else {"config": str(trial / "config.yaml")}
     if not get_race_profile(trained).has_schedules:  # its deadline has ended it
         options["total_steps"] = min(steps, trained.total_steps)
     has_objects = objects.env is not None or objects.torso is not None or objects.controller
+    has_objects = has_objects or objects.against.value is not None
     if has_objects or (objects.base and trained.base) or is_in_notebook():
         options.pop("base", None)
+        options.pop("against", None)
         base = name_controller(trained.base) if objects.base else repr(trained.base)
         keywords = [f"{name}={value!r}" for name, value in nest_options(options).items()]
         keywords += ["torso=..."] if objects.torso else []
         keywords += [f"init={name_controller(objects.controller)}"] if objects.controller else []
         keywords += [f"base={base}"] if trained.base else []
+        against = name_lacking_objects(trained, objects).get("against", repr(trained.against))
+        keywords += [f"against={against}"] if trained.against else []
         return f"ss.train({', '.join([request.env if objects.env else repr(request.env), *keywords])})"
     words = [
         "slipstream",

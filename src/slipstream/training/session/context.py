@@ -22,7 +22,8 @@ from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
 from slipstream.watch.log import Log
 from slipstream.watch.metrics import Meter
-from slipstream.watch.terminal import View
+from slipstream.watch.python_advice import translate_advice
+from slipstream.watch.terminal import View, is_in_notebook
 from slipstream.watch.warnings import Warnings
 from slipstream.workers.job import Job
 
@@ -183,4 +184,4 @@ class Context:
         """Show the warnings that any process has logged since the last call."""
         for warning in self.warnings.poll():
             show = self.view.say if warning.is_note else self.view.warn
-            show(warning.text)
+            show(translate_advice(warning.text) if is_in_notebook() else warning.text)
