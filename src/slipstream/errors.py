@@ -49,9 +49,8 @@ class TooManyCopies(RunFailed):
     """A further copy of the environment cannot be opened beside those that are."""
 
     def __str__(self) -> str:
-        return (
-            f"{self.args[0]}. If only so many can exist, as with licences, max_envs limits the copies of all processes"
-        )
+        cause = self.args[0].rstrip(".\n")
+        return f"{cause}. If only so many can exist, as with licences, max_envs limits the copies of all processes"
 
 
 class Interrupted(SlipstreamError):

@@ -178,3 +178,10 @@ def test_a_budget_keeps_a_controller_that_only_its_program_has() -> None:
     assert "against=" in run.summary["command"]
     resumed = ss.resume(run, total_steps=run.steps + 2_000, against=hold, show="none")
     assert "the controller hold" in [each.name for each in resumed.verdict.comparisons]
+
+
+def test_the_base_of_a_file_reaches_the_processes_of_an_evaluation() -> None:
+    options = {"env_kwargs": {"seconds": 0.01}, "workers": 2, "total_steps": 100, "verdict": False, "show": "none"}
+    ss.train("dial.py:Dial", base="dial.py:exact", algo="ppo", run="run", **options)
+    assert ss.evaluate("run", 8).mean == pytest.approx(0, abs=0.1)
+    assert ss.evaluate("run", 8, base="dial.py:exact").episodes == 8

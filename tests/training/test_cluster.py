@@ -546,6 +546,18 @@ def test_a_budget_trains_and_tests_on_reserved_nodes(nodes: Any, plant: dict[str
     assert float(episodes[-40][0]) > updates[-1][0]
 
 
+@pytest.mark.trains
+@pytest.mark.parametrize(
+    ("there", "words"), [("9", "other observations or rewards on node"), ("1 / 0", "on node.*zero")]
+)
+def test_a_node_that_simulates_otherwise_is_named(nodes: Any, plant: dict[str, Any], there: str, words: str) -> None:
+    gain = f'self.gain = {there} if "RAY_RAYLET_PID" in os.environ else '
+    Path("plant.py").write_text(PLANT.replace("self.gain = ", gain))
+    with pytest.raises(ss.ConfigError, match=words):
+        ss.train(**plant, base="plant.py:timid", algorithm="ppo", cluster=nodes.address, workers=2, total_steps=500)
+    await_free_cores(2)
+
+
 @pytest.mark.slow
 def test_mbpg_on_two_nodes_is_replayed(nodes: Any, plant: dict[str, Any]) -> None:
     run = ss.train(**plant, algorithm="mbpg", cluster=nodes.address, workers=2, total_steps=1_500, verdict=False)

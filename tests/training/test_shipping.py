@@ -86,6 +86,16 @@ def test_an_older_copy_gives_only_its_large_files(folder: Path) -> None:
         arrive(project, folder)
 
 
+@pytest.mark.parametrize(("name", "seconds"), [("data/deleted.csv", -3_600), ("data/prices ä.csv", 3_600)])
+def test_a_copy_with_a_further_or_a_newer_file_is_not_used(folder: Path, name: str, seconds: int) -> None:
+    project = Project([folder])
+    shutil.copytree(folder.rename(folder.with_name("original")), folder, symlinks=True)
+    (folder / name).write_text("9;9")
+    os.utime(folder / name, (0, project.manifest.packed_at + seconds))
+    copy = Path(arrive(project, folder).translate(str(folder)))
+    assert [file.read_text() for file in copy.glob("data/*.csv")] == ["1;2"]
+
+
 def test_a_shared_folder_is_used_where_it_is(folder: Path) -> None:
     assert arrive(Project([folder]), folder).translate(str(folder)) == str(folder)
 

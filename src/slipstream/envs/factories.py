@@ -22,6 +22,7 @@ from slipstream.envs.core.open_envs import OPEN, ROW
 from slipstream.errors import ConfigError, nearest
 
 INDEX = "env_index"
+FILE_MODULES: dict[str, ModuleType] = {}  # imported by their paths, so no other process knows their names
 _lock = threading.Lock()
 
 
@@ -86,7 +87,9 @@ def is_file(name: str) -> bool:
 
 @functools.lru_cache(32)
 def _import_env_file(path: str, changed: int) -> ModuleType:
-    return import_file("env", path)
+    module = import_file("env", path)
+    FILE_MODULES[module.__name__] = module
+    return module
 
 
 def import_env_module(place: str, name: str) -> ModuleType:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pickle
 import tempfile
 import time
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -34,11 +34,11 @@ def run_jobs(
     threads: bool = False,
     should_stop: Callable[[], bool] = lambda: False,
     make_pool: Callable[[Path], ProcessPool] | None = None,
-    first_index: int = 0,
+    indices: Iterable[int] | None = None,
 ) -> Generator[Item, None, None]:
     """Yield the items of all jobs as they arrive, until the jobs have ended or `should_stop`.
 
-    `first_index` is the first job's among the workers, which decides the open environments that it borrows.
+    `indices` are those of the jobs among the workers, which decide the open environments that they borrow.
 
     Raises:
         SlipstreamError: what a job has raised.
@@ -47,14 +47,15 @@ def run_jobs(
         room, running = Path(place), len(jobs)
         pool = ThreadPool(room) if threads else make_pool(room) if make_pool else ProcessPool(room, None)
         seen: set[str] = set()  # a displaced job begins again
+        by_index = dict(zip(indices or range(len(jobs)), jobs, strict=True))
         try:
-            for index, job in enumerate(jobs, first_index):
+            for index, job in by_index.items():
                 pool.start(index, _write_items, job, room, index)
             while running and not should_stop():
                 time.sleep(POLL_SECONDS)
                 ended = pool.poll_ended()
                 for index in [job_end.index for job_end in ended if job_end.is_displaced]:
-                    pool.start(index, _write_items, jobs[index - first_index], room, index)
+                    pool.start(index, _write_items, by_index[index], room, index)
                 ended = [job_end for job_end in ended if not job_end.is_displaced]
                 running -= len(ended)
                 for file in sorted(room.glob("*.item")):

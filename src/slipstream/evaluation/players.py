@@ -6,7 +6,6 @@ import pickle
 from collections.abc import Callable
 from dataclasses import dataclass
 
-import cloudpickle
 import numpy as np
 from gymnasium import spaces
 
@@ -22,6 +21,7 @@ from slipstream.evaluation.player import Ranges
 from slipstream.nets import distributions
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, check_spaces
+from slipstream.processes.pickling import pickle_job
 from slipstream.rollout import Array, Environment
 from slipstream.store.checkpoint import SavedPolicy
 
@@ -78,7 +78,7 @@ class PickledPlayer:
     """Makes a player in the state that it had when this was made, whatever this process has done with it since."""
 
     def __init__(self, make: MakePlayer) -> None:
-        self.data = cloudpickle.dumps(make)
+        self.data = pickle_job(make)
 
     def __call__(self, env: Environment, rng: np.random.Generator) -> Player:
         make: MakePlayer = pickle.loads(self.data)

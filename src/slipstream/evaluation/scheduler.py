@@ -211,7 +211,7 @@ class Scheduler:
         is_threaded = self.run.backend == "thread"
         generators = GeneratorStates() if is_threaded and self.staging.seeds_globals else None
         try:
-            yield from run_jobs(jobs, is_threaded, should_stop, make_pool, first_index)
+            yield from run_jobs(jobs, is_threaded, should_stop, make_pool, range(first_index, first_index + len(jobs)))
         finally:
             if generators is not None:  # threads seed those of the user's own process
                 generators.restore()

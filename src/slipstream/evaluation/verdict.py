@@ -84,7 +84,7 @@ class Verdict:
         worst_scenario: the name of that of `worst_return`.
         leaked_scenario: one of the test that another list has too.
         intervals: the mean return and its 95 % interval, of the learned `policy` and of each of the user's players.
-        target: the `target_return`, if training has met it.
+        target: the run's `target_return`.
     """
 
     mean: float | None = None

@@ -227,6 +227,7 @@ def main() -> None:
         import slipstream.learners.on_policy.kind
         import slipstream.learners.replay_buffer.kind
         import slipstream.learners.search.builder
+        import slipstream.processes.pickling
         import slipstream.workers.entry_points
         import slipstream.workers.learner_loop
         import slipstream.workers.worker  # noqa: F401

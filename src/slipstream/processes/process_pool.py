@@ -44,12 +44,12 @@ class ProcessPool:
 
     def start(self, index: int, function: Callable[..., None], *args: object) -> None:
         """Start `function(*args)` as worker `index`."""
-        import cloudpickle
+        from slipstream.processes.pickling import pickle_job
 
         remove_file(self.get_error_path(index))
         job = {
             "id": self.next,
-            "call": cloudpickle.dumps((function, args)),
+            "call": pickle_job((function, args)),
             "path": sys.path,
             "output": str(self.room / f"{index}.txt"),
             "error": str(self.get_error_path(index)),

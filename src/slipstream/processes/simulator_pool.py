@@ -20,14 +20,13 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 from weakref import WeakKeyDictionary
 
-import cloudpickle
-
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.user_objects import CallIdentity
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.processes.jobs import leave_error, redirect_output
 from slipstream.processes.launcher import Launcher
 from slipstream.processes.loan import Loan
+from slipstream.processes.pickling import JobPickler
 from slipstream.processes.process_pool import Ended, ProcessPool
 from slipstream.system import signals
 from slipstream.system.files import remove_file
@@ -185,7 +184,7 @@ class SimulatorPool:
     def _write(self, host: Host, job: HostJob | None) -> None:
         indices = {id(value): index for index, value in enumerate(self.sent_once)}
 
-        class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+        class Pickler(JobPickler):
             def persistent_id(self, value: object) -> int | None:
                 return indices.get(id(value))
 

@@ -27,6 +27,7 @@ from slipstream.evaluation.protocol.reference import Divergence, Reference
 from slipstream.evaluation.protocol.staging import AS_IT_IS, Staging
 from slipstream.evaluation.scheduler import MAX_SKIPPED_EPISODES, Quota, Scheduler
 from slipstream.policies.policy import exists_once
+from slipstream.processes.simulator_pool import find_other_nodes
 from slipstream.system.processes import START_SECONDS
 
 Item = TypeVar("Item")
@@ -171,7 +172,9 @@ class _Investigation:
         self.compares_player = is_deterministic
         self.is_once = exists_once(scheduler.run, scheduler.objects)
         # The last worker has yet to open its copy, so its new environment costs nothing.
-        self.index = 0 if scheduler.has_indexed_copies else scheduler.processes - 1
+        # On a cluster the reference is the first worker's node, which also plays the test if another one differs.
+        self.has_nodes = find_other_nodes(scheduler.objects) is not None
+        self.index = 0 if scheduler.has_indexed_copies or self.has_nodes else scheduler.processes - 1
         self.opening_seconds = 0.0
         self.renewal_seconds = 0.0
         self.staged_step_seconds = 0.0
@@ -277,6 +280,7 @@ class _Investigation:
         for staging in self._list_separations(usual, cause):
             if self._replay_as_staged(staging, reference) is None:
                 return staging
+        cause += ", or differ between nodes" if self.has_nodes else ""
         remedy = f"{cause}, so the test plays one episode at a time."
         return replace(usual, may_borrow=False, is_alone=True, is_serial=True, remedy=remedy)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import os
 import socket
+import warnings
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -47,6 +48,7 @@ def connect(address: str, gpus: int = 0) -> int:
         import ray
     except ImportError as e:
         raise ConfigError(f"cluster: {e}. Install it with: pip install 'slipstream-rl[cluster]'") from None
+    warnings.filterwarnings("ignore", "More than 10MB of messages", module="ray")  # the weights, through Ray Client
     if not ray.is_initialized():
         if address != "auto":
             _check_reachable(address)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -102,6 +104,7 @@ class ClusterJobs(ProcessPool):
             is_lost = link.failure is not None
             while jobs.ended:
                 ended.append(jobs.ended.popleft())
+                self._name_node(ended[-1].index, link)
             if is_lost:
                 left = {index for index, own in self.running.items() if own is link} - {each.index for each in ended}
                 ended += [Ended(index, 1, is_displaced=True) for index in sorted(left)]
@@ -111,6 +114,14 @@ class ClusterJobs(ProcessPool):
             self.running.pop(each.index, None)
             self.seating.remove_job(self.number, each.index)
         return ended
+
+    def _name_node(self, index: int, link: Link) -> None:
+        """Add the node to a job's error, if it has left one."""
+        with suppress(OSError, ValueError):
+            file = self.get_error_path(index)
+            error = json.loads(file.read_bytes())
+            error["message"] = f"on {link.node}: {error['message']}"
+            file.write_text(json.dumps(error), encoding="utf-8")
 
     def _forward_stop(self) -> None:
         if not self.is_stopped and (self.room.parent / STOP_FILE).exists():

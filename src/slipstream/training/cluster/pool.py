@@ -17,6 +17,7 @@ from slipstream.training.cluster.link import Shipment
 from slipstream.training.cluster.project import Project
 from slipstream.training.cluster.relocation import pack
 from slipstream.training.cluster.reservation import Reservation
+from slipstream.training.cluster.same_steps import confirm_same_steps
 from slipstream.training.cluster.seating import Seating
 from slipstream.training.cluster.user_code import list_code_folders
 
@@ -68,9 +69,10 @@ def open_cluster_pool(run: Run, objects: UserObjects, launcher: Launcher | None)
     """Extend the call's pool to the run's cluster, unless it spans that already.
 
     Raises:
-        ConfigError: there is no cluster, or a node has other code.
+        ConfigError: there is no cluster, or a node has other code or data.
     """
     local = open_pool(objects, launcher)
     if not isinstance(local.nodes, ClusterPool):
         local.nodes = ClusterPool(local, run, objects)
+        confirm_same_steps(run, objects, local.nodes.seating)
     return local.nodes

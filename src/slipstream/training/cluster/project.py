@@ -44,6 +44,8 @@ class Manifest:
         roots: the packed folders, of which none contains another.
         left_out: their other files and folders.
         too_large: the `sample_file` of those that only their size has left out.
+        inodes: of the files, by which a node knows a shared file system.
+        listings: the names in each folder.
         directory, path: the working directory, and `sys.path`.
     """
 
@@ -54,6 +56,8 @@ class Manifest:
     files: dict[str, Shipped] = field(default_factory=dict)
     left_out: list[str] = field(default_factory=list)
     too_large: dict[str, int] = field(default_factory=dict)
+    inodes: dict[str, int] = field(default_factory=dict)
+    listings: dict[str, set[str]] = field(default_factory=dict)
 
 
 class Project:
@@ -77,6 +81,7 @@ class Project:
         entries = []
         with suppress(OSError):
             entries = sorted(folder.iterdir())
+        self.manifest.listings[str(folder)] = {entry.name for entry in entries}
         ignores = ignores + [_read_ignore_file(each) for each in entries if each.name in IGNORE_FILES]
         is_general = folder in (Path.home().resolve(), Path(tempfile.gettempdir()).resolve(), Path(folder.anchor))
         for entry in entries:
@@ -97,6 +102,7 @@ class Project:
 
     def _add_file(self, file: Path, is_code: bool) -> None:
         status = file.stat()
+        self.manifest.inodes[str(file)] = status.st_ino
         if not is_code and status.st_size > min(MAX_FILE_BYTES, MAX_BYTES - self.size):
             self.manifest.left_out.append(str(file))
             self.manifest.too_large[str(file)] = sample_file(file)
@@ -110,12 +116,21 @@ class Project:
         """Return the `runtime_env` of an actor. Ray forgets an archive some minutes after its last use."""
         if not self.manifest.files:
             return {}
-        # The public API uploads only in `ray.init`, which the user or an earlier run may have called.
-        packaging = importlib.import_module("ray._private.runtime_env.packaging")
+        import ray
+
         uri = f"gcs://_ray_pkg_{hashlib.sha256(self.archive).hexdigest()[:32]}.zip"
-        packaging.pin_runtime_env_uri(uri)
-        if not packaging.package_exists(uri):
-            packaging.upload_package_to_gcs(uri, self.archive)
+
+        def store(archive: bytes) -> None:
+            # The public API uploads only in `ray.init`, which the user or an earlier run may have called.
+            packaging = importlib.import_module("ray._private.runtime_env.packaging")
+            packaging.pin_runtime_env_uri(uri)
+            if not packaging.package_exists(uri):
+                packaging.upload_package_to_gcs(uri, archive)
+
+        if ray.util.client.ray.is_connected():  # a client can pin nothing after `ray.init`
+            ray.get(ray.remote(store).options(num_cpus=0).remote(self.archive))
+        else:
+            store(self.archive)
         return {"working_dir": uri}
 
 

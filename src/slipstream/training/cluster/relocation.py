@@ -15,6 +15,7 @@ import cloudpickle
 
 from slipstream.config.source_files import ABSOLUTE
 from slipstream.config.user_objects import ModuleState
+from slipstream.processes.pickling import JobPickler
 from slipstream.system.clock import set_clock_offset
 
 TEXT, PATH = b"t", b"p"
@@ -63,7 +64,7 @@ def pack(value: object, roots: Sequence[str], sent_once: Sequence[object] = ()) 
                 return _Repickled(pickle.loads(data))
         return data
 
-    class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+    class Pickler(JobPickler):
         def persistent_id(self, part: object) -> int | bytes | None:
             if type(part) is str and part.startswith("/"):
                 return TEXT + os.fsencode(part)

@@ -98,6 +98,8 @@ class Reservation:
                 time.sleep(POLL_SECONDS)
             if isinstance(link.failure, ConfigError):
                 raise ConfigError(str(link.failure))
+            if not (link.has_opened or link.failure):
+                self.warnings.append(f"{link.node} has not started within {seconds:.0f} s; it is used once it has")
 
     def _watch_nodes(self) -> None:
         due = time.monotonic() + SURVEY_SECONDS
@@ -128,8 +130,9 @@ class Reservation:
                 ray.kill(self.holder)
         for link in self.links.values():
             link.close()
+        deadline = time.monotonic() + CLOSING_SECONDS
         for link in self.links.values():
-            link.join(CLOSING_SECONDS)
+            link.join(max(0.0, deadline - time.monotonic()))
         with suppress(Exception):
             self._await_release()
 

@@ -37,6 +37,14 @@ class Seating:
             self.jobs[borrower, index] = node
             return node
 
+    def list_first_workers(self, workers: int) -> dict[int, str]:
+        """List the first of so many workers on each node, with that node's name for messages."""
+        with self.lock:
+            self._update_homes(workers)
+            first = {self.homes[index]: index for index in reversed(range(workers))}
+        links = self.reservation.links
+        return {index: str(links[node].node) if node in links else "this machine" for node, index in first.items()}
+
     def remove_job(self, borrower: int, index: int) -> None:
         """Note the end of a job."""
         with self.lock:

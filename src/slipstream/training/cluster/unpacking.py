@@ -15,6 +15,8 @@ from slipstream.training.cluster.project import PREFIX, Manifest, sample_file
 from slipstream.training.cluster.relocation import Relocation
 from slipstream.training.cluster.user_code import is_installation
 
+CLOCK_SECONDS = 2.0  # by which the time of a file may lag
+
 
 def unpack_project(manifest: Manifest, archive: Path, target: Path, node: str) -> Relocation:
     """Copy the folders that this node lacks from Ray's `archive`, which other runs may share, into `target`.
@@ -26,8 +28,9 @@ def unpack_project(manifest: Manifest, archive: Path, target: Path, node: str) -
         with suppress(OSError):
             if sample_file(Path(file)) != checksum and not _is_being_written(manifest, file):
                 raise ConfigError(f"cluster: {file} differs on {node}, and is too large to be shipped; copy it there")
-    differing = list_differing_files(manifest)
+    differing = list_differing_files(manifest) + _list_further_entries(manifest)
     roots = [root for root in manifest.roots if any(Path(file).is_relative_to(root) for file in differing)]
+    roots = [root for root in roots if os.path.isdir(f"{archive / PREFIX}{root}")]
     for root in roots:
         shutil.copytree(f"{archive / PREFIX}{root}", f"{target}{root}", dirs_exist_ok=True)
     for file, shipped in manifest.files.items():
@@ -53,7 +56,23 @@ def _is_same_file(manifest: Manifest, file: str) -> bool:
 
 def _is_being_written(manifest: Manifest, file: str) -> bool:
     """A log on a shared file system grows after it was packed."""
-    return not file.endswith(".py") and os.path.getmtime(file) >= manifest.packed_at
+    return not file.endswith(".py") and _is_shared(manifest, file) and os.path.getmtime(file) >= manifest.packed_at
+
+
+def _is_shared(manifest: Manifest, file: str) -> bool:
+    with suppress(OSError):
+        return os.stat(file).st_ino == manifest.inodes[file]
+    return False
+
+
+def _list_further_entries(manifest: Manifest) -> list[str]:
+    """List what the user has deleted since this copy was made. A shared folder has gained its entries since."""
+    further = []
+    for folder, names in manifest.listings.items():
+        with suppress(OSError):
+            entries = [each for each in os.scandir(folder) if each.name not in names and each.name != "__pycache__"]
+            further += [each.path for each in entries if each.stat().st_mtime < manifest.packed_at - CLOCK_SECONDS]
+    return further
 
 
 def enter_project(manifest: Manifest, relocation: Relocation) -> None:

@@ -254,7 +254,8 @@ class Session:
             raise raised
         if failure is not None:
             replay = f" `slipstream replay {directory}` executes the run again." if context.run.recorded else ""
-            text = f"{failure}\nTrained weights are kept in {saved}.{replay}" if saved else str(failure)
+            cause = failure.args[0]  # its type may add advice
+            text = f"{cause}\nTrained weights are kept in {saved}.{replay}" if saved else cause
             raise type(failure)(text) from failure
         result = summarize(context, self.created, self.reporting.usage.peak)
         if context.signal:
