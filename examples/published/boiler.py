@@ -1,7 +1,7 @@
 """A published boiler drum and its authors' tuned PID controller, as in the README.
 
 pip install target-gym==0.6.1
-slipstream train boiler.py:make --base boiler.py:PID --time-budget 2m --run runs/boiler
+slipstream train boiler.py:make --base boiler.py:PID --time-budget 5m --run runs/boiler
 """
 
 import jax

@@ -15,7 +15,7 @@ MIN_SHARD_ROWS = 30
 MAX_SHARDS = 16
 TOLERANCE = 0.05  # of the best speed, within which fewer cores are preferred
 FORWARD_FRACTION = 1 / 3  # of a gradient
-REFERENCE_OVERHEAD = 1e-5  # the seconds of `time_overhead` on the AMD EPYC that has the default costs
+REFERENCE_OVERHEAD = 8.9e-6  # the seconds of `time_overhead` on the AMD EPYC that has the default costs
 OVERHEADS = ("call", "rollout", "update", "shard", "sample", "part", "thread")
 
 
@@ -38,13 +38,13 @@ class Costs:
 
     step: float
     gradient: float
-    call: float = 80e-6
-    rollout: float = 1.6e-3
-    update: float = 75e-6
-    shard: float = 22e-6
-    sample: float = 2.5e-6
-    part: float = 80e-6
-    thread: float = 1.9e-3
+    call: float = 15e-6
+    rollout: float = 460e-6
+    update: float = 53e-6
+    shard: float = 11e-6  # below the noise of its measurement, so a slower CPU's cost is scaled as `thread`
+    sample: float = 1.4e-6
+    part: float = 54e-6
+    thread: float = 1.0e-3
     threads_per_core: int = 1
 
 

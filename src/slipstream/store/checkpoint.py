@@ -10,7 +10,7 @@ import json
 import os
 import re
 import shutil
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import blake2b
@@ -67,7 +67,9 @@ def read_part(path: Path) -> tuple[Json, Arrays]:
     return values, dict(arrays)
 
 
-def save_checkpoint(directory: Path, slot: Slot, state: Json, workers: list[Path], keep: int) -> Path:
+def save_checkpoint(
+    directory: Path, slot: Slot, state: Json, workers: list[Path], keep: int, lasting: Collection[str] = ()
+) -> Path:
     """Write `checkpoints/<steps>/` (`<steps>.1` if that exists) from a slot that no process changes meanwhile.
 
     Args:
@@ -76,6 +78,7 @@ def save_checkpoint(directory: Path, slot: Slot, state: Json, workers: list[Path
         state: JSON values of the run: configuration, counters, parts.
         workers: files that workers wrote of themselves; they are moved in.
         keep: checkpoints to keep, this one included.
+        lasting: the names of those of the files that also stay for the next checkpoint.
 
     Raises:
         OSError: such as a full disk; earlier checkpoints are untouched.
@@ -108,7 +111,8 @@ def save_checkpoint(directory: Path, slot: Slot, state: Json, workers: list[Path
         shutil.rmtree(temporary, ignore_errors=True)
         raise
     for file in workers:
-        remove_file(file)
+        if file.name not in lasting:
+            remove_file(file)
     needed = list_resume_points(directory)
     for old in list_checkpoints(directory)[:-keep]:
         if old.name not in needed:

@@ -17,6 +17,7 @@ from slipstream.planning.decisions.conditions import (
     ONLY_CONTINUOUS,
     REFERENCE_WORKERS,
     VERY_FEW_STEPS,
+    get_step_budget,
     when_few_steps,
     when_set,
 )
@@ -24,8 +25,10 @@ from slipstream.planning.decisions.network import needs_recurrence
 from slipstream.planning.decisions.record import Case, Decision, Options, When
 from slipstream.planning.learner_kind import MIN_SIMULATORS
 from slipstream.planning.plan import OptionSource, Origin
+from slipstream.planning.time_limits import parse_duration
 
 MAX_RELABELLED_STEP_RATE = 100  # steps/s of all environments, up to which XQC makes enough updates for HER
+MAX_BUDGET_STEP_RATE = 1_000  # beyond it XQC makes less than one update in ten steps, so time is scarcer than steps
 
 
 @dataclass(frozen=True)
@@ -65,6 +68,11 @@ def _needs_fast_updates(facts: Facts, asked: Options) -> bool:
     return environments / facts.step_seconds > MAX_RELABELLED_STEP_RATE
 
 
+def _has_many_steps_for_its_time(case: Case) -> bool:
+    seconds = parse_duration(case.asked.get("time_budget") or 0)
+    return 0 < MAX_BUDGET_STEP_RATE * seconds < get_step_budget(case.asked)
+
+
 def _list_replay_options(case: Case) -> list[str]:
     return [name for name in case.asked if name.startswith("replay.")]
 
@@ -78,11 +86,12 @@ REPLAY_OPTION = When("an option of `replay`", _list_replay_options)
 FAST_GOALS = When(
     f"goals at more than {MAX_RELABELLED_STEP_RATE} steps/s", lambda case: _needs_fast_updates(case.facts, case.asked)
 )
+FAST_BUDGET = When(f"time budget of more than {MAX_BUDGET_STEP_RATE:,} steps/s", _has_many_steps_for_its_time)
 
 CHOICES = (
     Choice(
         "XQC for few steps",
-        when=(ONLY_CONTINUOUS, BOUNDED, when_few_steps(FEW_STEPS), ~FAST_GOALS),
+        when=(ONLY_CONTINUOUS, BOUNDED, when_few_steps(FEW_STEPS), ~FAST_GOALS, ~FAST_BUDGET),
         sets={"algorithm": "xqc"},
         reason=f"as steps are expensive and the budget is at most {FEW_STEPS:,}",
         benchmark="learning.few_steps",

@@ -95,6 +95,9 @@ class Trainer:
         finally:
             state.progress.pop(trial.number, None)
         is_measured = meter.seconds >= min(MIN_MEASURED_SECONDS, result.seconds / 2)
+        speed = meter.speed if is_measured else result.steps_per_second
+        if training.run.waits and state.ledger.is_piloting and not is_measured:  # its start has taken the time
+            speed = trial.speed or speed
         tells_length = state.ledger.is_piloting or state.cost_class > CostClass.NEGLIGIBLE
         event = Trained(
             trial.number,
@@ -102,7 +105,7 @@ class Trainer:
             result.steps,
             result.seconds,
             wall_seconds=state.now - begun,
-            speed=meter.speed if is_measured else result.steps_per_second,
+            speed=speed,
             episode_steps=int(result.summary["mean_length"]) if tells_length and not state.plan.run.time_limit else 0,
             work_seconds=_account_for_work(result, order.cores),
             is_done=self._ends_trial(result, training.run),

@@ -129,6 +129,10 @@ class Checkpointing:
         if self.store.layout.in_place:  # the counts are in the workers' rows
             slot.header[: Header.ENTRIES] = version, version, steps
         states = sorted((context.directory / "workers").glob("*.state"))
+        # A process that has made its last step writes no state again, and a learner's has the replay buffer.
+        lasting = [f"{index}.state" for index, phase in enumerate(rows[:, Counter.PHASE]) if phase == Phase.LEFT]
+        if self.store.control[Word.STOP]:
+            lasting = []
         before = context.loaded.state["incarnations"] if context.loaded is not None else {}
         episodes = context.meter.episodes
         recent = list(episodes.recent)
@@ -154,7 +158,7 @@ class Checkpointing:
             while True:
                 try:
                     path = checkpoint.save_checkpoint(
-                        context.directory, slot, state, states, context.run.watch.keep_checkpoints or 1
+                        context.directory, slot, state, states, context.run.watch.keep_checkpoints or 1, lasting
                     )
                     context.log("info", f"checkpoint {path.name}", version=version)
                     return path
