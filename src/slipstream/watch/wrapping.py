@@ -12,7 +12,7 @@ GLUE = "\0"  # in the place of a command's spaces
 
 def wrap_words(text: str, columns: int, label: str = "", indent: int = 0) -> list[str]:
     """Wrap a paragraph that follows a label, and indent its later lines."""
-    glued = re.sub(r"`[^`]+`", lambda command: command[0].replace(" ", GLUE), text)
+    glued = re.sub(r"`[^`]+`|\d %", lambda command: command[0].replace(" ", GLUE), text)
     wrapper = textwrap.TextWrapper(columns, label, " " * indent, break_long_words=False, break_on_hyphens=False)
     return [line.replace(GLUE, " ") for line in wrapper.wrap(glued)]
 
