@@ -388,7 +388,7 @@ def test_plain_lines_in_a_pipe(tmp_path: Path) -> None:
     lines = done.out.splitlines()
     assert lines[0].startswith("run runs/CartPole-v1-a3c-")
     assert any(line.startswith("steps ") for line in lines)
-    assert any(line.strip().startswith("slipstream eval runs/") for line in lines)
+    assert sum(line.startswith("next ") for line in lines) == 1
     (run,) = (tmp_path / "runs").iterdir()
     assert f"run: runs/{run.name}" in lines
     assert {"config.yaml", "metrics.jsonl", "log.jsonl", "schedule.bin", "checkpoints"} <= set(os.listdir(run))

@@ -27,7 +27,7 @@ def test_table_curve_and_recommendation(tmp_path: Path, monkeypatch: pytest.Monk
     environment(tmp_path, monkeypatch)
     done = command("tune-workers", "CartPole-v1", *SHORT, "--update", "sync", cwd=tmp_path)
     assert done.code == 0, done.err
-    rows = re.findall(r"^ +(\d) +(\d) +([\d,]+) +[\d.,]+ +\d+ +[\d.]+ % +0.00 +[\d,]+$", done.out, re.M)
+    rows = re.findall(r"^ +(\d) +(\d) +([\d,]+) +[\d.,]+ +\d+ +[\d.]+ % +0.00 +[\d,]+ +0.0$", done.out, re.M)
     assert [(w, c) for w, c, _ in rows] == [("1", "2"), ("2", "2")]
     assert all(int(steps.replace(",", "")) > 0 for *_, steps in rows)
     assert len(re.findall(r"^ +\d x \d +#+\.*$", done.out, re.M)) == 2

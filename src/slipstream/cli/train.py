@@ -93,7 +93,11 @@ def print_result(result: Any, as_json: bool, verdict_shown: bool = True, in_term
         _print_budget_figures(s)
     else:
         _print_run_figures(s)
-    print(f"\n{format_ending(s)}" if "verdict" in s else f"\nrun: {s['run']}")
+    if "policy" in s:
+        print(f"policy: {s['policy']}")
+    print(f"run: {s['run']}")  # scripts read these lines of a log
+    if "verdict" in s:
+        print(f"\n{format_ending(s)}")
     return code
 
 
