@@ -185,3 +185,6 @@ def test_the_base_of_a_file_reaches_the_processes_of_an_evaluation() -> None:
     ss.train("dial.py:Dial", base="dial.py:exact", algo="ppo", run="run", **options)
     assert ss.evaluate("run", 8).mean == pytest.approx(0, abs=0.1)
     assert ss.evaluate("run", 8, base="dial.py:exact").episodes == 8
+    assert "unchanged controller" in ss.evaluate("run", 8, against="dial.py:exact").warning
+    assert cli.run(["eval", "run", "--episodes", "8", "--against", "dial.py:idle"]) == 0
+    assert "A separate evaluation</a> has a comparison with" in report(["run"]).read_text(encoding="utf-8")

@@ -17,6 +17,7 @@ from benchmarks.learning.yardstick.turbine import Turbine
 from slipstream.cli import main as cli
 from slipstream.config.scenario_lists import Scenario
 from slipstream.envs.wrappers.scenarios import ScenarioEnv
+from slipstream.evaluation.result_text import format_evaluation
 
 WEEKS = list_weeks(1, 5)
 
@@ -80,6 +81,20 @@ def test_the_check_does_not_blame_the_environment_for_our_wrappers() -> None:
     for checked in ss.check_env(Plant, scenarios=WEEKS), ss.check_env(Turbine, constraints={"cost": 1}):
         assert "must inherit" not in str(checked)
         assert checked.ok
+
+
+@pytest.mark.heavy
+def test_the_check_names_a_key_that_info_never_has() -> None:
+    said = str(ss.check_env(Turbine, metrics={"cost": "max"}, constraints={"cots": 1}))
+    assert "has not had the key 'cots'" in said
+    assert "has not had the key 'cost'" not in said
+
+
+@pytest.mark.parametrize(("limit", "violations"), [(1, ["cost"]), (3, []), ("controller", [])])
+def test_an_evaluation_names_the_limits_that_the_other_side_violates(limit: float | str, violations: list[str]) -> None:
+    result = ss.evaluate(run_half, env=Plant, against=run_fully, scenarios=WEEKS, constraints={"cost": limit})
+    assert result.against_violations == violations
+    assert ("run_fully violates the limit of cost" in format_evaluation(result)) == bool(violations)
 
 
 @pytest.mark.parametrize("cost", COSTS)

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from slipstream.config import arguments
 from slipstream.config.run import Run
+from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, abbreviate_value, unknown
 
@@ -117,7 +118,7 @@ def normalize_metrics(given: object, folder: Path = Path()) -> Json:
 
 def _is_importable(function: object) -> bool:
     module = inspect.getmodule(function)
-    if module is None or module.__name__ == "__main__" or not inspect.isfunction(function):
+    if module is None or module.__name__ in SCRIPT_MODULES or not inspect.isfunction(function):
         return False
     return vars(module).get(function.__name__) is function
 

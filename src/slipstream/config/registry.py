@@ -24,6 +24,7 @@ from typing import Any
 from slipstream import plugins
 from slipstream.config.contracts import Algorithm, Compression, Contract, ReplaySampler, UpdateRule
 from slipstream.config.declarations import read_declarations
+from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, unknown
 
@@ -164,7 +165,7 @@ def get_import_name(module: ModuleType) -> str:
         ConfigError: it is no file that could be imported there.
     """
     file = getattr(module, "__file__", None)
-    if module.__name__ == "__main__" or file is None:
+    if module.__name__ in SCRIPT_MODULES or file is None:
         raise ConfigError(
             f"algorithm: module {module.__name__!r} cannot be imported by the processes of a run; put the algorithm "
             "into a file of its own, such as myalgo.py, and import that"

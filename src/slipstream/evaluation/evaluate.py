@@ -218,6 +218,9 @@ def evaluate(
     warnings += [schedule.control.objection, *list_caveats(evaluation)]
     if any(episode.was_clipped for episodes in played.values() for episode in episodes):
         warnings.append("the controller's actions have exceeded the bounds of the action space, and were clipped")
+    if theirs is not None:
+        unchanged = [side.name for side in (ours, theirs) if side.policy and side.policy.usage.follows_base]
+        warnings += [f"the figures of {name} are those of its unchanged controller" for name in unchanged]
     if policy and data == "training" and not policy.usage.follows_base:
         warnings.append(
             compare_with_training(evaluation, policy.run, policy.description, policy.training_returns) or ""
@@ -420,7 +423,10 @@ def _add_metrics(
     checks = replace(_list_checks(schedule), listed=count_listed_episodes(run, ours.objects, "train"))
     is_learned = home is not None and ours.policy is not None and not ours.policy.usage.follows_base
     summary = read_json(home / "summary.json") if home and is_learned else {}
-    results = MetricJudge(run, checks, estimates, home, summary, limiting).summarize(name, other)
+    judge = MetricJudge(run, checks, estimates, home, summary, limiting)
+    results = judge.summarize(name, other)
+    if other:
+        evaluation = replace(evaluation, against_violations=judge.list_violations(other))
     rows = list_scenario_rows(list_metrics(run), {label: played[side.role] for label, side in sides.items()})
     return replace(evaluation, metrics=results, feasible=are_feasible(results), scenarios=rows)
 

@@ -73,6 +73,10 @@ class MetricJudge:
             results[name] = self._decide(constraint, replace(results[name], limit=str(constraint)), ours)
         return results
 
+    def list_violations(self, player: str, other: str = "") -> list[str]:
+        """Name the metrics whose limits a player is shown to violate."""
+        return [name for name, result in self.summarize(player, other).items() if result.feasible is False]
+
     def _has_occurred(self, metric: Metric) -> bool:
         """A misspelt key would meet every limit."""
         episodes = (episode for player in self.players.values() for episode in player.episodes)

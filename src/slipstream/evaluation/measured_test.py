@@ -33,7 +33,7 @@ class MeasuredTest:
         judge = self.judge
         if player not in self.rules:  # a baseline plays only the first scenarios
             judge = replace(judge, checks=replace(self.checks, listed=0))
-        return any(result.feasible is False for result in judge.summarize(player, self.controller).values())
+        return bool(judge.list_violations(player, self.controller))
 
     def may_replace_base(self, player: str, comparison: Comparison) -> bool:
         """Only a feasible policy does. It needs the higher return too, unless the controller violates a limit."""

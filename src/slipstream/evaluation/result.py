@@ -66,6 +66,7 @@ class Evaluation:
         feasible: whether every constraint is shown to be met; None without any.
         scenarios: with scenarios or metrics, a row for each episode and player; `pandas.DataFrame` takes them.
         split: the list of the run's scenarios that was played, if any.
+        against_violations: the constrained metrics whose limits the other side is shown to violate.
     """
 
     run: str
@@ -112,6 +113,7 @@ class Evaluation:
     feasible: bool | None = None
     scenarios: list[Json] = field(default_factory=list, repr=False)
     split: str = ""
+    against_violations: list[str] = field(default_factory=list)
 
     _repr_pretty_ = show_briefly
 

@@ -97,6 +97,8 @@ def _format_comparisons(e: Evaluation) -> list[str]:
     lines = [] if e.against is None else [str(e.against)]
     if lines and e.feasible is False:
         lines[0] += f"; but it is {_describe_feasibility(e)}"
+    if e.against is not None and e.against_violations:
+        lines.append(f"{e.against.name} violates the limit of {' and '.join(e.against_violations)}")
     if not e.metrics:
         lines += [_format_info_difference(name, row) for name, row in list(e.against_infos.items())[:MAX_SHOWN_INFOS]]
     if any("delay" in figures for figures in e.baselines.values()):

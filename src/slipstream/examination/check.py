@@ -40,6 +40,7 @@ from slipstream.planning.env_limits import MemoryShortage
 from slipstream.planning.plan import OptionSource
 from slipstream.policies.policy import announce_steps
 from slipstream.watch.display import show_briefly
+from slipstream.watch.episode_metrics import EpisodeMetrics
 
 RANDOM_PLAY_SECONDS = 2.0  # of the random play that the figures are of
 SEEDING_SECONDS = 0.1  # of each trajectory in the test of seeding
@@ -213,6 +214,7 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck, request: Request) 
             longer = _play_longer(env, examination.played, np.random.default_rng(derive_seeds(run, Role.EVALUATION, 6)))
         found.measured = _collect_measurements(longer)
         found.problems += _check_random_play(longer, examination.goals)
+        found.problems += _check_metrics(run, longer)
         found.problems += _check_conflict(facts)
         if not longer.failures:
             seeding = _test_seeding(replace(run, seed_globals=_seeds_globals(run, facts, asked)), objects, longer)
@@ -348,6 +350,14 @@ def _check_random_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
     if speed < SLOW_STEPS_PER_SECOND:
         text = f"at {speed:,.0f} steps/s, 100,000 steps of one environment take {1e5 / max(speed, 1e-3) / 60:,.0f} min"
         yield Problem("warning", text, "give a small total_steps, to which the defaults adapt, or more workers")
+
+
+def _check_metrics(run: Run, played: RandomPlay) -> Iterator[Problem]:
+    metrics = EpisodeMetrics(run)
+    for info in played.last_infos:
+        metrics.add(info)
+    for text in metrics.take_warnings(least_episodes=1):
+        yield Problem("warning", text, "correct the key, unless only a rare event puts it into info")
 
 
 def _check_seeding(found: Seeding) -> Iterator[Problem]:

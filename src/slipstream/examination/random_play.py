@@ -13,6 +13,7 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.assembly.tables import may_have_tables
+from slipstream.config.values import Json
 from slipstream.envs.core.fingerprint import list_layers
 from slipstream.envs.core.native_vector import FirstOfBatch
 from slipstream.envs.core.sync_vector import Copies
@@ -34,7 +35,7 @@ class RandomPlay:
     """The result of uniformly random actions.
 
     Attributes:
-        returns, lengths: of the episodes that ended.
+        returns, lengths, last_infos: of the episodes that ended.
         rewards: of every step.
         states: checksums of the distinct observations.
         not_finite: what was NaN or infinite first, in words.
@@ -78,6 +79,7 @@ class RandomPlay:
     action_seconds: float = 0.0
     reset_seconds: float = 0.0
     first_size: float = 0.0
+    last_infos: list[Json] = field(default_factory=list)
 
     @staticmethod
     def from_environment(env: Environment) -> RandomPlay:
@@ -203,6 +205,7 @@ def play(
         mask, played.seconds = step.mask, time.perf_counter() - begun
         played.masks |= mask is not None
         played.failures += step.failures
+        played.last_infos += (step.last_infos or {}).values()
         if d.turns or d.two_players:
             played.largest = max(played.largest, float(np.abs(step.obs).max()))
         if grid is not None:

@@ -54,9 +54,9 @@ class EpisodeMetrics:
         means = self.compute_means()
         return not any(each.measure_violation(means.get(each.metric.name, math.nan), 0) for each in self.constraints)
 
-    def take_warnings(self) -> list[str]:
+    def take_warnings(self, least_episodes: int = UNSEEN_EPISODES) -> list[str]:
         """Name each key that may be misspelt, once."""
-        if self.episodes < UNSEEN_EPISODES:
+        if self.episodes < least_episodes:
             return []
         warnings = []
         for name, key in self.unseen.items():

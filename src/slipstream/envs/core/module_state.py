@@ -21,6 +21,7 @@ from typing import Any
 import cloudpickle
 import gymnasium as gym
 
+from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.user_objects import ModuleState
 from slipstream.envs.core.edited_modules import is_edited
 from slipstream.envs.core.fingerprint import list_layers
@@ -73,7 +74,7 @@ def _list_distributed_files(folder: Path) -> frozenset[str]:
 
 def _is_setting(value: object) -> bool:
     if inspect.isfunction(value) or inspect.isclass(value):
-        return value.__module__ == "__main__"  # the script has put its own there
+        return value.__module__ in SCRIPT_MODULES  # the script has put its own there
     return not (isinstance(value, (ModuleType, *GENERATORS)) or hasattr(type(value), "__get__") or is_instance(value))
 
 
@@ -86,7 +87,7 @@ def find_user_modules(env: object) -> list[ModuleType]:
         seen[id(thing)] = thing
         if inspect.isclass(thing) or inspect.isfunction(thing) or inspect.ismodule(thing):
             name = thing.__name__ if inspect.ismodule(thing) else thing.__module__
-            if name != "__main__" and (module := sys.modules.get(name)) is not None:
+            if name not in SCRIPT_MODULES and (module := sys.modules.get(name)) is not None:
                 if is_users_module(module) or (inspect.isclass(thing) and hasattr(thing, "step")):
                     modules[name] = module
                 if not is_users_module(module):
@@ -119,7 +120,7 @@ def _list_references(thing: Any) -> Iterator[object]:
     elif inspect.isclass(thing):
         yield from (*thing.__mro__, *vars(thing).values())
     elif inspect.ismodule(thing):
-        yield from vars(thing).values() if thing.__name__ != "__main__" else ()
+        yield from vars(thing).values() if thing.__name__ not in SCRIPT_MODULES else ()
     elif isinstance(thing, property | staticmethod | classmethod):
         yield thing.fget if isinstance(thing, property) else thing.__func__
     else:

@@ -21,6 +21,7 @@ import gymnasium as gym
 from gymnasium.envs.registration import EnvSpec
 
 from slipstream.config import arguments
+from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.values import Json
 
 FILE = "environments.json"
@@ -120,7 +121,7 @@ def read(directory: Path) -> None:
 def locate_definition(thing: Callable[..., Any]) -> tuple[str | None, str]:
     """Return the import path `module:name` of a class or function (or None), and its location in words."""
     module, name = getattr(thing, "__module__", "__main__"), getattr(thing, "__qualname__", type(thing).__name__)
-    if module == "__main__":
+    if module in SCRIPT_MODULES:
         file = getattr(sys.modules["__main__"], "__file__", None)
         return None, f"{name} of {Path(file).resolve() if file else 'a notebook or an interactive session'}"
     if "<" in name or not hasattr(thing, "__qualname__"):  # a lambda, a local class, a partial

@@ -30,11 +30,20 @@ def render_answer(run: RunFiles) -> str:
     outcome = decide_outcome(verdict)
     step = choose_next_step(verdict)
     notes = describe_cautions(verdict), step and f"Next: {step}."
-    banner = f'<div class="outcome {outcome.word}"><strong>{e(str(outcome))}</strong>{_render_lines(notes)}</div>'
+    details = _render_lines(notes) + _link_evaluation(run)
+    banner = f'<div class="outcome {outcome.word}"><strong>{e(str(outcome))}</strong>{details}</div>'
     whole = f'<div class="verdict">{_render_lines(run.summary["verdict"].get("lines", []))}</div>'
     if not verdict.fresh:
         return banner + whole
     return banner + _render_returns(verdict) + _render_metrics(verdict) + render_fold("The whole verdict", whole)
+
+
+def _link_evaluation(run: RunFiles) -> str:
+    """It may be of other data or another checkpoint, so it does not change the outcome."""
+    against = run.evaluation.get("against")
+    if not against:
+        return ""
+    return f'<p><a href="#evaluation">A separate evaluation</a> has a comparison with {e(against["name"])}.</p>'
 
 
 def _render_interruption(run: RunFiles) -> str:

@@ -269,6 +269,8 @@ def _show_evaluation_details(evaluation: Json) -> str:
     text = "".join(f"<p>Warning: {e(line)}.</p>" for line in str(evaluation.get("warning", "")).splitlines())
     if against:
         text += f"<p>The policy is {e(str(Comparison(**against)))}.</p>"
+        if violations := evaluation.get("against_violations"):
+            text += f"<p>{e(against['name'])} violates the limit of {e(' and '.join(violations))}.</p>"
     if metrics := evaluation.get("metrics"):
         return text + "".join(f"<p>{e(f'{name}: {MetricResult(**result)}')}.</p>" for name, result in metrics.items())
     differences = [

@@ -12,6 +12,7 @@ import gymnasium as gym
 
 from slipstream.config.files import run_to_dict
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.source_files import ABSOLUTE
 from slipstream.envs.core.module_state import find_user_modules, is_users_module
 
@@ -29,7 +30,7 @@ def is_installation(folder: Path) -> bool:
 def list_user_modules() -> list[ModuleType]:
     """List the user's modules that this process has imported, without its script."""
     modules = [module for module in list(sys.modules.values()) if type(module) is ModuleType]
-    return [module for module in modules if module.__name__ != "__main__" and is_users_module(module)]
+    return [module for module in modules if module.__name__ not in SCRIPT_MODULES and is_users_module(module)]
 
 
 def list_code_folders(run: Run, objects: UserObjects) -> list[Path]:
@@ -80,4 +81,4 @@ def list_packages(run: Run, objects: UserObjects) -> tuple[set[str], set[str]]:
 
 def _keep_installed(modules: set[str]) -> set[str]:
     own = {module.__name__.partition(".")[0] for module in list_user_modules()}
-    return {name.partition(".")[0] for name in modules} - own - sys.stdlib_module_names - {"__main__"}
+    return {name.partition(".")[0] for name in modules} - own - sys.stdlib_module_names - SCRIPT_MODULES
