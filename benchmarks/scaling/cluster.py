@@ -72,7 +72,7 @@ def measure_budget(nodes: Nodes, row: str, seconds: float, seed: int, show: str)
     trials = run.summary["attempts"]
     failed = sum(bool(trial["failure"]) for trial in trials)
     cells = f"{elapsed:.0f} of {budget:.0f} | {busy:.0%} | {run.steps:,} | {reached:.3f} | {failed} of {len(trials)}"
-    return f"{cells} | {run.summary['policy']}"
+    return f"{cells} | {run.verdict.played} | {run.summary['policy']}"
 
 
 def main() -> None:
@@ -85,7 +85,8 @@ def main() -> None:
     arguments = parser.parse_args()
     enter_namespaces()
     print(about()["machine"])
-    print("\n| | seed | seconds | busy | training steps | score | failed trials | policy |\n" + "| --- " * 8 + "|")
+    print("\n| | seed | seconds | busy | training steps | score | failed trials | test episodes | policy |")
+    print("| --- " * 9 + "|")
     with tempfile.TemporaryDirectory() as project, start_nodes(Path(project), NODES, CPUS) as nodes:
         Path(project, "plant.py").write_text(SIMULATOR)
         os.chdir(project)

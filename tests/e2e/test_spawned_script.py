@@ -22,7 +22,7 @@ def push(obs):
     return 1
 
 def read_mass(env):
-    return env.masscart
+    return env.unwrapped.masscart
 
 def train(seed):
     options = {"against": push, "metrics": {"mass": read_mass}, "time_limit": 20, "backend": "process"}

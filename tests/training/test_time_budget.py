@@ -9,6 +9,7 @@ import signal
 import time
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from harness import finish, start, until
@@ -17,6 +18,7 @@ from plants import Logged, Match, name_sign
 import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.config.files import load_config
+from slipstream.config.run import Run, UserObjects
 from slipstream.evaluation import scheduler
 from slipstream.examination import probe
 from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
@@ -193,6 +195,18 @@ def test_a_budget_that_is_late_still_has_a_verdict(tmp_path: Path, monkeypatch: 
     monkeypatch.setattr(scheduler, "run_jobs", start_slowly)
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {})
     assert ss.train(Match, time_budget=60, total_steps=500, run=tmp_path, show="none").verdict.fresh
+
+
+def test_a_verdict_has_the_time_to_start_many_simulators_that_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    def reserve_seconds(workers: int, cores: int) -> float:
+        monkeypatch.setattr(reserve, "count_usable_cores", lambda: cores)
+        plan = SimpleNamespace(run=Run(workers=workers, waits=True), facts=None)
+        ledger = SimpleNamespace(seconds=60)
+        state = SimpleNamespace(plan=plan, ledger=ledger, objects=UserObjects(), used_before=0, control=None)
+        return reserve.reserve_verdict_seconds(state, policy_seconds=3)
+
+    assert reserve_seconds(64, cores=2) > reserve_seconds(64, cores=64) + 3
+    assert reserve_seconds(6_400, cores=1) == reserve.MAX_WHOLE_FRACTION * 60
 
 
 def test_an_error_in_one_trial_stops_the_others() -> None:

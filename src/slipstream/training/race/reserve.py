@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.evaluation.layout import POLICY_EPISODES
 from slipstream.evaluation.protocol.claims import MIN_EPISODES
-from slipstream.evaluation.protocol.control import Control
+from slipstream.evaluation.protocol.control import PROCESS_SECONDS, Control
 from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.training.race.state import BudgetState
 from slipstream.training.session.conclusion import TIME_FRACTION
@@ -46,7 +47,10 @@ def reserve_verdict_seconds(state: BudgetState, policy_seconds: float = 0.0) -> 
     if listed := count_listed_episodes(run, state.objects, "test"):  # its control experiment takes about two more
         opening = state.plan.facts.open_seconds if state.plan.facts else 0.0
         few = min(MAX_WHOLE_FRACTION * rest, (2 + math.ceil(listed / processes)) * episode + opening + START_SECONDS)
-    return max(usual, few, min(MAX_WHOLE_FRACTION * rest, 2 * episode))
+    whole = 2 * episode
+    if run.waits:  # many processes share a core, and each starts for the control experiment and for the test
+        whole += 2 * processes * PROCESS_SECONDS / count_usable_cores()
+    return max(usual, few, min(MAX_WHOLE_FRACTION * rest, whole))
 
 
 def can_hold_test(state: BudgetState) -> bool:
