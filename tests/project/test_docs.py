@@ -331,6 +331,9 @@ def test_links_lead_somewhere(page: str) -> None:
         path, _, anchor = target.partition("#")
         file = (ROOT / page).parent / path if path else ROOT / page
         assert file.exists(), f"{page}: {target}"
+        if page.startswith(("docs/", "benchmarks/RESULTS")):
+            is_on_site = file.name == "RESULTS.md" or file.resolve().is_relative_to(ROOT / "docs")
+            assert is_on_site, f"{page}: the site of `make docs` lacks {target}"
         if anchor:
             headings = re.findall(r"^#+ (.*)$", file.read_text(), re.M)
             slugs = [re.sub(r"[^\w\- ]", "", h.lower()).replace(" ", "-") for h in headings]

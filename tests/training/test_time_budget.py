@@ -205,8 +205,21 @@ def test_a_verdict_has_the_time_to_start_many_simulators_that_wait(monkeypatch: 
         state = SimpleNamespace(plan=plan, ledger=ledger, objects=UserObjects(), used_before=0, control=None)
         return reserve.reserve_verdict_seconds(state, policy_seconds=3)
 
+    assert reserve_seconds(8, cores=8) > 10  # two episodes of 3 s, and the replays of the control experiment
     assert reserve_seconds(64, cores=2) > reserve_seconds(64, cores=64) + 3
     assert reserve_seconds(6_400, cores=1) == reserve.MAX_WHOLE_FRACTION * 60
+
+
+@pytest.mark.trains
+@pytest.mark.quiet
+def test_a_verdict_has_whole_episodes_whose_length_only_training_has_shown(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(budget, "list_candidates", lambda *_: {})
+    monkeypatch.setattr(Trainer, "_can_correct_schedules", lambda *_: False)  # as if the first estimate were right
+    monkeypatch.setattr(timetable, "SAFETY", 2.0)
+    options = {"env_kwargs": {"length": 60, "wait": 0.05}, "algorithm": "ppo", "show": "none"}
+    assert ss.train(Match, time_budget=25, run=tmp_path, **options).verdict.played >= 8
 
 
 def test_an_error_in_one_trial_stops_the_others() -> None:

@@ -8,7 +8,7 @@ from slipstream.config.machine import count_usable_cores
 from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.evaluation.layout import POLICY_EPISODES
 from slipstream.evaluation.protocol.claims import MIN_EPISODES
-from slipstream.evaluation.protocol.control import PROCESS_SECONDS, Control
+from slipstream.evaluation.protocol.control import MAX_REPLAY_SECONDS, PROCESS_SECONDS, Control
 from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.training.race.state import BudgetState
 from slipstream.training.session.conclusion import TIME_FRACTION
@@ -20,6 +20,7 @@ TEST_FRACTION = 0.16  # for the control experiment and the test against the user
 MAX_TEST_FRACTION = 0.55  # for the fewest scenarios that can win it
 FEW_EPISODES = 12  # of a policy that has no such test
 MAX_WHOLE_FRACTION = 0.4  # for its control experiment and one whole episode
+REPLAYS = 3  # of that experiment: in the used environment, in the aged one, and as the test will run
 MAX_FRACTION_OF_REST = 0.3  # where a budget is resumed near its end
 SAFETY = 1.3  # times the measured time of an episode
 START_SECONDS = 2.0  # for its workers to start and to stop
@@ -47,7 +48,7 @@ def reserve_verdict_seconds(state: BudgetState, policy_seconds: float = 0.0) -> 
     if listed := count_listed_episodes(run, state.objects, "test"):  # its control experiment takes about two more
         opening = state.plan.facts.open_seconds if state.plan.facts else 0.0
         few = min(MAX_WHOLE_FRACTION * rest, (2 + math.ceil(listed / processes)) * episode + opening + START_SECONDS)
-    whole = 2 * episode
+    whole = 2 * episode + REPLAYS * min(MAX_REPLAY_SECONDS, episode)
     if run.waits:  # many processes share a core, and each starts for the control experiment and for the test
         whole += 2 * processes * PROCESS_SECONDS / count_usable_cores()
     return max(usual, few, min(MAX_WHOLE_FRACTION * rest, whole))

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from statistics import fmean
 
 from slipstream.config.files import load_config
 from slipstream.config.run import Run
@@ -15,6 +17,7 @@ from slipstream.planning.time_limits import estimate_speed
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.race import refinement
+from slipstream.training.race.reserve import reserve_verdict_seconds
 from slipstream.training.race.scheduling import timetable
 from slipstream.training.race.scheduling.ledger import TrialRecord
 from slipstream.training.race.scheduling.messages import TimeSlice, Train, Trained
@@ -80,6 +83,8 @@ class Trainer:
         training = self.prepare_training(order, show)
         meter = SpeedMeter(training.run, first_step)
         training = self._add_stop_rules(training, meter, end, measured_seconds)
+        if self._lacks_episode_length():
+            training = self._leave_time_for_verdict(training, end)
         if (
             state.ledger.is_race
             and state.cost_class > CostClass.NEGLIGIBLE
@@ -141,6 +146,30 @@ class Trainer:
 
         callbacks = *training.callbacks, Callbacks(on_update=meter.skip_start)
         return replace(training, should_stop=should_stop, callbacks=callbacks)
+
+    def _lacks_episode_length(self) -> bool:
+        """Tell whether a single trial begins before the time of its verdict's episodes is known."""
+        state = self.state
+        ledger = state.ledger
+        run = state.plan.run
+        if ledger.is_race or ledger.is_piloting or ledger.episode_steps or run.time_limit or run.exclusive:
+            return False
+        return state.is_judged and state.control is None and state.cost_class > CostClass.NEGLIGIBLE
+
+    def _leave_time_for_verdict(self, training: Trial, end: float) -> Trial:
+        """End before the deadline if the episodes of training show that the verdict needs more time."""
+        state = self.state
+        lengths: deque[int] = deque(maxlen=training.run.target_window)
+
+        def should_stop(steps: int, mean_return: float) -> str:
+            reason = training.should_stop(steps, mean_return)
+            if reason or not lengths:
+                return reason
+            reserved = reserve_verdict_seconds(state, int(fmean(lengths)) * state.ledger.step_seconds)
+            return StopCause.SPEED_IS_KNOWN if state.ledger.seconds - reserved <= state.now < end else ""
+
+        own = Callbacks(on_episode=lambda _, episode: lengths.append(episode.length))
+        return replace(training, should_stop=should_stop, callbacks=(*training.callbacks, own))
 
     def _wait_for_simulators(self, training: Trial, first_step: int, end: float) -> Trial:
         """Let a first time slice last until half of its time was spent in steps, as its worker may open simulators."""
