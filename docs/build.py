@@ -197,7 +197,8 @@ def tabulate_statistics() -> str:
         "the least time with a controller or a met target": f"{conclusion.CLOSE_SECONDS:.0f} s",
         f"otherwise, from {conclusion.MIN_JUDGED_STEPS:,} steps on": f"{conclusion.SHORT_RUN_SECONDS:.0f} s",
         "the most for a test against your own player": f"{conclusion.MAX_TEST_SECONDS:.0f} s, or the time of training",
-        "its part of a time budget": f"up to {format_percent(reserve.MAX_FRACTION)}",
+        "its part of a time budget": f"up to {format_percent(reserve.MAX_FRACTION)}, or "
+        f"{format_percent(reserve.MAX_WHOLE_FRACTION)} with slow episodes",
         "the same for such a test, with its control experiment": f"up to {format_percent(reserve.TEST_FRACTION)}",
         f"the same for {claims.MIN_EPISODES} slow scenarios": f"up to {format_percent(reserve.MAX_TEST_FRACTION)}",
     }
