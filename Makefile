@@ -49,7 +49,7 @@ lint: $(VENV)/.dev
 	$(BIN)/mypy --platform darwin --follow-imports skip --cache-dir /dev/null src/slipstream/system
 	$(BIN)/lint-imports
 
-# One process more than there are cores, as tests wait, too. Tests that measure time follow, one at a time.
+# One process more than there are cores, as tests wait, too. Tests that measure time follow.
 PYTEST := $(BIN)/python -m pytest
 PROCESSES := $(shell n=$$(getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1); echo $$((n < 8 ? n + 1 : 8)))
 test test-all guarantees: export OPENBLAS_NUM_THREADS := 1
@@ -62,15 +62,13 @@ test: $(VENV)/.dev
 test-first-tier:
 	$(PYTEST) -n $(PROCESSES) --dist worksteal -m first_tier --durations 5
 
-# The tests that train, take seconds or measure time.
-test-all: extras
-	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "not (first_tier or slow or quiet)" --durations 10
-	$(PYTEST) -m "quiet and not slow" $$(grep -rl --include='test_*.py' mark.quiet tests)
-
-# The slow tests of guarantees and promises: kills, resuming, replay, stored runs, releases and Ray.
-guarantees: $(VENV)/.all
-	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "slow and guarantee and not quiet"
-	$(PYTEST) -m "slow and guarantee and quiet" $$(grep -rl --include='test_*.py' mark.quiet tests)
+# All other tests of CI: those that train, take seconds or measure time, and the slow ones of guarantees.
+LATER := not first_tier and (guarantee or not slow)
+guarantees: LATER := guarantee
+test-all guarantees: extras
+	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "$(LATER) and not quiet" --durations 10
+	$(PYTEST) -n 2 --dist worksteal -m "$(LATER) and quiet and not alone" $$(grep -rl --include='test_*.py' mark.quiet tests)
+	$(PYTEST) -m "$(LATER) and alone" $$(grep -rl --include='test_*.py' mark.alone tests)
 
 test-quick: $(VENV)/.dev
 	$(BIN)/ruff check .

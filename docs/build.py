@@ -25,7 +25,6 @@ from slipstream.config.step_cost import NEGLIGIBLE_SECONDS
 from slipstream.config.values import ALIASES, get_option_types
 from slipstream.evaluation import fresh_episodes as fresh
 from slipstream.evaluation import trend
-from slipstream.evaluation.protocol import claims
 from slipstream.planning import catalogue
 from slipstream.planning.decisions.record import Decision, Formula
 from slipstream.planning.learner_kind import find_learner
@@ -34,6 +33,7 @@ from slipstream.planning.resolver import resolve
 from slipstream.training.race import reach, reserve
 from slipstream.training.race.scheduling import proposals, timetable
 from slipstream.training.session import conclusion
+from slipstream.verdict.statistics import claims
 
 DOCS = Path(__file__).parent
 NOTE = "<!-- Generated from the source by docs/build.py. -->\n"

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import gc
+import itertools
 import json
 import os
 import re
+import subprocess
 import time
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -19,6 +22,7 @@ from hypothesis import HealthCheck, settings
 
 from slipstream.config import telemetry
 from slipstream.errors import ConfigError
+from slipstream.evaluation.layout import MANY_EPISODES
 
 os.environ.update(telemetry.OFF)
 gc.set_threshold(50_000, 20, 100)  # thousands of tests are collected, and none of them is garbage
@@ -40,11 +44,9 @@ BEGUN = pytest.StashKey[float]()
 SEARCHED: set[str] = set()  # temporary directories of earlier tests
 MODULES_OF_EXTRAS = {"atari": "ale_py", "openspiel": "pyspiel", "federated": "ray", "export": "onnxruntime"}
 MISSING_EXTRAS = {extra for extra, module in MODULES_OF_EXTRAS.items() if not find_spec(module)}
-# By name, so that no new test of these kinds is forgotten. Others have the marker `guarantee`.
-GUARANTEE = re.compile(
-    r"test_(deterministic_replay|server_faults|worker_faults|resume|stop|stored_runs|public|cluster|full_disks)\.py"
-    r"|::\w*(kill|resum|replay(?!_buffer)|interrupt|torn|_ray_|released|format_\d)"
-)
+VERDICT_EPISODES = 100
+WITH_RAY = ("test_cluster.py", "test_federated.py")
+DURATIONS = "build/durations.json"
 
 
 def mark_exhaustive_cases(items: list[pytest.Item]) -> None:
@@ -59,7 +61,24 @@ def mark_exhaustive_cases(items: list[pytest.Item]) -> None:
             cases[index].add_marker("slow")
 
 
-def mark_rotating_cases(items: list[pytest.Item]) -> None:
+def find_rotation(config: pytest.Config) -> int:
+    """Return $ROTATION, or else a number that changes with each commit to the source."""
+    if "ROTATION" in os.environ:
+        return int(os.environ["ROTATION"])
+    with suppress(OSError, ValueError):  # no git, or no checkout
+        done = subprocess.run(["git", "rev-parse", "HEAD:src"], cwd=config.rootpath, capture_output=True, check=False)
+        return int(done.stdout[:4], 16)
+    return 0
+
+
+def read_durations(config: pytest.Config) -> dict[str, float]:
+    """Read the seconds of each case in its last run."""
+    with suppress(OSError, ValueError):
+        return json.loads((config.rootpath / DURATIONS).read_text())
+    return {}
+
+
+def mark_rotating_cases(items: list[pytest.Item], rotation: int) -> None:
     """Mark all but one in `every` of the cases with each costly value as slow; the values keep different cases."""
     seen: Counter[tuple[str, object]] = Counter()
     for item in items:
@@ -67,7 +86,7 @@ def mark_rotating_cases(items: list[pytest.Item]) -> None:
             argument, costly = marker.args
             value = item.callspec.params[argument]  # type: ignore[attr-defined]
             key = item.nodeid.partition("[")[0], value
-            if value in costly and (seen[key] + costly.index(value)) % marker.kwargs["every"]:
+            if value in costly and (rotation + seen[key] + costly.index(value)) % marker.kwargs["every"]:
                 item.add_marker("slow")
             seen[key] += 1
 
@@ -79,16 +98,14 @@ def is_in_first_tier(item: pytest.Item) -> bool:
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m deselects
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Ray's tests first and in one process: at the end the others would wait for them, and two Rays for each other."""
     mark_exhaustive_cases(items)
-    mark_rotating_cases(items)
+    mark_rotating_cases(items, find_rotation(config))
     for item in items:
-        if GUARANTEE.search(item.nodeid):
-            item.add_marker("guarantee")
         if is_in_first_tier(item):
             item.add_marker("first_tier")
-    items.sort(key=lambda item: item.path.name not in ("test_cluster.py", "test_federated.py"))
+    items.sort(key=lambda item: item.path.name not in WITH_RAY)
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -134,11 +151,35 @@ def no_unmarked_training(request: pytest.FixtureRequest, tmp_path_factory: pytes
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Count the cells of the conformance test that have passed."""
+    """Store the duration of each case, and count the cells of the conformance test that have passed."""
+    config = terminalreporter.config
+    seconds: Counter[str] = Counter()
+    for report in itertools.chain(*terminalreporter.stats.values()):
+        if isinstance(report, pytest.TestReport):
+            seconds[report.nodeid] = round(seconds[report.nodeid] + report.duration, 2)
+    if seconds and not hasattr(config, "workerinput"):
+        longest = Counter(read_durations(config) | seconds).most_common()
+        (config.rootpath / DURATIONS).parent.mkdir(exist_ok=True)
+        (config.rootpath / DURATIONS).write_text(json.dumps(dict(longest), indent=0))
     reports = terminalreporter.stats.get("passed", [])
     cells = [value for report in reports for name, value in report.user_properties if name == "cell"]
     if cells:
-        terminalreporter.write_line(f"conformance: {len(cells)} cells, of which {cells.count('refusal')} are refusals")
+        counts = f"{len(cells)} cells, of which {cells.count('refusal')} are refusals"
+        terminalreporter.write_line(f"conformance with ROTATION={find_rotation(config)}: {counts}")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def small_verdicts() -> Iterator[None]:
+    """A verdict ends by a count of episodes, long before its time."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("slipstream.evaluation.final_test.MANY_EPISODES", VERDICT_EPISODES)
+        yield
+
+
+@pytest.fixture
+def large_verdicts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A verdict has the size that users get."""
+    monkeypatch.setattr("slipstream.evaluation.final_test.MANY_EPISODES", MANY_EPISODES)
 
 
 @pytest.fixture(autouse=True)

@@ -14,10 +14,10 @@ from typing import NamedTuple
 
 import numpy as np
 
-from slipstream.evaluation.estimate import estimate_returns
-from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison
-from slipstream.evaluation.protocol.staging import Staging
-from slipstream.watch.intervals import estimate_margin
+from slipstream.verdict.staging import Staging
+from slipstream.verdict.statistics.claims import Checks, Evidence, decide_comparison
+from slipstream.verdict.statistics.estimate import estimate_returns
+from slipstream.verdict.statistics.intervals import estimate_margin
 
 LOSS = 100.0
 TRAINING_EPISODES = 2_000

@@ -16,11 +16,8 @@ from slipstream.version import __version__ as __version__
 if TYPE_CHECKING:
     from slipstream.config.run import Run
     from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
-    from slipstream.evaluation.comparison import Comparison
     from slipstream.evaluation.evaluate import evaluate
-    from slipstream.evaluation.metric_results import MetricResult
     from slipstream.evaluation.result import Evaluation
-    from slipstream.evaluation.verdict import Verdict
     from slipstream.examination.check import EnvCheck, check_env
     from slipstream.exporting.export import Export, export
     from slipstream.policies.action_distribution import ActionDistribution
@@ -40,6 +37,9 @@ if TYPE_CHECKING:
     from slipstream.training.live_run import LiveRun, start
     from slipstream.training.session.result import Result
     from slipstream.training.train import resume, train
+    from slipstream.verdict.result import Verdict
+    from slipstream.verdict.statistics.comparison import Comparison
+    from slipstream.verdict.statistics.metric_results import MetricResult
 
 _declare_places(
     algorithms="algos",
@@ -61,8 +61,8 @@ _PLACES = {
     "load": "policies.loading", "Policy": "policies.policy", "ActionDistribution": "policies.action_distribution",
     "linear_model": "policies.linear_model", "LinearModel": "policies.linear_model",
     "evaluate": "evaluation.evaluate", "Evaluation": "evaluation.result",
-    "Verdict": "evaluation.verdict", "Comparison": "evaluation.comparison",
-    "MetricResult": "evaluation.metric_results",
+    "Verdict": "verdict.result", "Comparison": "verdict.statistics.comparison",
+    "MetricResult": "verdict.statistics.metric_results",
     "judge": "tools.judge",
     "check_env": "examination.check", "EnvCheck": "examination.check",
     "export": "exporting.export", "Export": "exporting.export",

@@ -157,6 +157,7 @@ def test_a_function_that_the_program_replaces_is_reported(monkeypatch: pytest.Mo
     assert "ppo.loss is replaced" in list_patched_functions(run)[0]
 
 
+@pytest.mark.guarantee
 def test_a_copy_of_a_released_algorithm_finds_the_derivative_that_it_imports() -> None:
     from slipstream.nets.distributions import Head, differentiable
 

@@ -67,6 +67,7 @@ def test_shared_seeds_find_an_effect_that_luck_hides(tmp_path: Path) -> None:
     assert accuracy[4] > 0.9 > accuracy[1]
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_episodes_of_different_lengths_are_resumed_and_replayed(tmp_path: Path) -> None:
     options = {"show": "none", "verdict": False, "algo": {"group_size": 2}, "workers": 1}

@@ -75,6 +75,7 @@ def test_returns_are_scaled_into_the_support(rewards: list[float]) -> None:
     assert 3 < largest * by.reward_scale < 5
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_it_learns_is_replayed_exported_and_fine_tuned(tmp_path: Path) -> None:
     """Random play returns about 0.2, and the best policy 3.5."""

@@ -54,6 +54,7 @@ def test_the_choice_and_its_reason(options: dict[str, Any], why: str) -> None:
     assert why in path if why else path is kernels()
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @needs_kernels
 def test_train_eval_and_replay_import_no_torch(tmp_path: Path) -> None:
@@ -98,6 +99,7 @@ for kernels in (False, None):
     assert (first, set(later)) == ("False", {"True"})
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @needs_kernels

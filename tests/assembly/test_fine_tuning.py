@@ -62,6 +62,7 @@ def test_a_mismatch_names_both(source: Path, tmp_path: Path) -> None:
         ss.train("CartPole-v1", init=tmp_path / "nothing", run=tmp_path / "c", **SMALL)
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.smoke
 def test_the_run_replays_and_resumes_without_the_source(source: Path, tmp_path: Path) -> None:

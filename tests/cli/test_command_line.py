@@ -59,6 +59,7 @@ def test_json_of_every_command(tmp_path: Path, capfd: pytest.CaptureFixture[str]
     assert said("replay", run)["identical"] is True
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize("before", [(), ("--show", "none")])
 def test_resume_says_how_it_is_used(before: tuple[str, ...], capfd: pytest.CaptureFixture[str]) -> None:
     assert do("resume", *before, "--help") == 0

@@ -16,8 +16,7 @@ from slipstream.errors import ConfigError
 from slipstream.schedule import scheduled
 from slipstream.store import recording
 from slipstream.store.recording import ENTRY, HEADER, Recorder
-from slipstream.watch.intervals import bootstrap_iqm
-from slipstream.watch.iqm import compute_iqm
+from slipstream.watch.iqm import bootstrap_iqm, compute_iqm
 
 # -- schedules -------------------------------------------------------------------------------------
 

@@ -33,6 +33,7 @@ def assert_every_rollout_counts_once(outcome: Outcome, kills: int) -> None:
     assert s["policy_lag_max"] <= 64
 
 
+@pytest.mark.guarantee
 @pytest.mark.quiet
 def test_killed_and_stopped_actors_and_learners_are_replaced_and_nothing_is_lost(tmp_path: Path) -> None:
     times: list[float] = []
@@ -87,6 +88,7 @@ def test_a_learner_that_always_dies_ends_the_run_and_keeps_it(tmp_path: Path) ->
     assert ss.load(run.directory) is not None
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize("algorithm", ["impala", pytest.param("appo", marks=pytest.mark.slow)])
 @pytest.mark.smoke
 def test_a_budget_is_kept_and_a_resumed_run_continues(algorithm: str, tmp_path: Path) -> None:
@@ -130,6 +132,7 @@ def test_checkpoints_in_the_middle_leave_nothing_in_flight(tmp_path: Path) -> No
     assert not again.log("open episodes restart")  # open episodes go on
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 @pytest.mark.quiet
 def test_ctrl_c_and_resume_from_the_command_line(tmp_path: Path) -> None:
@@ -243,6 +246,7 @@ def test_impossible_double_buffering_is_rejected(tmp_path: Path) -> None:
     assert "native Atari" in str(run.error)
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize(
     "settings", [pytest.param(SPLIT, marks=pytest.mark.slow), {**BAD, "workers": 2, "update": "server"}]
 )

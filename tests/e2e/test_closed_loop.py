@@ -131,7 +131,6 @@ def trained(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     place = tmp_path_factory.mktemp("form")
     with pytest.MonkeyPatch.context() as patch:  # so short a run gets no time for a verdict
         patch.setattr("slipstream.training.segments.allot_seconds", lambda *_: 30.0)
-        patch.setattr("slipstream.evaluation.judge.MANY_EPISODES", 100)
         result = ss.train(form.env, base=form.base, run=place / "run", show="none", workers=1, **form.options)
         assert result.verdict.delivers_base != form.wins, result.verdict
         yield Trained(form, result)

@@ -280,16 +280,8 @@ OPERATIONS: dict[str, Callable[[Trained, Path], None]] = {
     "replay": check_replay,
     "report": check_report,
 }
-# Each of these traces a network or starts another run or a server. `make evidence` has all of their cells.
-COSTLY = [
-    "export onnx",
-    "export torch.export",
-    "export torchscript",
-    "init",
-    "init with another algorithm",
-    "Agent(init=)",
-    "serve",
-]
+# Every run has these for each kind. The others take turns, and `make evidence` has all of their cells.
+ALWAYS = ["verdict", "act", "export policy", "as_module", "distribution", "resume", "replay", "report"]
 
 
 @pytest.fixture(scope="module", params=KINDS)
@@ -308,7 +300,7 @@ def trained(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-@pytest.mark.rotating("operation", COSTLY, every=5)
+@pytest.mark.rotating("operation", [name for name in OPERATIONS if name not in ALWAYS], every=9)
 @pytest.mark.trains
 def test_cell(trained: Trained, operation: str, tmp_path: Path, record_property: Callable) -> None:
     is_refused = any(operation in REFUSALS[trait] and applies(trained.policy) for trait, applies in TRAITS.items())

@@ -17,7 +17,7 @@ import slipstream as ss
 from slipstream.store.checkpoint import load_newest
 from slipstream.store.recording import ENTRY, HEADER, read
 
-pytestmark = pytest.mark.trains
+pytestmark = [pytest.mark.guarantee, pytest.mark.trains]
 
 SMALL: dict[str, Any] = {
     "copies": 4,

@@ -196,6 +196,7 @@ def test_masks_wherever_they_are(how: str, tmp_path: Path) -> None:
     assert ss.evaluate(run, 3, env=make).mean == 5
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_a_solved_run_is_resumed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """It says at which step it was solved, though the seconds until then were those of an earlier stretch."""

@@ -27,7 +27,10 @@ def may_mount() -> bool:
     return done.returncode == 0
 
 
-pytestmark = pytest.mark.skipif(not may_mount(), reason="needs mount namespaces and the right to mount")
+pytestmark = [
+    pytest.mark.guarantee,
+    pytest.mark.skipif(not may_mount(), reason="needs mount namespaces and the right to mount"),
+]
 
 
 @pytest.mark.trains

@@ -26,6 +26,7 @@ SERVER = 3  # its seat, after the learner's
 ASKING: dict[str, Any] = {**SPLIT, "split": {"inference": "server"}}
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 @pytest.mark.quiet
 def test_killed_and_stopped_servers_and_actors_block_no_one(tmp_path: Path) -> None:

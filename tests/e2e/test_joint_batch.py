@@ -62,6 +62,7 @@ def test_four_workers_equal_one(options: dict[str, Any], tmp_path: Path) -> None
         np.testing.assert_allclose(trained(tmp_path / "served", 4, **served)[0], one, atol=2e-5)
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_a_replaced_worker_joins_at_the_next_batch_and_the_run_is_replayed(tmp_path: Path) -> None:
     def script(live: Live) -> bool:

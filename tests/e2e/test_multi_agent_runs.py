@@ -78,6 +78,7 @@ def test_every_algorithm_with_networks_that_differ(algorithm: str, tmp_path: Pat
     assert (played.mean, played.length, played.agents) == (32, 6, RETURNS)
 
 
+@pytest.mark.guarantee
 def test_a_multi_agent_run_is_replayed_resumed_and_shown(tmp_path: Path) -> None:
     """With a memory, statistics and a critic of everything, under the server."""
     settings = {

@@ -103,6 +103,7 @@ def read_word(page: str) -> str:
     return "not tested" if "was not tested" in page else re.findall(r'class="outcome (\w+)"', page)[0]
 
 
+@pytest.mark.guarantee
 @pytest.mark.skipif(sys.platform == "win32", reason="sends itself a signal")
 def test_a_budget_after_ctrl_c_is_not_called_killed() -> None:
     sent = []

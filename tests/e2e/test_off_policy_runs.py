@@ -39,6 +39,7 @@ def opened(disk: Path) -> set[str]:
     return {name for name in names if name.startswith(f"{disk}/slipstream-")}
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize("learners", [pytest.param(1, marks=pytest.mark.slow), 2])
 def test_killed_actors_and_learners_are_replaced_and_every_step_counts_once(learners: int, tmp_path: Path) -> None:
     """With replay on a disk, in a file that has no name there: nothing can be left behind."""
@@ -74,6 +75,7 @@ def test_killed_actors_and_learners_are_replaced_and_every_step_counts_once(lear
     assert abs(run.summary["steps"] - sent) <= 5 * 2 * run.summary["restarts"]
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize("kind", [pytest.param("uniform", marks=pytest.mark.slow), "prioritized"])
 def test_a_budget_is_kept_and_a_resumed_run_keeps_its_replay_buffer(kind: str, tmp_path: Path) -> None:
     options = {**SMALL, "replay": {**SMALL["replay"], "kind": kind}}
@@ -98,6 +100,7 @@ def test_a_budget_is_kept_and_a_resumed_run_keeps_its_replay_buffer(kind: str, t
     assert "replay.batch: 8 differs from the run's 16" in str(third.error)
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_a_run_resumed_with_other_workers_keeps_its_replay_buffer(tmp_path: Path) -> None:
     """And the learner what it goes on from, though its place is another one; all of it can be executed again."""

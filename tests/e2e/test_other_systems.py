@@ -35,6 +35,7 @@ def like_macos(directory: Path, *arguments: object) -> subprocess.Popen[str]:
     )
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.quiet
 def test_a_killed_run_leaves_no_process_and_its_resumption_removes_its_segment(tmp_path: Path) -> None:

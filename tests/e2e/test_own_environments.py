@@ -190,6 +190,7 @@ def test_nothing_of_the_old_environment_continues_in_a_changed_one(env: str, alg
     assert ss.replay(run).identical
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_a_change_is_found_after_a_kill_before_the_next_checkpoint() -> None:
     """Then config.yaml has the new arguments already, and the checkpoint the old environment."""
@@ -232,6 +233,7 @@ def test_edited_code_is_a_changed_environment_and_a_comment_is_not() -> None:
         assert ("changed: env" in log_of("r")) == changed
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_a_resume_that_is_rejected_changes_nothing() -> None:
     ss.train(Corridor, run="r", **SHORT)
@@ -265,6 +267,7 @@ class Dropping(nn.Sequential):
         return super().forward(x)
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_dropout_is_on_for_gradients_only_and_replays() -> None:
     run = ss.train("Pendulum-v1", algorithm="a3c", torso=Dropping, total_steps=500, backend="thread", show="none")

@@ -171,6 +171,7 @@ from slipstream.rules.compression.float16 import parse
 '''
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_an_algorithm_of_a_file_from_training_to_replay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also where later commands are given elsewhere."""

@@ -15,6 +15,7 @@ from harness import Live, Outcome, command, finish, resume, start, train, until
 import slipstream as ss
 from slipstream.store.recording import read
 
+pytestmark = pytest.mark.guarantee
 STEPS = 4000
 SMALL: dict[str, Any] = {
     "workers": 1,

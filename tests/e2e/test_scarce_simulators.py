@@ -8,7 +8,6 @@ import os
 import sys
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import gymnasium as gym
@@ -20,10 +19,6 @@ from slipstream.config.env_indices import count_open_envs
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.request import read_request
 from slipstream.envs.core import module_state
-from slipstream.evaluation.choice import choose_policy
-from slipstream.evaluation.episodes import PlayedEpisode
-from slipstream.evaluation.estimate import estimate_player
-from slipstream.evaluation.protocol.staging import Staging
 from slipstream.planning.resolver import resolve
 from slipstream.system.locks import lock_file
 from slipstream.training.race.budget import describe_reach
@@ -232,12 +227,3 @@ def test_a_package_in_any_folder_is_not_the_users(
 def test_an_agent_refuses_max_envs(tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=r"max_envs.*the program decides"):
         ss.Agent(Tank.observation_space, Tank.action_space, max_envs=2, run=tmp_path / "run")
-
-
-@pytest.mark.parametrize(("is_cut", "chosen"), [(False, "sampled"), (True, "deterministic")])
-def test_only_whole_episodes_decide_that_a_policy_samples(is_cut: bool, chosen: str) -> None:
-    def play(mean: float) -> list[PlayedEpisode]:
-        return [PlayedEpisode((k, 0), (k, 0), mean + k % 3, start=k, checksum=k, cut=is_cut) for k in range(20)]
-
-    estimates = {"deterministic": estimate_player(play(0.0)), "sampled": estimate_player(play(10.0))}
-    assert choose_policy(SimpleNamespace(run=ss.Run("any")), estimates, Staging()) == chosen

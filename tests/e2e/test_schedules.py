@@ -41,6 +41,7 @@ def test_rounds_give_the_same_run_whatever_the_timing_and_the_checkpoints(tmp_pa
     assert (again.begun, again.checkpoints > 1) == (0, True)
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("waits", [False, True], ids=["rounds", "independent"])
@@ -100,6 +101,7 @@ def test_neither_learning_nor_a_checkpoint_nor_the_end_waits_for_a_slow_simulato
 
 @pytest.mark.trains
 @pytest.mark.quiet
+@pytest.mark.alone
 def test_fast_simulators_are_not_overweighted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def chance_of_the_better_action(name: str) -> float:
         options = {"workers": 8, "total_steps": 6000, "backend": "thread", "algo.gamma": 0.0, "algorithm": "ppo"}

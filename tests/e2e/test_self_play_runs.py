@@ -32,6 +32,7 @@ def last_line(directory: Path) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_a_run_against_a_pool_is_replayed_bit_for_bit(tmp_path: Path) -> None:
     run = train(tmp_path / "r", **SMALL, update="server", total_steps=6_000, pool={"every": 500, "share": 0.7})
@@ -54,6 +55,7 @@ def test_a_run_against_a_pool_is_replayed_bit_for_bit(tmp_path: Path) -> None:
     assert match["score"] > 0.6  # the search takes every win and blocks every threat, whatever the weights
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_a_run_resumed_with_another_interval_has_each_member_once(tmp_path: Path) -> None:
     """By default the interval changes with `total_steps`."""
@@ -69,6 +71,7 @@ def np_finite(value: float) -> bool:
     return value == value and abs(value) < 1e6
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_killed_workers_find_the_pool_and_a_resumed_run_continues_with_it(tmp_path: Path) -> None:
     def script(live: Live) -> bool:

@@ -17,6 +17,7 @@ import slipstream as ss
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
 
+pytestmark = pytest.mark.guarantee
 SERVER = 2  # its seat, after two workers
 
 

@@ -16,6 +16,7 @@ from harness import Done, Live, assert_nothing_left, at_once, family, finish, sl
 import slipstream as ss
 from slipstream.errors import Interrupted
 
+pytestmark = pytest.mark.guarantee
 ENDLESS = 10**9
 CODE = {signal.SIGINT: 130, signal.SIGTERM: 143}
 BAD = ("bad_envs:Bad-v0", "--algo", "a3c", "--copies", 2, "--algo.rollout-steps", 5)

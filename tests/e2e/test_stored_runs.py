@@ -6,12 +6,16 @@ released commit itself: where it replays a stored run bit for bit, so must we; w
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
+import platform
 import shutil
 import subprocess
 import sys
 import sysconfig
+import zlib
+from importlib.metadata import distributions
 from pathlib import Path
 
 import pytest
@@ -20,10 +24,12 @@ from export_formats import TORCH_FORMAT
 import slipstream as ss
 from benchmarks.learning.demanding.development_operations import Deliveries
 from slipstream.config.files import FORMAT, load_config
+from slipstream.config.machine import describe_machine
 from slipstream.nets.kernels.library import get_library
 from slipstream.store import checkpoint
 from slipstream.tools.report.write import report
 
+pytestmark = pytest.mark.guarantee
 ROOT = Path(__file__).parents[2]
 DATA = ROOT / "tests" / "data"
 RELEASED = {
@@ -65,17 +71,34 @@ def checkout(commit: str, place: Path) -> Path:
     return place / "src"
 
 
+def ask_commit(commit: str, place: Path) -> Path:
+    """Return the folder with what a commit makes of its runs. It is cached by everything that this depends on."""
+    script = ROOT / "tests" / "support" / "released.py"
+    files = [script, *sorted(file for file in RELEASED[commit].rglob("*") if file.is_file())]
+    libraries = sorted(f"{each.name} {each.version}" for each in distributions() if "slipstream" not in each.name)
+    machine = sys.version, platform.node(), describe_machine(), libraries, any((ROOT / "src").rglob("*.so"))
+    key = hashlib.sha256(repr([machine, [zlib.crc32(file.read_bytes()) for file in files]]).encode()).hexdigest()
+    cached = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"), "slipstream-tests", f"{commit}-{key[:16]}")
+    if (cached / "found.json").exists():  # it is written last
+        return cached
+    source = checkout(commit, place / "checkout")
+    shutil.rmtree(cached, ignore_errors=True)
+    cached.mkdir(parents=True)
+    command = [sys.executable, str(script), str(RELEASED[commit]), str(cached)]
+    environ = {**os.environ, "PYTHONPATH": str(source), "SLIPSTREAM_STANDBY": "0"}
+    done = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert json.loads((cached / "found.json").read_text())["source"].startswith(str(source))
+    return cached
+
+
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("commit", RELEASED)
 def test_they_evaluate_and_replay_as_with_the_commit_that_stored_them(commit: str, tmp_path: Path) -> None:
-    source = checkout(commit, tmp_path / "checkout")
-    command = [sys.executable, str(ROOT / "tests" / "support" / "released.py"), str(RELEASED[commit]), str(tmp_path)]
-    environ = {**os.environ, "PYTHONPATH": str(source), "SLIPSTREAM_STANDBY": "0"}
-    done = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
+    shutil.copytree(ask_commit(commit, tmp_path), tmp_path, dirs_exist_ok=True)
     then = json.loads((tmp_path / "found.json").read_text())
-    assert then.pop("source").startswith(str(source))
+    del then["source"]
     assert then
     for name, found in then.items():
         stored = copied(RELEASED[commit] / name, tmp_path)
@@ -141,8 +164,33 @@ def test_a_stored_verdict_is_read(name: str, tmp_path: Path) -> None:
     stored = copied(RELEASED["92be953e"] / name, tmp_path)
     then = json.loads((stored / "summary.json").read_text())["verdict"]
     verdict = ss.Verdict.from_dict(then)
-    assert str(verdict).splitlines()[:2] == then["lines"][:2]
+    assert str(verdict).splitlines()[1:3] == then["lines"][:2]
     assert (ss.load(stored).checkpoint.name == "clone") == verdict.delivers_clone
+
+
+@pytest.mark.trains
+@pytest.mark.parametrize(
+    ("name", "outcome", "delivery"),
+    [
+        ("runs-0.7/crisscross-base", "lost", "controller"),
+        ("runs-0.8/ballbeam-base-lqr", "lost", "controller"),
+        ("runs-0.8/distillation-proof", "won", "final"),
+    ],
+)
+def test_a_stored_run_with_base_keeps_its_delivery(name: str, outcome: str, delivery: str, tmp_path: Path) -> None:
+    stored = copied(DATA / name, tmp_path)
+    then = json.loads((DATA / f"{name}.eval.json").read_text())
+    verdict = ss.Verdict.from_dict(json.loads((stored / "summary.json").read_text())["verdict"])
+    assert (verdict.outcome, verdict.delivery) == (outcome, delivery)
+    assert f"<strong>{outcome.capitalize()}: " in report([stored]).read_text()
+    before = ss.load(stored)
+    assert before.usage.follows_base == (delivery == "controller")
+    assert ss.evaluate(stored, episodes=20).mean == pytest.approx(then["mean"], abs=then["std"] / 2)
+    ss.resume(stored, total_steps=before.steps + 300, verdict=False, show="none")
+    judged = ss.judge(stored, 22 if outcome == "won" else 6, show="none")
+    assert (judged.beats_base, judged.test_number) == (outcome == "won", 2)
+    assert ss.load(stored).usage.follows_base == before.usage.follows_base
+    assert (before.steps in [ss.load(file).steps for file in stored.glob("proof/*")]) == (outcome == "won")
 
 
 @pytest.mark.slow

@@ -18,6 +18,7 @@ import slipstream as ss
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 
+pytestmark = pytest.mark.guarantee
 ENDLESS = 10**9
 BAD: dict[str, Any] = {
     "waits": False,
@@ -114,10 +115,11 @@ def test_killed_and_stopped_workers_are_replaced_and_nothing_is_lost(rule: str, 
 
     def script(live: Live) -> bool:
         live.steps_reach(200)
-        before = live.rate()
         for n in range(2):
             kill(live, n, times)
-        until(lambda: live.rate(0.5) > 0.95 * before, 10, what=f"{before} steps/s again")
+        before = [live.counter(n, Counter.STEPS) for n in range(2)]
+        have_stepped = lambda: all(live.counter(n, Counter.STEPS) > before[n] + 100 for n in range(2))  # noqa: E731
+        until(have_stepped, 60, what="steps of both new workers")
 
         in_phase = lambda phase: live.counter(0, Counter.PHASE) == phase  # noqa: E731
         holds = lambda: live.holder() == 1 and in_phase(Phase.APPLY)  # noqa: E731

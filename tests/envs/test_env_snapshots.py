@@ -108,6 +108,7 @@ def test_an_environment_that_is_not_deterministic_cannot_be_restored(tmp_path):
         Copies(Erratic, 2, np.random.SeedSequence(0), 1).restore(*saved)
 
 
+@pytest.mark.guarantee
 def test_an_environment_that_raises_when_replayed_cannot_be_restored(tmp_path):
     plan: dict = {}
     env = Copies(lambda: Failing(plan), 1, np.random.SeedSequence(0), 1)

@@ -75,6 +75,7 @@ def test_invalid_requests(env: str, kwargs: dict[str, object], words: str) -> No
         envpool.make(env, 1, np.random.SeedSequence(0), kwargs, 0)
 
 
+@pytest.mark.guarantee
 def test_a_run_is_replayed(tmp_path: Path) -> None:
     """With what it is drawn by, and the preset of the environment of that name."""
     pytest.importorskip("envpool")

@@ -175,6 +175,7 @@ def test_the_state_at_the_start_of_a_rollout_is_the_one_acted_with(kind):
     assert states == [0, 4, 8]
 
 
+@pytest.mark.guarantee
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.heavy

@@ -151,6 +151,7 @@ def test_steps_of_a_waiting_agent_are_not_counted() -> None:
     assert [episode[:2] for episode in steps[4].over if episode[2] == 0] == [(0.0, 5)] * 2
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("algorithm", ["a3c", "appo", "td3"])

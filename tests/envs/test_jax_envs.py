@@ -107,6 +107,7 @@ def test_agents_with_other_spaces_and_a_time_limit() -> None:
     assert not any(step.terminated.any() for step in steps)
 
 
+@pytest.mark.guarantee
 @needs_jax
 @pytest.mark.trains
 def test_a_battle_is_recorded_resumed_replayed_and_watched(tmp_path: Path) -> None:

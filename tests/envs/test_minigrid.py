@@ -119,6 +119,7 @@ def test_visits_of_what_differs_in_one_cell_count_apart() -> None:
     assert different - 5 <= len(set(places.tolist())) <= different
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 @pytest.mark.parametrize("explore", ["none", pytest.param("rnd", marks=pytest.mark.slow)])
 def test_a_run_is_replayed_and_its_policy_acts(explore: str, tmp_path: Path) -> None:

@@ -36,6 +36,7 @@ def test_presets_make_gaussian_policies_of_normalized_observations(env: str, alg
     made.close()
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.parametrize("algorithm", ["ppo", *(pytest.param(a, marks=pytest.mark.slow) for a in ("appo", "a3c"))])
 def test_a_run_learns_resumes_and_plays(algorithm: str, tmp_path: Path) -> None:

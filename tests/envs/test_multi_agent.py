@@ -196,6 +196,7 @@ def test_the_agents_number_is_appended():
     np.testing.assert_array_equal(obs[:, 2:], np.eye(3))
 
 
+@pytest.mark.guarantee
 def test_open_episodes_are_replayed():
     one, other = rows(2), rows(2)
     c = collector(one, 8)

@@ -9,6 +9,7 @@ import pytest
 import slipstream as ss
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("env", ["FetchReach-v4", "FetchPush-v4"])

@@ -310,6 +310,7 @@ def test_files_of_the_user(files: dict[str, Path], tmp_path: Path) -> None:
         rows(f"sumo:{net}", routes=str(strange))
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("algorithm", ["dqn", pytest.param("ppo", marks=pytest.mark.slow)])

@@ -141,6 +141,7 @@ def test_an_action_that_is_changed_in_place_is_kept_as_it_was(has_kernels: bool,
     assert read_logged_steps(tmp_path, 0, 2, 10**6)["action"].ravel().tolist() == [0.5] * 100
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_such_an_environment_resumes_its_episodes_and_saves_its_actions() -> None:
     run = ss.train(Scaling, run="run", verdict=False, **SHORT | {"total_steps": 700})
@@ -211,6 +212,7 @@ class WaitingCalendar(Calendar):
         self.wait = 0.001
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_a_waiting_simulator_that_walks_through_its_data_replays() -> None:
     run = ss.train(WaitingCalendar, algorithm="ppo", total_steps=1_500, workers=2, copies=1, verdict=False, show="none")

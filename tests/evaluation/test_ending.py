@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from slipstream.evaluation.comparison import ONE_EPISODE, Comparison
+from slipstream.compat.verdicts import add_decision
 from slipstream.evaluation.ending import summarize_verdict
-from slipstream.evaluation.estimate import Rate
-from slipstream.evaluation.metric_results import MetricResult
-from slipstream.evaluation.outcome import decide_outcome
-from slipstream.evaluation.verdict import Verdict
+from slipstream.verdict.result import Verdict
+from slipstream.verdict.statistics.comparison import ONE_EPISODE, Comparison
+from slipstream.verdict.statistics.estimate import Rate
+from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.watch.python_advice import translate_advice
 
 PI = "the controller PI"
@@ -43,9 +43,9 @@ VIOLATED = {"cost": MetricResult(20.0, limit="at most 10", feasible=False)}
         ({"comparisons": (BETTER, replace(WORSE, name="random play"))}, "lost"),
     ],
 )
-def test_every_verdict_ends_with_its_outcome_and_one_step(changes: dict[str, Any], word: str) -> None:
-    verdict = replace(WON, **changes)
-    assert decide_outcome(verdict).word == word
+def test_every_stored_verdict_ends_with_its_outcome_and_one_step(changes: dict[str, Any], word: str) -> None:
+    verdict = add_decision(replace(WON, **changes))
+    assert verdict.outcome == word
     lines = summarize_verdict(verdict, "PPO", 60).splitlines()
     assert lines[0].startswith(word.capitalize())
     assert lines[-1] == "next      Go on"
@@ -54,7 +54,7 @@ def test_every_verdict_ends_with_its_outcome_and_one_step(changes: dict[str, Any
 
 def test_a_command_is_not_wrapped() -> None:
     command = "`slipstream export 'my runs/a; b' --format policy`"
-    text = summarize_verdict(replace(WON, advice=f"Train on; {command} writes it."), "PPO", 40)
+    text = summarize_verdict(add_decision(replace(WON, advice=f"Train on; {command} writes it.")), "PPO", 40)
     assert f"next      {command}\n" in text
 
 
@@ -73,9 +73,9 @@ def test_advice_in_python(advice: str, python: str) -> None:
 
 @pytest.mark.parametrize(("target", "word"), [(0.0, "won"), (2.0, "undecided"), (4.0, "lost")])
 def test_a_target_is_named_whether_or_not_it_is_reached(target: float, word: str) -> None:
-    outcome = decide_outcome(Verdict(mean=2.0, low=1.0, high=3.0, fresh=True, target=target))
-    assert outcome.word == word
-    assert "its target" in outcome.reason
+    verdict = add_decision(Verdict(mean=2.0, low=1.0, high=3.0, fresh=True, target=target))
+    assert verdict.outcome == word
+    assert "its target" in verdict.outcome_reason
 
 
 def test_options_of_groups_become_keywords() -> None:

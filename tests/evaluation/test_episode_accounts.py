@@ -173,8 +173,8 @@ def test_episodes_that_are_equal_by_chance_all_count() -> None:
     assert not evaluation.warning
 
 
-def test_episodes_are_paired_only_if_they_are_the_same() -> None:
-    assert not ss.evaluate(name_sign, 20, env=Unseeded, against=lambda obs: 0).against.paired
+def test_episodes_are_paired_by_their_scenarios() -> None:
+    assert ss.evaluate(name_sign, 20, env=Unseeded, against=lambda obs: 0).against.paired
     assert ss.evaluate(PI, 20, env=Room, against=PI).against.paired
 
 

@@ -16,7 +16,7 @@ from plants import Valve, open_valve
 
 import slipstream as ss
 from slipstream.cli import main as cli
-from slipstream.store import checkpoint
+from slipstream.store import checkpoint, delivery
 from slipstream.training.race.delivery import deliver
 
 pytestmark = pytest.mark.trains
@@ -77,6 +77,7 @@ def test_the_printed_command_delivers_a_correction_that_wins(proven: Path) -> No
 def test_ctrl_c_in_further_training_leaves_the_proven_policy(is_of_earlier_version: bool, proven: Path) -> None:
     if is_of_earlier_version:  # which had only verdict.json
         shutil.rmtree(proven / "proof")
+        (proven / "test-record.json").unlink()
     before = ss.load(proven)
     with pytest.raises(ss.Interrupted):
         ss.resume(proven, total_steps=10**7, on_update=partial(press_ctrl_c, pressed=[]), show="none")
@@ -113,7 +114,7 @@ def test_a_smaller_or_a_failed_test_leaves_the_verdict(proven: Path) -> None:
 
 def test_the_next_winner_of_a_race_leaves_the_proven_policy(proven: Path, untested: Path) -> None:
     assert not deliver(untested, proven)
-    assert not checkpoint.read_verdict(checkpoint.load_newest(proven))["beats_base"]
+    assert not delivery.read_verdict(checkpoint.load_newest(proven)).beats_base
     assert not ss.load(proven).usage.follows_base
 
 

@@ -19,14 +19,14 @@ from plants import Calendar, Match, name_sign
 import slipstream as ss
 from benchmarks.learning.fair_test import cells, controllers
 from benchmarks.learning.fair_test.environments import ENVIRONMENTS, Plain, Ruinous, Shift, Weeks
-from slipstream.evaluation.catastrophes import find_catastrophe
-from slipstream.evaluation.episodes import PlayedEpisode
-from slipstream.evaluation.estimate import Estimate, estimate_player
-from slipstream.evaluation.protocol import claims
-from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison
 from slipstream.evaluation.protocol.scenarios import Scenarios
-from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.scheduler import Scheduler
+from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.staging import Staging
+from slipstream.verdict.statistics import claims
+from slipstream.verdict.statistics.catastrophes import find_catastrophe
+from slipstream.verdict.statistics.claims import Checks, Evidence, decide_comparison
+from slipstream.verdict.statistics.estimate import Estimate, estimate_player
 
 FAIR = Checks(Staging(), horizon=100)
 REMEDIES = {
@@ -40,9 +40,9 @@ REMEDIES = {
     "TwoModels": "constructor draws",
     "HiddenMass": "constructor draws",
     "GlobalMass": "constructor draws",
-    "NoisyWeeks": "not paired",
-    "Unseeded": "not paired",
-    "UnseededMass": "not paired",
+    "NoisyWeeks": "noise remains",
+    "Unseeded": "noise remains",
+    "UnseededMass": "noise remains",
 }
 PUCK = """
 import pybullet
@@ -77,7 +77,7 @@ HIGH = LOW + np.linspace(5, 6, 8)
         (replace(FAIR, is_unfinished=True), estimate(HIGH), estimate(LOW), claims.UNFINISHED),
         (FAIR, estimate(HIGH), estimate(LOW, cut=True), claims.CUT),
         (FAIR, estimate(HIGH, cut=True), estimate(LOW), claims.CUT),
-        (FAIR, estimate(HIGH), estimate(LOW - 10, cut=True), ""),
+        (FAIR, estimate(HIGH), estimate(LOW - 10, cut=True), claims.CUT),
         (FAIR, estimate(HIGH, cut=True, length=100), estimate(LOW, cut=True, length=100), ""),
         (FAIR, estimate([5.0, 6.01]), estimate([0.0, 1.0]), claims.TOO_FEW),
     ],
@@ -140,9 +140,9 @@ def test_an_evaluation_has_the_oracles_mean_in_any_environment(env: str, tmp_pat
     truth = cells.Truth(env, tmp_path).play(cells.begin_controller("class"), found.counted)
     margin = 0.0 if found.low is None else found.high - found.low
     assert found.mean == pytest.approx(truth.mean(), abs=1.5 * margin + 1e-4)
-    assert found.against.paired == ("not paired" not in found.remedy)
+    assert found.against.paired
     same = ss.evaluate(controllers.PI, 13, env=make, copies=4, against=controllers.PI).against
-    assert not same.paired or same.difference == 0
+    assert "noise remains" in found.remedy or same.difference == 0
 
 
 @pytest.mark.heavy
@@ -213,11 +213,16 @@ def test_a_walk_through_data_ends_where_the_environment_raises() -> None:
 
 
 @pytest.mark.trains
-def test_episodes_that_never_end_are_cut_at_the_time_limit_everywhere(tmp_path: Path) -> None:
+def test_episodes_that_never_end_are_cut_at_the_time_limit_everywhere(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("slipstream.evaluation.protocol.control.MAX_EPISODE_STEPS", 2_000)
+    monkeypatch.setattr("slipstream.evaluation.layout.MAX_EPISODE_STEPS", 2_000)
     options = {"env_kwargs": {"length": -1}, "time_limit": 20, "total_steps": 1_000, "workers": 1, "show": "none"}
     run = ss.train(Match, against=name_sign, run=tmp_path, **options)
     rule = run.verdict.comparisons[0]
     assert (run.verdict.cut_at, rule.mean, rule.withheld) == (20, 20, "")
+    assert "in the first 20 steps of each episode" in str(run.verdict).splitlines()[0]
     assert ss.evaluate(run, 4).length == 20
 
 
@@ -330,7 +335,6 @@ def test_a_race_is_validated_on_other_scenarios_than_its_verdict_and_eval(
     candidates = {"other seed": {"seed": 77}, "third seed": {"seed": 78}}
     monkeypatch.setattr("slipstream.training.race.budget.list_candidates", lambda *_: candidates)
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
-    monkeypatch.setattr("slipstream.evaluation.judge.MANY_EPISODES", 100)
     met: dict[bool, set[int]] = {False: set(), True: set()}
 
     def note_starts(self: Any, *arguments: Any, play: Any = Scheduler.play) -> Any:
@@ -361,10 +365,7 @@ class Ageing(Match):
 
 
 @pytest.mark.trains
-def test_lent_copies_that_training_has_changed_are_replaced_for_the_verdict(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("slipstream.evaluation.judge.MANY_EPISODES", 100)  # which a new copy plays before it ages
+def test_lent_copies_that_training_has_changed_are_replaced_for_the_verdict(tmp_path: Path) -> None:
     options = {"workers": 1, "copies": 2, "keep_open": True, "total_steps": 20_000, "show": "none"}
     run = ss.train(Ageing, against=name_sign, run=tmp_path, **options)
     assert run.mean_return > 14
@@ -392,7 +393,7 @@ def test_a_vectorized_environment_serves_both_players() -> None:
 @pytest.mark.trains
 def test_a_test_that_is_slower_than_planned_gets_overtime(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("slipstream.training.segments.allot_seconds", lambda *_: 0.01)
-    monkeypatch.setattr("slipstream.evaluation.judge.OVERTIME_FACTOR", 500)
+    monkeypatch.setattr("slipstream.evaluation.final_test.OVERTIME_FACTOR", 500)
     verdict = ss.train(Shift, against=controllers.do_nothing, total_steps=2_000, run=tmp_path, show="none").verdict
     assert verdict.fresh
     assert verdict.played >= 3

@@ -6,7 +6,6 @@ import json
 import warnings
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import gymnasium as gym
 import numpy as np
@@ -16,10 +15,7 @@ from plants import PI, Alternate, Brittle, Calendar, Idle, Logged, Match, Room, 
 
 import slipstream as ss
 from slipstream.cli import main as cli
-from slipstream.config.run import UserObjects
-from slipstream.evaluation.advice import advise
 from slipstream.evaluation.trend import find_trend
-from slipstream.evaluation.verdict import Verdict
 from slipstream.store import checkpoint
 from slipstream.training.session import conclusion
 
@@ -45,12 +41,12 @@ def test_a_good_policy_beats_the_baselines_everywhere(tmp_path: Path, capsys: py
     assert [other.outcome for other in verdict.comparisons] == ["better", "better"]
     assert [other.mean for other in verdict.comparisons] == pytest.approx([5, 5], abs=1)
     assert str(verdict) in said
-    assert len(str(verdict).splitlines()) == 4
+    assert len(str(verdict).splitlines()) == 5
     assert "baselines are weak; `--against" in said
     assert "export" not in verdict.advice
     assert ss.Verdict.from_dict(json.loads(json.dumps(verdict.to_dict()))) == verdict
     assert cli.run(["report", str(result.directory)]) == 0
-    assert str(verdict).splitlines()[1].partition(" Such")[0] in (result.directory / "report.html").read_text()
+    assert str(verdict).splitlines()[2].partition(" Such")[0] in (result.directory / "report.html").read_text()
 
 
 @pytest.mark.trains
@@ -82,7 +78,8 @@ def test_the_verdict_changes_no_weight(tmp_path: Path) -> None:
 
 @pytest.mark.trains
 def test_endless_episodes_are_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("slipstream.evaluation.fresh_episodes.MAX_EPISODE_STEPS", 50)
+    monkeypatch.setattr("slipstream.evaluation.protocol.control.MAX_EPISODE_STEPS", 50)
+    monkeypatch.setattr("slipstream.evaluation.layout.MAX_EPISODE_STEPS", 50)
     assert "cut at 50 steps" in str(train(Match, tmp_path, env_kwargs={"length": -1}, **UNTRAINED).verdict)
 
 
@@ -139,6 +136,7 @@ def test_the_printed_means_agree_with_the_comparison(tmp_path: Path) -> None:
 
 
 @pytest.mark.trains
+@pytest.mark.usefixtures("large_verdicts")
 def test_a_rule_is_compared_without_being_cloned(tmp_path: Path) -> None:
     result = train(Room, tmp_path, against=PI(1.2, 0.3), **UNTRAINED)
     rule = result.verdict.comparisons[0]
@@ -202,10 +200,10 @@ def test_players_meet_the_same_days(tmp_path: Path) -> None:
 
 
 @pytest.mark.trains
-def test_unseeded_episodes_are_not_paired(tmp_path: Path) -> None:
+def test_unseeded_episodes_are_paired_by_their_seeds(tmp_path: Path) -> None:
     verdict = train(Unseeded, tmp_path, **UNTRAINED).verdict
     assert (verdict.order, verdict.worst_seed) == ("unseeded", None)
-    assert not any(other.paired for other in verdict.comparisons)
+    assert all(other.paired for other in verdict.comparisons)
 
 
 @pytest.mark.trains
@@ -229,6 +227,7 @@ class Flood(Match):
 
 
 @pytest.mark.trains
+@pytest.mark.usefixtures("large_verdicts")
 def test_a_catastrophe_of_training_brings_more_episodes_and_a_wider_interval(tmp_path: Path) -> None:
     result = train(Flood, tmp_path, **UNTRAINED | {"total_steps": 5_000}, evaluate_env_kwargs={"floods": False})
     verdict = result.verdict
@@ -297,14 +296,6 @@ def test_sampled_actions_are_not_compared_with_the_episodes_of_a_search(tmp_path
     assert search.verdict.training_mean is None
 
 
-@pytest.mark.parametrize(("summary", "option"), [({}, "--total-steps 10"), ({"race_seconds": 70}, "--time-budget 70s")])
-def test_an_improving_race_is_continued_by_time_and_a_single_run_by_steps(summary: dict, option: str) -> None:
-    finished = Mock(directory=Path("run"), summary=summary, state={"steps": 5}, rules={}, objects=UserObjects())
-    finished.run = ss.Run("CartPole-v1", algorithm="ppo")
-    advice = advise(finished, Verdict(mean=1.0, fresh=True, trend="improving"))
-    assert advice.startswith(f"`slipstream resume run {option}`")
-
-
 @pytest.mark.trains
 def test_a_target_that_luck_has_met_is_not_reached(tmp_path: Path) -> None:
     result = train(Weather, tmp_path, **UNTRAINED | {"total_steps": 20_000}, target_return=60, target_window=2)
@@ -318,7 +309,6 @@ def test_a_verdict_has_the_episodes_of_eval(
     workers: int, copies: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("slipstream.training.segments.allot_seconds", lambda *_: 60.0)
-    monkeypatch.setattr("slipstream.evaluation.judge.MANY_EPISODES", 100)
     options = {"workers": workers, "copies": copies, "total_steps": 4_000, "env_kwargs": {"discrete": False}}
     run = ss.train(Target, run=tmp_path / "run", show="none", **options)
     evaluation = ss.evaluate(run, deterministic=True)

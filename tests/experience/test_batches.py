@@ -450,6 +450,7 @@ def at_work(pool, table, *bodies):
         f.result(60)
 
 
+@pytest.mark.guarantee
 @pytest.mark.heavy
 @pytest.mark.parametrize(
     ("width", "rows", "wanted"), [pytest.param(1, 512, 400, marks=pytest.mark.slow), (500, 256, 200)]
@@ -539,6 +540,7 @@ def kill_writers(path, T, B, width, kills, longest):
     return found
 
 
+@pytest.mark.guarantee
 @pytest.mark.heavy
 @pytest.mark.parametrize(
     ("width", "T", "rows", "kills"), [pytest.param(1, 4, 200, 60, marks=pytest.mark.slow), (2000, 16, 100, 40)]

@@ -73,6 +73,7 @@ def test_actions_are_encoded_as_they_are_decoded(space: Any) -> None:
     np.testing.assert_allclose(kind.decode(kind.encode(taken)), taken, atol=1e-5)
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_a_run_learns_from_another_and_is_replayed(tmp_path: Path) -> None:
     options: dict[str, Any] = {"workers": 1, "show": "none", "net": {"hidden": (32, 32)}}

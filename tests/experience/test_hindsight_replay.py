@@ -122,6 +122,7 @@ SMALL: dict[str, Any] = {
 }
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow  # test_demonstrations.py has a shorter one
 @pytest.mark.parametrize("algorithm", ["sac", "td3", "tqc"])
 def test_a_run_reaches_goals_and_is_replayed(algorithm: str, tmp_path: Path) -> None:

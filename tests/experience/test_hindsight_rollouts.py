@@ -100,6 +100,7 @@ def trained(algorithm: str, steps: int, place: Path, normalized: bool = False) -
     return ss.train(ENV, algorithm=algorithm, run=place / "r", total_steps=steps, algo=algo, **more)
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.parametrize("algorithm", ["impala", pytest.param("a3c", marks=pytest.mark.slow)])
 def test_steps_are_counted_once_and_the_run_is_replayed(algorithm: str, tmp_path: Path) -> None:

@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 from weeks import Plant, read_carbon
 
-from slipstream.config.metrics import Constraint, Metric
 from slipstream.config.values import METRICS_KEY
 from slipstream.envs.wrappers.metrics import EpisodeMeter, Measured
 from slipstream.experience.lagrangian import Lagrangian
+from slipstream.verdict.metrics import Constraint, Metric
 
 
 def follow_multiplier(limit: float, reward_unit: float = 1.0, cost_unit: float = 1.0) -> tuple[float, float]:

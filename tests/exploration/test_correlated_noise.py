@@ -32,6 +32,7 @@ def test_each_action_has_the_policys_distribution_and_the_noise_is_correlated_wi
     assert not head.choices or set(actions[..., 0].ravel()) == {0, 2}
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_it_changes_a_run_and_survives_a_resume(tmp_path: Path) -> None:
     def train(name: str, steps: int, fraction: float) -> Path:

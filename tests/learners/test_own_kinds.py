@@ -25,6 +25,7 @@ EXAMPLE = Path(__file__).parents[2] / "examples" / "own_learner.py"
 OPTIONS: dict[str, Any] = {"algorithm": str(EXAMPLE), "show": "none"}
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_it_trains_resumes_replays_and_exports(tmp_path: Path) -> None:
     first = ss.train("CartPole-v1", total_steps=4_000, workers=2, run=tmp_path / "run", **OPTIONS)

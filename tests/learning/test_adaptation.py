@@ -168,6 +168,7 @@ def test_mountain_car_is_solved() -> None:
     assert ss.evaluate(ss.train("MountainCar-v0", total_steps=120_000, show="none"), 20).mean > -140
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [{"workers": 1}, {"workers": 2}, {"workers": 2, "update": "server"}], ids=str)
@@ -181,6 +182,7 @@ def test_the_learning_rate_follows_the_kl_divergence_and_is_replayed(options: di
         assert checkpoint.load_newest(run.directory).arrays["optimizer.rate_factor"][0] == 1
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [{"workers": 1}, {"workers": 2}, {"workers": 2, "update": "server"}], ids=str)

@@ -130,6 +130,7 @@ SMALL: dict[str, Any] = {"workers": 1, "copies": 2, "seed": 1, "show": "none", "
 REPLAY = {"kind": "uniform", "batch": 8, "start": 60, "capacity": 2_000, "updates_per_step": 0.2, "hindsight": "auto"}
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("env", "options"),

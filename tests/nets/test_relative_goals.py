@@ -67,6 +67,7 @@ def test_the_normalized_offset_is_zero_at_the_goal_also_without_her() -> None:
     assert ways[1] < -1
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_a_run_is_replayed_and_exported(tmp_path: Path) -> None:
     net = {"hidden": (16, 16), "activation": "silu", "relative_goals": True}

@@ -82,6 +82,7 @@ def work_in_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_each_call_constructs_the_environment_once_and_the_run_replays() -> None:
     run = train()

@@ -12,6 +12,7 @@ from benchmarks.structure.coupling import KIND, OURS, list_files_with, list_load
 PACKAGE = OURS / "src" / "slipstream"
 
 
+@pytest.mark.guarantee
 def test_only_released_names_tell_the_kind_of_learner() -> None:
     assert list_files_with(KIND) == ["algos/lqr.py", "config/contracts.py", "config/run.py", "store/replay_result.py"]
     assert list_files_with(r"slipstream\.learners\b") == ["processes/launcher.py"]  # which imports them ahead

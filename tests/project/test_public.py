@@ -26,6 +26,7 @@ from slipstream import sb3
 from slipstream.cli.train_options import check_flags, expand_alias
 from slipstream.config.files import run_from_dict
 
+pytestmark = pytest.mark.guarantee
 RELEASED = {
     f.stem[7:]: json.loads(f.read_text()) for f in sorted((Path(__file__).parents[1] / "data").glob("public-*"))
 }
@@ -144,7 +145,7 @@ def offered_in(section: str) -> Any:
 
 
 def test_all_released_commits_are_listed() -> None:
-    assert set(RELEASED) >= {"b0a9f86", "13d0cc3", "4956add", "08393bc", "92be953e", "031af882", "9f22c60e"}
+    assert set(RELEASED) >= {"b0a9f86", "13d0cc3", "4956add", "08393bc", "92be953e", "031af882", "9f22c60e", "9d0c2f5b"}
 
 
 @offered_in("api")

@@ -1,7 +1,11 @@
-"""The first tier of the tests stays free of trainings."""
+"""The first tier of the tests stays free of trainings, and no guarantee leaves CI.
+
+`python tests/project/test_tiers.py` writes the list of guarantees again.
+"""
 
 from __future__ import annotations
 
+import ast
 import shutil
 import subprocess
 import sys
@@ -10,6 +14,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
+GUARANTEES = ROOT / "tests/guarantees.txt"
 TESTS = """
 import pytest
 
@@ -43,3 +48,25 @@ def test_only_a_training_without_its_marker_fails(tmp_path: Path) -> None:
     done = subprocess.run([*command, "--basetemp", "runs"], cwd=tmp_path, capture_output=True, text=True, timeout=120)
     assert "3 passed, 1 error" in done.stdout, done.stdout
     assert "ERROR at teardown of test_without_marker" in done.stdout
+
+
+def list_guarantees() -> list[str]:
+    """List the files and the functions that have the marker."""
+    found = []
+    for file in ROOT.glob("tests/*/**/test_*.py"):
+        text = file.read_text(encoding="utf-8")
+        name = file.relative_to(ROOT).as_posix()
+        for node in ast.parse(text).body if "mark.guarantee" in text else ():
+            if isinstance(node, ast.Assign) and "mark.guarantee" in ast.unparse(node):
+                found.append(name)
+            if isinstance(node, ast.FunctionDef) and "pytest.mark.guarantee" in map(ast.unparse, node.decorator_list):
+                found.append(f"{name}::{node.name}")
+    return sorted(found)
+
+
+def test_the_marked_guarantees_are_those_of_the_list() -> None:
+    assert list_guarantees() == GUARANTEES.read_text().splitlines()
+
+
+if __name__ == "__main__":
+    GUARANTEES.write_text("\n".join(list_guarantees()) + "\n")

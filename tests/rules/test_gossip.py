@@ -61,6 +61,7 @@ def test_state_for_another_number_of_workers() -> None:
     assert adapt_replicas(two, np.zeros(4), 2) is two
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_a_run_continues_with_other_workers_and_is_replayed(tmp_path: Path) -> None:
     options: dict[str, Any] = {"run": tmp_path / "r", "show": "none", "target_return": None, "copies": 2}

@@ -417,6 +417,7 @@ def test_workers_in_threads(name, shared):
         assert (store.current.weights == -RATE * version).all()
 
 
+@pytest.mark.guarantee
 @pytest.mark.heavy
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(("name", "kills", "alone"), [("lock", 30, True), ("lock", 6, False), ("sync", 6, False)])

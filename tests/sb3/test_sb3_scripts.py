@@ -90,6 +90,7 @@ def test_the_wrappers_of_the_library_see_the_training() -> None:
     assert sb3.evaluate_policy(model, env, 2)[0] < -500  # the rewards of Monitor, not the normalized ones
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.parametrize("in_workers", [True, False])
 def test_ctrl_c_is_a_keyboard_interrupt_and_keeps_the_training(in_workers: bool) -> None:

@@ -138,6 +138,7 @@ def assert_passed_over(run, said):
         load_newest(run)
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize("name", ["store.safetensors", "state.json", "3.state"])
 @pytest.mark.parametrize("left", [0, 7, 0.5, -1])
 def test_a_torn_file_is_skipped(run, name, left):
@@ -211,6 +212,7 @@ def test_nothing_there(tmp_path):
 # -- writing ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.guarantee
 def test_what_a_kill_left_is_swept_and_never_loaded(run, slot):
     stale = run / "checkpoints" / ".000000009999.123.tmp"
     shutil.copytree(list_checkpoints(run)[-1], stale)

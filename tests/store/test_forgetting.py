@@ -94,6 +94,7 @@ def test_a_change_of_the_statistics_leaves_the_outputs(env: Callable[[], gym.Env
     np.testing.assert_allclose(new_values, values, atol=1e-3)
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.parametrize(
     "options",
@@ -123,6 +124,7 @@ def test_a_clipped_observation_is_learned_from_as_the_policy_saw_it() -> None:
     assert seen.tolist() == [[15, 1], [7, 3], [-5, 1]]
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_a_run_that_is_resumed_under_another_rule_replays(tmp_path: Path) -> None:
     result = ss.train(Valve, run=tmp_path / "run", workers=2, update="sync", **QUICK)

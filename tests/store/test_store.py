@@ -285,6 +285,7 @@ def test_a_slot_whose_header_is_not_of_the_tick_is_read_again(segment):
 # -- kill -9: FAULTS 4 ---------------------------------------------------------------------------------
 
 
+@pytest.mark.guarantee
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(("size", "kills"), [(2_000, 100), (200_000, 60)])
 def test_writers_killed_at_random_moments(segment, tmp_path, size, kills):
@@ -301,6 +302,7 @@ def test_writers_killed_at_random_moments(segment, tmp_path, size, kills):
     _agrees(store, log, kills)
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_writers_killed_beside_others(segment, tmp_path):
     """The same while other processes write and read."""
@@ -369,11 +371,13 @@ def test_an_inherited_descriptor_would_exclude_nobody(segment):
     assert found == {"same_descriptor": True, "own_descriptor": False}
 
 
+@pytest.mark.guarantee
 def test_waiting_for_the_lock_can_be_interrupted(segment):
     found = run("spawn", [("interrupted", {"path": segment().path})])[0]
     assert found == {"blocked": True, "mutex": True}  # held by the second, later acquire
 
 
+@pytest.mark.guarantee
 def test_lock_is_released_by_closing(segment):
     shared = segment()
     first, second = Lock(shared.path), Lock(shared.path)
@@ -563,6 +567,7 @@ def test_nothing_in_a_store_overlaps(weights, state, moments, workers, slots, of
 # -- checksums: --check-reads --------------------------------------------------------------------------
 
 
+@pytest.mark.guarantee
 def test_a_planted_torn_slot_is_detected(segment):
     shared = segment(5000, checksums=True)
     writer, reader = Store(shared.path, 0), Store(shared.path, 1)

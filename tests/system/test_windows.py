@@ -101,6 +101,7 @@ def test_two_workers_solve_cartpole_and_every_command_opens_the_run():
     shutil.rmtree("r")  # no file is left open
 
 
+@pytest.mark.guarantee
 def test_a_file_with_a_drive_and_spaces_is_checked_trained_moved_and_resumed(plant, tmp_path):
     assert "ppo" in command("check", plant)
     command("train", plant, "--total-steps", 6_000, "--workers", 2, "--run", "r", "--evaluate-every", 3_000)
@@ -113,12 +114,14 @@ def test_a_file_with_a_drive_and_spaces_is_checked_trained_moved_and_resumed(pla
     command("replay", moved / "r")
 
 
+@pytest.mark.guarantee
 @pytest.mark.skipif(not (library.get_library() or "WINEPREFIX" in os.environ), reason="needs the kernels")
 @pytest.mark.parametrize("name", ["pendulum-rounds", "car-counts"])
 def test_a_run_from_linux_replays(name):
     assert ss.replay(shutil.copytree(DATA / "runs-format-4" / name, name)).identical
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize(
     "options",
     [
@@ -134,6 +137,7 @@ def test_concurrent_updates_replay(options):
     assert ss.replay("r").identical
 
 
+@pytest.mark.guarantee
 def test_dead_and_hung_workers_are_replaced_and_a_killed_parent_leaves_nothing(plant):
     options = "--env-kwargs", "{solver: true, sleep: 0.001}", "--limits.hang-seconds", 15
     with start("train", plant, "--run", "r", *ENDLESS, *options) as process:

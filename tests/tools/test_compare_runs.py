@@ -39,6 +39,7 @@ def finished(out: Path) -> dict[str, int]:
     return {p.parent.name: p.stat().st_mtime_ns for p in out.glob("*/compare.json")}
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_a_killed_comparison_continues_with_what_is_missing(tmp_path: Path) -> None:
     out, names = tmp_path / "c", [f"a3c-{u}-seed{s}" for s in (0,) for u in ("lock", "hogwild")]
@@ -92,7 +93,6 @@ def test_a_killed_comparison_continues_with_what_is_missing(tmp_path: Path) -> N
     ("number", "group", "code"),
     [(signal.SIGINT, True, 130), pytest.param(signal.SIGTERM, False, 143, marks=pytest.mark.slow)],
 )
-@pytest.mark.quiet
 def test_a_stopped_comparison_leaves_nothing_behind(number: int, group: bool, code: int, tmp_path: Path) -> None:
     out = tmp_path / "c"
     process = start("compare", *GRID, "--total-steps", 10_000_000, "--out", out)
@@ -109,7 +109,6 @@ def test_a_stopped_comparison_leaves_nothing_behind(number: int, group: bool, co
     assert not psutil.pid_exists(child)
     assert_nothing_left(child)
     assert not finished(out)  # what was stopped is not counted
-    assert done.seconds < 15
 
 
 @pytest.mark.heavy

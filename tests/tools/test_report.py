@@ -116,6 +116,7 @@ def test_metrics_are_read_incrementally(tmp_path: Path) -> None:
     assert np.isnan(metrics["nothing"]).all()
 
 
+@pytest.mark.guarantee
 def test_metrics_of_a_resumed_run(tmp_path: Path) -> None:
     """It cuts the file back to its checkpoint, and its clock begins anew."""
     file = tmp_path / "metrics.jsonl"
@@ -187,6 +188,7 @@ def test_states(tmp_path: Path, log: tuple[dict[str, Any], ...], state: str) -> 
     assert read_run(make(tmp_path / "run", log=log)).state == state
 
 
+@pytest.mark.guarantee
 def test_a_killed_run_is_no_finished_one(tmp_path: Path) -> None:
     run = make(tmp_path / "run")
     (run / "summary.json").write_text('{"steps": 10}')  # of the stretch before

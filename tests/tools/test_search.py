@@ -81,6 +81,7 @@ def instant(directory: Path, trained: Any = None) -> Study:
     return work
 
 
+@pytest.mark.guarantee
 def test_a_resumed_search_repeats_no_trial(tmp_path: Path) -> None:
     for total in (4, 8):
         instant(tmp_path).carry_out(total, 1, 0)
@@ -96,6 +97,7 @@ def test_two_searches_at_once_share_the_trials(tmp_path: Path) -> None:
     assert sum("known" in t.user_attrs for t in found) == 1
 
 
+@pytest.mark.guarantee
 def test_the_trial_of_the_preset_is_run_again_after_a_kill(tmp_path: Path) -> None:
     killed = instant(tmp_path)
     started = killed._start(4)

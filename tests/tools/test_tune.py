@@ -223,6 +223,7 @@ def test_a_trial_without_an_update_is_an_error_after_longer_ones() -> None:
     assert asked == pytest.approx([1, 3, 9])
 
 
+@pytest.mark.guarantee
 def test_an_interruption_names_no_directory_that_is_gone() -> None:
     def train(*_: Any, **__: Any) -> Any:
         raise Interrupted.by("SIGTERM", " at step 5; `slipstream resume /tmp/x` resumes")

@@ -277,6 +277,7 @@ def test_plain_output(cartpole: Path, tmp_path: Path, capsys: pytest.CaptureFixt
     ]
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_interrupted_video_is_whole(cartpole: Path, tmp_path: Path) -> None:
     """Ctrl-C, which a terminal sends to ffmpeg too, leaves what was played until then."""

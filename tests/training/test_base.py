@@ -18,12 +18,12 @@ from table_envs import Offers
 
 import slipstream as ss
 from slipstream.cli import main as cli
-from slipstream.evaluation.episodes import PlayedEpisode
-from slipstream.evaluation.estimate import Estimate, estimate_player
-from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison
-from slipstream.evaluation.protocol.staging import Staging
 from slipstream.planning import portfolio
 from slipstream.training.race import budget
+from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.staging import Staging
+from slipstream.verdict.statistics.claims import Checks, Evidence, decide_comparison
+from slipstream.verdict.statistics.estimate import Estimate, estimate_player
 
 QUIET = {"show": "none", "workers": 1}
 DEPLOYMENT = """
@@ -119,7 +119,7 @@ def test_the_pair_is_distilled_into_a_network_that_stands_alone(corrected: ss.Re
 def test_a_controller_that_cannot_be_beaten_is_delivered_unchanged(algorithm: str, tmp_path: Path) -> None:
     steps = 400 if algorithm == "sac" else 3_000
     run = ss.train(Valve, base=open_valve, algorithm=algorithm, total_steps=steps, run=tmp_path / "run", **QUIET)
-    assert str(run.verdict).startswith("The controller open_valve is delivered unchanged")
+    assert str(run.verdict).splitlines()[1].startswith("The controller open_valve is delivered unchanged")
     assert play(ss.load(run), Valve()) == pytest.approx(10)
     assert ss.evaluate(run, 5).mean == pytest.approx(10)
     assert play(ss.load(ss.load(run).save(tmp_path / "p.safetensors"), base=open_valve), Valve()) == pytest.approx(10)
@@ -202,6 +202,7 @@ def test_a_budget_races_both_forms_and_a_trial_from_scratch(tmp_path: Path, monk
     assert play(ss.load(run), Room()).mean() >= play(controller, Room()).mean()
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_a_controller_with_an_integral_is_killed_resumed_and_replayed(tmp_path: Path) -> None:
     run = tmp_path / "run"
@@ -221,7 +222,8 @@ def test_a_controller_with_an_integral_is_killed_resumed_and_replayed(tmp_path: 
 def test_a_policy_that_loses_says_so_first_and_names_base(tmp_path: Path) -> None:
     run = ss.train(Valve, against=open_valve, total_steps=500, run=tmp_path, **QUIET)
     lines = str(run.verdict).splitlines()
-    assert lines[0].startswith("The policy loses to the controller open_valve: every episode is worse")
+    assert lines[0] == "Lost: the policy is worse than the controller open_valve."
+    assert lines[1].startswith("The policy loses to the controller open_valve: every episode is worse")
     assert "--base" in lines[-1]
 
 

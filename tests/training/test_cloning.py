@@ -38,6 +38,7 @@ def test_a_few_steps_reach_the_controller(tmp_path: Path, env: type, controller:
     assert controller.__name__ in str(result.verdict)
 
 
+@pytest.mark.guarantee
 def test_a_cloned_run_is_resumed_replayed_and_exported_without_its_controller(tmp_path: Path) -> None:
     run = str(train(Valve, tmp_path, init=lambda obs: open_valve(obs)).directory)
     assert cli.run(["resume", run, "--total-steps", "2900"]) == 0

@@ -41,6 +41,7 @@ from slipstream.training.cluster.mirror import Copy, LearningStore
 from slipstream.training.cluster.placement import assign_workers_to_nodes
 from slipstream.training.trials.on_cluster import measure_capacity
 
+pytestmark = pytest.mark.guarantee
 SIZE, ACTORS, DEPTH = 8, 2, 3
 
 

@@ -52,7 +52,7 @@ def test_an_infeasible_policy_is_not_advised(role: str, tmp_path: Path, capsys: 
     options = {role: lambda obs: np.float32([0]), "algorithm": "ppo", "total_steps": 2_000}
     verdict = ss.train(Turbine, constraints={"cost": ">= 101"}, run=tmp_path, show="none", **options).verdict
     assert verdict.comparisons[0].outcome == "better"
-    assert str(verdict).startswith("No feasible policy was found")
+    assert str(verdict).splitlines()[1].startswith("No feasible policy was found")
     assert not verdict.beats_base
     assert "export" not in verdict.advice
     ss.export(tmp_path, "policy")
@@ -99,6 +99,7 @@ def test_the_verdict_says_which_lists_were_missing_and_whose_mean_is_the_limit(t
     assert "no validation list" in str(run.verdict)
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "learner",

@@ -187,6 +187,7 @@ def test_episodes_that_never_ended_are_not_called_equal() -> None:
     assert "  episodes are staggered over 200 steps, as none ended sooner in random play" in reasons
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_a_resume_reports_what_it_cannot_honour(tmp_path: Path) -> None:
     common = {"run": tmp_path / "run", "resume": True, "total_steps": 200, "workers": 1, "show": "none"}

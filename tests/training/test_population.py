@@ -64,6 +64,7 @@ def test_weak_members_copy_strong_ones(tmp_path: Path) -> None:
     assert "Lineage of the population" in page
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_a_population_is_resumed(tmp_path: Path) -> None:
     """Killed at any moment it goes on with the members as they were."""

@@ -13,8 +13,8 @@ import pytest
 from harness import environment
 
 from slipstream.evaluation.ending import summarize_verdict
-from slipstream.evaluation.estimate import Rate
-from slipstream.evaluation.verdict import Verdict
+from slipstream.verdict.result import Verdict
+from slipstream.verdict.statistics.estimate import Rate
 
 TWO_TRIALS = """
 import sys
@@ -29,7 +29,7 @@ sys.exit(main.run(sys.argv[1:]))
 
 def test_a_caution_stands_above_the_summary() -> None:
     failures = Rate.from_count(9, 100)
-    verdict = Verdict(-3.0, 0.5, 91, True, failures=failures, first_error="ValueError", advice="Mend it; `go` on.")
+    verdict = Verdict(-3.0, 0.5, 91, True, failures=failures, first_error="ValueError", next_step="Mend it")
     cautions, rows = summarize_verdict(verdict, "PPO", 80).split("\n\n")
     assert "ValueError" in cautions
     assert [row.split()[0] for row in rows.splitlines()] == ["policy", "return", "next"]

@@ -70,6 +70,7 @@ def test_a_slow_start_is_not_taken_for_a_slow_environment(monkeypatch: pytest.Mo
     assert meter.speed == 500
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_an_off_policy_trial_learns_from_the_steps_of_the_others_and_replays(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -109,8 +110,10 @@ def test_the_trial_from_scratch_learns_from_the_executed_actions_of_corrections(
         assert np.array_equal(is_right, shared["reward"] > 0)
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 @pytest.mark.quiet
+@pytest.mark.alone
 def test_a_schedule_that_would_miss_the_deadline_is_corrected_and_replayed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

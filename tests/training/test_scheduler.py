@@ -253,6 +253,7 @@ def test_a_slow_policy_takes_the_time_of_its_verdict_from_training() -> None:
     assert 85 < runner.now <= 90.1
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize("seed", range(60))
 def test_any_race_keeps_to_its_cores_and_its_time_also_after_an_interruption(seed: int, tmp_path: Path) -> None:
     rng = np.random.default_rng(seed)

@@ -336,6 +336,7 @@ def at(store: Store, steps: int) -> None:
         slot.header[2] = steps
 
 
+@pytest.mark.guarantee
 def test_versions_join_in_their_turn_and_a_resumed_run_makes_later_ones_again(tmp_path):
     store, said = a_store(tmp_path), []
     run = a_run(pool={"every": 100, "anchors": []})

@@ -110,6 +110,7 @@ def test_a_policy_takes_more_and_fewer_rows(trained: Path, tmp_path: Path) -> No
         policy.act({"offers": np.ones((8, 3)), "rate": [1]})
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.smoke
 def test_a_run_with_tables_is_replayed(trained: Path) -> None:

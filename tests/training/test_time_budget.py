@@ -41,12 +41,13 @@ def test_other_texts_are_no_durations(text: str) -> None:
         parse_duration(text)
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_a_budget_that_is_killed_in_its_third_trial_is_resumed(tmp_path: Path) -> None:
     run = tmp_path / "run"
     fixed = ["--total-steps", 5_000, "--algo", "ppo", "--net.core", "none", "--explore", "none", "--workers", 1]
     process = start("train", "plants:Match", "--time-budget", "5m", *fixed, "--run", run)
-    until(lambda: (run / "attempts/3/config.yaml").exists() and (run / "verdict.json").exists(), 100)
+    until(lambda: (run / "attempts/3/config.yaml").exists() and (run / "choice.json").exists(), 100)
     os.killpg(process.pid, signal.SIGKILL)
     finish(process)
     assert ss.evaluate(run, 32).mean > 8
@@ -86,6 +87,7 @@ def started_launcher(tmp_path: Path) -> None:
 @pytest.mark.trains
 @pytest.mark.quiet
 @pytest.mark.usefixtures("started_launcher")
+@pytest.mark.alone
 def test_the_best_trial_is_continued_for_the_rest_of_the_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(timetable, "MIN_SLICE_SECONDS", 1.0)
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"frozen": {"algo.learning_rate": 1e-12}, "default": {}})
@@ -106,6 +108,7 @@ def test_the_best_trial_is_continued_for_the_rest_of_the_time(tmp_path: Path, mo
 @pytest.mark.quiet
 @pytest.mark.usefixtures("started_launcher")
 @pytest.mark.parametrize("limit", [{"time_budget": "8s"}, {"limits": {"max_seconds": 8}}])
+@pytest.mark.alone
 def test_a_slow_simulator_keeps_its_steps_and_its_deadline(
     tmp_path: Path, limit: dict, monkeypatch: pytest.MonkeyPatch
 ) -> None:

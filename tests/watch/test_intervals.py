@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 from benchmarks.learning import coverage
-from slipstream.evaluation.catastrophes import find_catastrophe
-from slipstream.watch.intervals import estimate_margin, estimate_mean, estimate_rate
+from slipstream.verdict.statistics.catastrophes import find_catastrophe
+from slipstream.verdict.statistics.intervals import estimate_margin, estimate_mean, estimate_rate
 
 
 @pytest.mark.parametrize("episodes", [2, 5, 8, 50])

@@ -66,6 +66,7 @@ def test_a_full_file_keeps_the_newest(tmp_path: Path, monkeypatch: pytest.Monkey
     assert (tmp_path / "b").stat().st_size == timing.HEADER + 8 * timing.SPAN.itemsize
 
 
+@pytest.mark.guarantee
 def test_spans_of_a_killed_process_are_there(tmp_path: Path) -> None:
     pid = os.fork()
     if not pid:

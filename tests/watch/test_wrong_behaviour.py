@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from slipstream.watch.digits import format_figure
+from slipstream.digits import format_figure
 from slipstream.watch.wrong_behaviour import EndsEarly, explain_evaluation_gap
 
 

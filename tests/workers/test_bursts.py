@@ -85,6 +85,7 @@ def test_synchronous_workers_give_the_same_record_and_metrics(
         assert means[0][key] == pytest.approx(means[1][key], rel=1e-6)
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize(

@@ -132,6 +132,7 @@ def test_1024_steps_of_pong_copy_little_and_seldom_wait(simulated):
     assert simulated.counts["synchronizations"] == 2  # for GAE, and to publish
 
 
+@pytest.mark.guarantee
 @pytest.mark.heavy
 @pytest.mark.parametrize("case", ["dqn", "dqn, lstm", "sac", "td3", "tqc", "xqc"])
 def test_a_group_of_replay_updates_waits_once(case, simulated):
@@ -200,6 +201,7 @@ def test_an_inference_server_acts_on_the_device(device, tmp_path):
     assert result.summary["restarts"] == 0
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [PPO, SMALL | {"algorithm": "dqn", "replay.samples_per_insert": 0.5}], ids=len)

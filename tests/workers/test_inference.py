@@ -225,6 +225,7 @@ def test_a_pass_is_no_larger_than_allowed(tmp_path: Any) -> None:
                 answers.answer(questions)
 
 
+@pytest.mark.guarantee
 def test_a_question_of_a_killed_actor_or_server_is_not_taken_for_another(tmp_path: Any) -> None:
     """Its successor asks anew; the old answer, or half of one, must not count."""
     with place(tmp_path, asked()) as p:

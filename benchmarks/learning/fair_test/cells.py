@@ -15,7 +15,7 @@ import slipstream as ss
 from benchmarks.learning.fair_test import controllers
 from benchmarks.learning.fair_test.environments import ENVIRONMENTS, make_environment
 from benchmarks.learning.fair_test.oracle import Begin, begin_controller, begin_policy, play_plainly
-from slipstream.watch.intervals import estimate_margin
+from slipstream.verdict.statistics.intervals import estimate_margin
 
 ORACLE_EPISODES = 400
 EVALUATED_EPISODES = 40

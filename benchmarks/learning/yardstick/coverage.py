@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import numpy as np
 
+from slipstream.config.metrics import read_yardstick
 from slipstream.config.run import Run
-from slipstream.evaluation.episodes import PlayedEpisode
-from slipstream.evaluation.estimate import estimate_player
-from slipstream.evaluation.feasibility import EXTREMES, MetricJudge, summarize_extremes
-from slipstream.evaluation.protocol.claims import Checks
-from slipstream.watch.episode_metrics import EpisodeMetrics
+from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.statistics.claims import Checks
+from slipstream.verdict.statistics.estimate import estimate_player
+from slipstream.verdict.statistics.feasibility import MetricJudge
+from slipstream.watch.episode_metrics import EpisodeMetrics, summarize_extremes
 
 VERDICTS, TRAINING_EPISODES = 200, 400
 SIZES = (5, 10, 30, 100)
@@ -39,9 +40,8 @@ def measure_false_claims(cost: str, episodes: int) -> float:
             PlayedEpisode((index, 0), (index, 0), rng.random(), checksum=index, metrics={"cost": value})
             for index, value in enumerate(COSTS[cost](rng, episodes).tolist())
         ]
-        summary = {EXTREMES: summarize_extremes(training)}
-        judge = MetricJudge(run, Checks(), {"policy": estimate_player(played)}, summary=summary)
-        claims += judge.summarize("policy")["cost"].feasible is True
+        judge = MetricJudge(read_yardstick(run), Checks(), ["cost"], summarize_extremes(training))
+        claims += judge.summarize(estimate_player(played))["cost"].feasible is True
     return claims / VERDICTS
 
 

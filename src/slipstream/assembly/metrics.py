@@ -5,11 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 from slipstream.config.arguments import External
-from slipstream.config.metrics import Metric, list_constraints, list_metrics
+from slipstream.config.metrics import list_constraints, list_metrics
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.controllers import import_controller
 from slipstream.envs.wrappers.metrics import EpisodeMeter
 from slipstream.errors import ConfigError
+from slipstream.verdict.metrics import Metric, explain_missing_metrics
 
 
 def make_meter(run: Run, objects: UserObjects, training: bool) -> EpisodeMeter | None:
@@ -33,12 +34,6 @@ def list_missing_metrics(run: Run, objects: UserObjects) -> list[str]:
     return [
         name for name, each in run.metrics.items() if isinstance(each, External) and each.key not in objects.arguments
     ]
-
-
-def explain_missing_metrics(names: list[str]) -> str:
-    """Say how to give those functions."""
-    example = ", ".join(f"{name!r}: ..." for name in names)
-    return f"only the run's own program can compute {', '.join(names)}; give metrics={{{example}}} again in Python"
 
 
 def _load_function(metric: Metric, objects: UserObjects) -> Metric:

@@ -32,7 +32,7 @@ class Eval:
     seed: int | None = None
     """Seed of the episodes; default: the one that the run was given."""
     max_episode_steps: int = MAX_EPISODE_STEPS
-    """Truncate an episode after this many steps; by default at the run's time_limit, if its verdict did."""
+    """Truncate an episode after this many steps; by default where the run's verdict did."""
     env: str | None = None
     """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
     env_kwargs: Mapping = field(default_factory=dict)

@@ -10,9 +10,9 @@ from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_known_options
 from slipstream.cli.train_options import parse_train_arguments
 from slipstream.config.argument_types import parse_yaml_option
+from slipstream.digits import format_figure
 from slipstream.errors import quote_shell_word
 from slipstream.tools.federate.settings import Federation
-from slipstream.watch.digits import format_figure
 
 ASKED = "a YAML list of mappings is needed, such as '[{length: 0.3}, {length: 0.8}]'"
 

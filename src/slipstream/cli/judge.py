@@ -25,6 +25,10 @@ class Judge:
     """Likewise the controller of --base."""
     against: str | None = None
     """Likewise the controller of --against."""
+    evaluate_time_limit: int = 0
+    """Declares that episodes never end, and that so many steps of each count."""
+    recorded: bool = False
+    """Compute the last verdict again from its record, without a simulator."""
     json: bool = False
     """Print one JSON object."""
 
@@ -33,7 +37,16 @@ def run_command(arguments: list[str]) -> int:
     """Run `slipstream judge`, and return the exit code."""
     asked = parse_options(Judge, arguments, "slipstream judge")
     show = "none" if asked.json else "auto"
-    verdict = judge(asked.run, asked.episodes, env=asked.env, base=asked.base, against=asked.against, show=show)
+    verdict = judge(
+        asked.run,
+        asked.episodes,
+        env=asked.env,
+        base=asked.base,
+        against=asked.against,
+        show=show,
+        evaluate_time_limit=asked.evaluate_time_limit,
+        recorded=asked.recorded,
+    )
     if asked.json:
         put(verdict.to_dict())
     return 0

@@ -16,9 +16,9 @@ from slipstream.cli.train_options import (
 )
 from slipstream.config.files import load_config
 from slipstream.config.values import Json
+from slipstream.digits import format_figure
 from slipstream.errors import ConfigError
 from slipstream.processes.launcher import Launcher
-from slipstream.watch.digits import format_figure
 from slipstream.watch.terminal import is_interactive
 
 RESUME = """usage: slipstream resume RUN [options]

@@ -10,7 +10,7 @@ import tyro
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
 from slipstream.config.argument_types import Mapping, RunPath
-from slipstream.watch.digits import format_figure
+from slipstream.digits import format_figure
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,7 @@ import math
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from slipstream.config import arguments
@@ -15,71 +15,13 @@ from slipstream.config.run import Run
 from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, abbreviate_value, unknown
+from slipstream.verdict.metrics import USUAL_TEST_EPISODES, Constraint, Metric, Yardstick
 
 REDUCTIONS = ("sum", "mean", "max", "min", "last")
 FORMS = "Others are 'max(KEY)' and the like, 'within(KEY, LOW, HIGH)', or a function of the environment"
 COLUMNS = ("scenario", "player", "seed", "return", "length", "error")  # of a verdict's rows, beside the metrics
 CONTROLLER = "controller"
 MAX_METRICS = 32
-USUAL_TEST_EPISODES = 100
-TRAINING_ERRORS, CHOICE_ERRORS = 4.0, 3.0  # standard errors of the test, by which each stays within a limit
-MAX_ERROR_FRACTION = 0.125  # of the limit
-MetricValues = dict[str, float | None]  # of one episode; None if `info` never had the key
-
-
-@dataclass(frozen=True)
-class Metric:
-    """A figure of an episode.
-
-    Attributes:
-        reduction: one of `REDUCTIONS` or `within`, of `key` in `info`; or `function`.
-        function: a callable, its name for an import, or its `External`.
-    """
-
-    name: str
-    reduction: str
-    key: str = ""
-    low: float = -math.inf
-    high: float = math.inf
-    function: object = None
-
-    def read_value(self, values: MetricValues) -> float:
-        """Return its value in an episode. A missing key counts as zero in a sum and in a mean."""
-        value = values.get(self.name, math.nan)
-        if value is None:
-            return 0.0 if self.reduction in ("sum", "mean") else math.nan
-        return value
-
-
-@dataclass(frozen=True)
-class Constraint:
-    """sign (mean of the metric - limit) <= 0.
-
-    Attributes:
-        is_relative: the limit is the controller's mean; `limit` is then that on the training data, once it is known.
-        test_episodes: from which a verdict will estimate the mean.
-    """
-
-    metric: Metric
-    limit: float
-    sign: int = 1
-    is_relative: bool = False
-    test_episodes: int = USUAL_TEST_EPISODES
-
-    def compute_margin(self, deviation: float, errors: float) -> float:
-        """Compute the distance to the limit at which a test will show feasibility, from the episodes' deviation."""
-        return errors * min(deviation / math.sqrt(self.test_episodes), MAX_ERROR_FRACTION * abs(self.limit))
-
-    def measure_violation(self, mean: float, deviation: float, errors: float = CHOICE_ERRORS) -> float:
-        """Return the excess over the limit less its margin, from 0 for none to 1; twice the limit gives 0.5."""
-        excess = self.sign * (mean - self.limit) + self.compute_margin(deviation, errors)
-        if not math.isfinite(excess):
-            return 1.0
-        return excess / (excess + (abs(self.limit) or 1.0)) if excess > 0 else 0.0
-
-    def __str__(self) -> str:
-        limit = "the controller's" if self.is_relative else f"{self.limit:g}"
-        return f"at {'most' if self.sign > 0 else 'least'} {limit}"
 
 
 def list_metrics(run: Run) -> list[Metric]:
@@ -101,6 +43,13 @@ def list_constraints(run: Run) -> list[Constraint]:
             constraint = replace(constraint, test_episodes=run.test_scenarios)
         constraints.append(constraint)
     return constraints
+
+
+def read_yardstick(run: Run) -> Yardstick:
+    """Return a run's metrics, constraints and target as plain data, without the user's functions."""
+    metrics = {metric.name: replace(metric, function=None) for metric in list_metrics(run)}
+    constraints = [replace(each, metric=metrics[each.metric.name]) for each in list_constraints(run)]
+    return Yardstick(tuple(metrics.values()), tuple(constraints), run.target_return, run.test_scenarios)
 
 
 def normalize_metrics(given: object, folder: Path = Path()) -> Json:

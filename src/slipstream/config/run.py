@@ -211,6 +211,9 @@ class Run(Compatibility):
         {}, group="evaluation", needs=(requires("run.plays_evaluations", NO_EVALUATIONS),), kw_only=True
     )
     """Arguments that override env_kwargs in evaluations and in the verdict, such as test data."""
+    evaluate_time_limit: int = option(0, at_least(0), group="evaluation", kw_only=True)
+    """Declares that episodes never end, and that so many steps of each count in evaluations and in the verdict. 0: they
+    are played to their end."""
     evaluate_target: float | None = option(None, group="evaluation", needs=(EVALUATES,), kw_only=True)
     """Stop when the mean return of an evaluation reaches this value."""
     evaluate_patience: int = option(0, at_least(0), group="evaluation", needs=(EVALUATES,), kw_only=True)

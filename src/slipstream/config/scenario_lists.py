@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import json
 import os
+import pickle
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from hashlib import blake2b
 from pathlib import Path
 from typing import Literal
 
+import numpy as np
+
 from slipstream.config import arguments
-from slipstream.config.argument_values import are_same
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_files import convert_rows, read_scenario_file
 from slipstream.config.values import Json, coerce
@@ -22,7 +26,6 @@ SPLIT_ALIASES = {"training": "train", "val": "validation", "valid": "validation"
 KEYS = ("name", "seed", "options", "env_kwargs")
 MAX_SCENARIOS = 10_000
 MAX_INLINE_SCENARIOS = 100
-MAX_COMPARED_PAIRS = 250_000
 EXAMPLE = "{'name': 'week 1', 'options': {'week': 1}}"
 
 
@@ -136,13 +139,66 @@ def count_listed_episodes(run: Run, objects: UserObjects, wanted: Split) -> int:
     return count if count > 1 else 0
 
 
-def find_leaked_scenario(run: Run, objects: UserObjects) -> str:
-    """Name a scenario of the test that another list has too."""
+def identify_scenario(scenario: Scenario, env_kwargs: Json | None = None) -> str:
+    """Return a checksum of its options and of its arguments above `env_kwargs`, without its name and its seed."""
+    parts = scenario.options, (env_kwargs or {}) | scenario.env_kwargs
+    return identify_value([sorted((str(key), identify_value(value)) for key, value in each.items()) for each in parts])
+
+
+def identify_value(value: object) -> str:
+    """Return a checksum that equal arguments share."""
+    if isinstance(value, np.integer | np.floating):
+        value = value.item()
+    if isinstance(value, float) and value.is_integer():
+        value = int(value)
+    arrays: arguments.Arrays = {}
+    try:
+        data = json.dumps(arguments.encode(value, arrays), sort_keys=True).encode()
+        data += b"".join(array.tobytes() for array in arrays.values())
+    except (arguments.Unstorable, RecursionError):
+        try:
+            data = pickle.dumps(value)
+        except Exception:  # such as a lambda or a lock
+            data = repr(value).encode()
+    return blake2b(data, digest_size=8).hexdigest()
+
+
+def number_units(scenarios: Sequence[Scenario]) -> dict[str, int]:
+    """Give the entries of a list that differ only in their seeds the same number, by their names.
+
+    Where all do, the seed is what chooses a scenario.
+    """
+    if len(scenarios) < 2:
+        return {}
+    keys: list[object] = list(map(identify_scenario, scenarios))
+    if len(set(keys)) == 1:
+        keys = [each.name if each.seed is None else each.seed for each in scenarios]
+    numbers: dict[object, int] = {}
+    return {each.name: numbers.setdefault(key, len(numbers)) for each, key in zip(scenarios, keys, strict=True)}
+
+
+def label_arguments(env_kwargs: Json, scenarios: Sequence[Scenario]) -> dict[str, str]:
+    """Give the arguments that all scenarios play with as text."""
+    overridden = {name for scenario in scenarios for name in scenario.env_kwargs}
+    return {name: abbreviate_value(value) for name, value in env_kwargs.items() if name not in overridden}
+
+
+def warn_of_overridden_arguments(option: str, env_kwargs: Json, scenarios: Sequence[Scenario]) -> list[str]:
+    """Return a warning for each argument that scenarios replace."""
+    counts = {name: sum(name in scenario.env_kwargs for scenario in scenarios) for name in env_kwargs}
+    return [
+        f"{option}: {name}={abbreviate_value(env_kwargs[name])} is not played in {count} of the {len(scenarios)} "
+        f"scenarios, which have their own {name}; give it in scenarios instead"
+        for name, count in counts.items()
+        if count
+    ]
+
+
+def find_leaked_scenario(run: Run, objects: UserObjects, earlier: Sequence[Scenario] = ()) -> str:
+    """Name a scenario of the test that another list has too, or that an `earlier` segment has trained on."""
     if "test" not in run.scenarios or run.evaluate_env_kwargs:
         return ""
     seen = [each for split in SPLITS[:2] if split in run.scenarios for each in list_scenarios(run, objects, split)]
-    others = [(each.seed, each.options, each.env_kwargs) for each in seen]
-    for tested in list_scenarios(run, objects, "test")[: MAX_COMPARED_PAIRS // max(1, len(seen))]:
-        if any(are_same((tested.seed, tested.options, tested.env_kwargs), other) for other in others):
-            return tested.name
-    return ""
+    others = {(each.seed, identify_scenario(each)) for each in (*seen, *earlier)}
+    tested = list_scenarios(run, objects, "test")
+    return next((each.name for each in tested if (each.seed, identify_scenario(each)) in others), "")

@@ -284,6 +284,7 @@ class TrainOptions(TypedDict, total=False):
     evaluate_every: int
     evaluate_episodes: int
     evaluate_env_kwargs: Mapping[str, object]
+    evaluate_time_limit: int
     evaluate_target: float | None
     evaluate_patience: int
     verdict: bool | None

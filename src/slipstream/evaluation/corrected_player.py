@@ -9,10 +9,11 @@ import numpy as np
 from slipstream.envs.controllers import Situation, is_copyable, name_controller
 from slipstream.envs.own_values import OwnValues
 from slipstream.errors import ConfigError
-from slipstream.evaluation.player import Player, Ranges
+from slipstream.evaluation.player import Player
 from slipstream.policies.corrected import CorrectedEpisode, find_base
 from slipstream.policies.policy import Policy
 from slipstream.rollout import Array, Environment
+from slipstream.verdict.episode import Ranges
 
 
 @dataclass

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from slipstream.evaluation.episodes import PlayedEpisode
+from slipstream.verdict.episode import PlayedEpisode
 
 MAX_CORRECTIONS = 64  # that a verdict keeps, the largest first
 

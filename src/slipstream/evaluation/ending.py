@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
 
-from slipstream.evaluation import verdict as wording
-from slipstream.evaluation.outcome import decide_outcome
-from slipstream.evaluation.verdict import UNCHANGED, Verdict, join_sentences
-from slipstream.watch.digits import format_figure
+from slipstream.digits import format_figure
+from slipstream.verdict import result as wording
+from slipstream.verdict.result import UNCHANGED, Verdict, join_sentences
 from slipstream.watch.python_advice import translate_advice
 from slipstream.watch.terminal import is_in_notebook
 from slipstream.watch.wrapping import wrap_words
@@ -20,11 +18,11 @@ def summarize_verdict(verdict: Verdict, policy: str, columns: int, directory: st
     """Give the outcome with its cautions, and then the kind of policy, its return, the comparison and the next step."""
     columns = min(max(columns, MIN_COLUMNS), MAX_COLUMNS)
     place = f"The run is in {directory}." if directory else ""
-    lines = _wrap_text(str(decide_outcome(verdict)), columns)
+    lines = _wrap_text(wording.state_outcome(verdict), columns)
     lines += [*_wrap_text(join_sentences(describe_cautions(verdict), place), columns), ""]
     rows = [("policy", policy), ("return", _summarize_return(verdict)), ("compared", _summarize_comparisons(verdict))]
     rows += [("metric", f"{name}: {result}") for name, result in wording.label_metrics(verdict).items()]
-    for label, text in [*rows, ("next", choose_next_step(verdict))]:
+    for label, text in [*rows, ("next", verdict.next_step)]:
         lines += _wrap_text(text, columns, label.ljust(LABEL_COLUMNS))
     return "\n".join(lines)
 
@@ -34,19 +32,14 @@ def _wrap_text(text: str, columns: int, label: str = "") -> list[str]:
     return wrap_words(text, columns, label, len(label))
 
 
-def choose_next_step(verdict: Verdict) -> str:
-    """Choose one part of the advice: the export, if that is advised. A part that only gives a reason keeps the next."""
-    steps = re.split(r"; (?=`)", verdict.advice.removesuffix("."))
-    if export := next((step for step in steps if re.match(r"`(slipstream |ss\.)export", step)), ""):
-        return export
-    return "; ".join(steps) if verdict.better_checkpoint else steps[0]
-
-
 def describe_cautions(verdict: Verdict) -> str:
     """Say what the user must know beyond the figures."""
     if verdict.delivers_base:
-        lost = f"The policy of step {verdict.proven_steps:,} has lost its proof." if verdict.proven_steps else ""
-        own = ["The controller is delivered unchanged.", lost]
+        own = [
+            "The controller is delivered unchanged.",
+            wording.describe_lost_proof(verdict),
+            wording.describe_failures(verdict),
+        ]
     else:
         has_failures = (verdict.failures and verdict.failures.count) or verdict.training_failures
         own = [

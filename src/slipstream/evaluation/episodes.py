@@ -7,90 +7,23 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any
 from zlib import crc32
 
 import numpy as np
 
-from slipstream.config.metrics import MetricValues
 from slipstream.config.scenario_lists import choose_scenario
 from slipstream.config.values import Json
-from slipstream.envs.columns import Cell
 from slipstream.envs.core.failures import EnvFailures
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.envs.seeding import get_global_generators
 from slipstream.errors import RunFailed, format_one_line
-from slipstream.evaluation.player import Player, Ranges
+from slipstream.evaluation.player import Player
 from slipstream.rollout import Array, Environment, Step
 from slipstream.system.clock import read_callers_clock
+from slipstream.verdict.episode import NOT_FINITE, PlayedEpisode, list_completed
 
 ENDLESS = 2**62  # a number of episodes or steps that is never reached
-NOT_FINITE = "the return is NaN or infinite"
-
-
-class TracedStep(NamedTuple):
-    """One step in the environment's own spaces; `encoded` and `next_encoded` are as the network gets them."""
-
-    obs: object
-    action: object
-    reward: float
-    terminated: bool
-    truncated: bool
-    info: dict[str, Cell]
-    encoded: Array
-    next_encoded: Array
-
-
-@dataclass
-class PlayedEpisode:
-    """The record of one episode.
-
-    Attributes:
-        key: its number and its stream; equal for the episodes of two players that had the same seed.
-        origin: the number of episodes that its environment object had played for this player, and that object's index.
-        total: the return; that of all agents together, and in a game the first player's.
-        seed: the argument of `reset`; None in a vectorized environment.
-        is_repeatable: by that seed alone, as far as is known: no global random generator was used meanwhile.
-        error: what the environment has raised; the return is then unknown.
-        start, checksum: of the first observation, and of all observations and the return.
-        cut: it was truncated at the step limit.
-        looped: it did not terminate, and most of its observations repeated earlier ones.
-        success: what `info` reports, or NaN.
-        ranges: minimum, maximum, sum and count of each number in `info`.
-        corrections: the same of a policy's corrections of its controller.
-        was_clipped: its player is a controller whose actions have exceeded the bounds by its end.
-        seconds: its part of the time of its round, if that had a deadline.
-        metrics: the user's.
-        scenario: its name in the user's list, if there is one.
-    """
-
-    key: tuple[int, int]
-    origin: tuple[int, int]
-    total: float = 0.0
-    length: int = 0
-    seed: int | None = None
-    is_repeatable: bool = True
-    error: str = ""
-    start: int | None = None
-    checksum: int = 0
-    cut: bool = False
-    looped: bool = False
-    success: float = math.nan
-    last_info: Json = field(default_factory=dict)
-    agents: dict[str, float] = field(default_factory=dict)
-    ranges: dict[str, tuple[float, float, float, int]] = field(default_factory=dict)
-    trace: list[TracedStep] = field(default_factory=list)
-    corrections: Ranges = field(default_factory=dict)
-    was_clipped: bool = False
-    seconds: float = 0.0
-    metrics: MetricValues = field(default_factory=dict)
-    scenario: str | None = None
-
-    @property
-    def has_raised(self) -> bool:
-        """Whether its environment has raised, and was replaced."""
-        return self.error not in ("", NOT_FINITE)
 
 
 class Observer:
@@ -303,16 +236,6 @@ def stop_at(deadline: float) -> Callable[[], bool]:
 def divide_episodes(episodes: int, copies: int) -> Array:
     """Give each environment as many episodes as the others, so that long ones are not under-represented."""
     return np.asarray(episodes // copies + (np.arange(copies) < episodes % copies))
-
-
-def list_completed(episodes: Sequence[PlayedEpisode]) -> list[PlayedEpisode]:
-    """List the episodes that have a return."""
-    return [episode for episode in episodes if not episode.error]
-
-
-def list_returns(episodes: Sequence[PlayedEpisode]) -> list[float]:
-    """List the returns of the episodes that have one."""
-    return [episode.total for episode in list_completed(episodes)]
 
 
 def require_completed(episodes: Sequence[PlayedEpisode], player: str) -> None:

@@ -7,7 +7,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from numbers import Integral
 from pathlib import Path
@@ -22,10 +22,16 @@ from slipstream.assembly.user_objects import (
 )
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import use_one_thread
-from slipstream.config.metrics import list_metrics
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.scenario_lists import count_listed_episodes
+from slipstream.config.scenario_lists import (
+    label_arguments,
+    list_scenarios,
+    number_units,
+    select_split,
+    warn_of_overridden_arguments,
+)
 from slipstream.config.values import Json
+from slipstream.digits import format_figure
 from slipstream.envs import registry
 from slipstream.envs.controllers import (
     Controller,
@@ -38,30 +44,29 @@ from slipstream.envs.core import instances
 from slipstream.envs.core.generators import GeneratorStates
 from slipstream.envs.description import Description
 from slipstream.envs.families.traffic import scenes
-from slipstream.errors import ConfigError, abbreviate_value
+from slipstream.errors import ConfigError, SlipstreamError, abbreviate_value
 from slipstream.evaluation import players, traces, traffic_baselines, yardstick
-from slipstream.evaluation.comparison import Comparison, compare_infos
-from slipstream.evaluation.episodes import PlayedEpisode, list_completed, list_returns, require_completed
-from slipstream.evaluation.estimate import Estimate, estimate_player
-from slipstream.evaluation.feasibility import MetricJudge, are_feasible
-from slipstream.evaluation.layout import BASELINE_LENGTH_FACTOR, MIN_BASELINE_STEPS
-from slipstream.evaluation.metric_results import list_scenario_rows
+from slipstream.evaluation.episodes import require_completed
+from slipstream.evaluation.last_test import read_horizon, read_scenarios
+from slipstream.evaluation.layout import BASELINE_LENGTH_FACTOR, MANY_EPISODES, MIN_BASELINE_STEPS, get_step_limit
 from slipstream.evaluation.observers import Details
 from slipstream.evaluation.player_setup import OURS, THEIRS, ControllerChanged, PlayerSetup, Schedule, sort_episodes
-from slipstream.evaluation.protocol.claims import Checks, Evidence, decide_comparison
 from slipstream.evaluation.protocol.control import Control, join_controls
 from slipstream.evaluation.protocol.scenarios import DEFAULT_STREAMS, MAX_EPISODE_STEPS, Scenarios
-from slipstream.evaluation.repeats import do_copies_repeat
-from slipstream.evaluation.result import Evaluation, list_caveats, summarize_episodes, summarize_info
+from slipstream.evaluation.recorder import record_episodes
+from slipstream.evaluation.result import Evaluation, list_caveats, summarize_episodes
+from slipstream.evaluation.result_findings import add_findings, find_test_number, record_evaluation
 from slipstream.evaluation.scenario_check import check_scenarios
-from slipstream.evaluation.verdict_file import read_horizon, read_scenarios
 from slipstream.examination.given_players import adopt_controller
 from slipstream.policies.corrected import find_base
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, announce_steps, exists_once
 from slipstream.store import checkpoint
-from slipstream.watch.digits import format_figure
-from slipstream.watch.reader import read_json
+from slipstream.verdict.assessment import Assessment
+from slipstream.verdict.episode import PlayedEpisode, list_completed, list_returns
+from slipstream.verdict.record import FINAL, PlayerId, Role, TestRecord
+from slipstream.verdict.statistics.estimate import Estimate
+from slipstream.verdict.statistics.repeats import do_copies_repeat
 from slipstream.watch.wrong_behaviour import explain_evaluation_gap
 
 FIRST_PROGRESS_SECONDS = 5.0
@@ -117,7 +122,7 @@ def evaluate(
         copies: the most parallel environments. Default: 16, but no more simulators than training had, and one for a
             controller.
         seed: the seed of the episodes; default: the one that the run was given.
-        max_episode_steps: truncates an episode; by default at the run's `time_limit`, if its verdict did.
+        max_episode_steps: truncates an episode; by default where the run's verdict did.
         env: replaces the run's environment; anything that `train` takes.
         torso: the torso's factory, for a run trained with a callable.
         save: a .csv or .npz file for every step of the episodes; `init` and `replay.demonstrations` read both.
@@ -155,8 +160,7 @@ def evaluate(
         data = ""
     ours.run, split = yardstick.apply_scenarios(ours.run, ours.objects, scenarios, "train" if training_data else "test")
     ours.run = yardstick.apply_metrics(ours.run, ours.objects, metrics, constraints)
-    limiting, controller = yardstick.find_limiting_controller(ours.run, ours.objects, constraints or ())
-    against = controller if against is None else against
+    against, absent = yardstick.find_limiting_controller(ours.run, ours.objects, constraints or (), against)
     episodes = yardstick.count_episodes(ours.run, ours.objects, episodes, scenarios is not None and not split)
     if ours.run.scenarios and split != "train" and data == "training":
         data = ""
@@ -165,8 +169,8 @@ def evaluate(
     seeds = Scenarios(ours.run.seed) if home is None else read_scenarios(home, ours.run.seed)
     if seed is not None:
         seeds = replace(seeds, seed=run_from_dict({"seed": seed}, ours.run).seed)
-    if home is not None and max_episode_steps == MAX_EPISODE_STEPS:
-        max_episode_steps = read_horizon(home, ours.run.time_limit)
+    if max_episode_steps == MAX_EPISODE_STEPS:
+        max_episode_steps = read_horizon(home, ours.run)
     theirs = None if against is None else _enter_opponent(against, ours, deterministic, torso)
     file = None if save is None else Path(save)
     if file is not None:
@@ -199,22 +203,23 @@ def evaluate(
             # One environment gets further in its data than many do.
             schedule = replace(schedule, scenarios=replace(schedule.scenarios, streams=1))
             played = _play_both(ours, theirs, schedule)
-        estimate = _estimate(ours, played[OURS])
+        require_completed(played[OURS], ours.name)
         assert ours.description is not None
         if file is not None:
             traces.save_episodes(file, list_completed(played[OURS]), ours.description)
-        evaluation = replace(
-            _summarize(ours, played[OURS], estimate, place, schedule),
-            baselines=figures,
-            curves={"policy" if policy else ours.name: traces.extract_curves(played[OURS], ours.description)},
-            data=data,
-            split=split,
-        )
-        evaluation = _add_metrics(evaluation, ours, theirs, played, schedule, home, limiting)
-        if baselines and not figures:
-            evaluation = _add_baselines(evaluation, ours, schedule, estimate)
-        if theirs is not None:
-            evaluation = _add_opponent(evaluation, ours, estimate, theirs, played[THEIRS], schedule)
+        longest = max(episode.length for episode in played[OURS])
+        weak = _play_baselines(ours, schedule, longest) if baselines and not figures else {}
+        record = replace(record_evaluation(ours, theirs, played, weak, schedule, home), absent_controller=absent)
+        if theirs is not None and split != "train":
+            record = _add_training_episodes(record, ours, theirs, schedule)
+    assessment = Assessment(record)
+    curves = {"policy" if policy else ours.name: traces.extract_curves(played[OURS], ours.description)}
+    if theirs is not None:
+        curves[f"against {theirs.name}"] = traces.extract_curves(played[THEIRS], ours.description)
+    evaluation = _summarize(ours, played[OURS], assessment.estimates[FINAL], place, schedule)
+    evaluation = replace(evaluation, baselines=figures, curves=curves, data=data, split=split)
+    evaluation = add_findings(evaluation, assessment, "policy" if policy else ours.name, find_test_number(ours, home))
+    warnings += warn_of_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(ours.run, ours.objects))
     warnings += [schedule.control.objection, *list_caveats(evaluation)]
     if any(episode.was_clipped for episodes in played.values() for episode in episodes):
         warnings.append("the controller's actions have exceeded the bounds of the action space, and were clipped")
@@ -369,101 +374,46 @@ def _play(side: PlayerSetup, schedule: Schedule, guest: PlayerSetup | None = Non
     return {role: sort_episodes(episodes, schedule) for role, episodes in played.items()}
 
 
-def _estimate(side: PlayerSetup, played: list[PlayedEpisode]) -> Estimate:
-    """Estimate a side's return; raises RunFailed if the environment has raised in all of its episodes."""
-    require_completed(played, side.name)
-    return estimate_player(played, side.policy.earlier_returns if side.policy else ())
-
-
-def _list_checks(schedule: Schedule) -> Checks:
-    return Checks(schedule.control.staging, schedule.max_steps, schedule.control.objection)
-
-
-def _add_opponent(
-    evaluation: Evaluation,
-    ours: PlayerSetup,
-    estimate: Estimate,
-    theirs: PlayerSetup,
-    played: list[PlayedEpisode],
-    schedule: Schedule,
-) -> Evaluation:
-    """Add the comparisons of the returns and of the numbers in `info`."""
+def _play_baselines(ours: PlayerSetup, schedule: Schedule, longest: int) -> dict[PlayerId, list[PlayedEpisode]]:
     assert ours.description is not None
-    other = _estimate(theirs, played)
-    comparison = decide_comparison(Evidence(estimate, other, theirs.name, _list_checks(schedule)))
-    return replace(
-        evaluation,
-        against=comparison,
-        against_info_ranges=summarize_info(played),
-        against_infos=compare_infos(estimate, other, comparison.paired),
-        curves=evaluation.curves | {f"against {theirs.name}": traces.extract_curves(played, ours.description)},
-    )
-
-
-def _add_metrics(
-    evaluation: Evaluation,
-    ours: PlayerSetup,
-    theirs: PlayerSetup | None,
-    played: dict[str, list[PlayedEpisode]],
-    schedule: Schedule,
-    home: Path | None = None,
-    limiting: str = "",
-) -> Evaluation:
-    """Add the user's metrics, and the rows of the scenarios."""
-    run = ours.run
-    if not (run.scenarios or run.metrics or run.constraints):
-        return evaluation
-    name = "policy" if ours.policy else ours.name
-    sides = {name: ours}
-    other = ""
-    if theirs is not None:
-        other = f"{theirs.name} of against" if theirs.name == name else theirs.name
-        sides[other] = theirs
-    estimates = {label: _estimate(side, played[side.role]) for label, side in sides.items()}
-    checks = replace(_list_checks(schedule), listed=count_listed_episodes(run, ours.objects, "train"))
-    is_learned = home is not None and ours.policy is not None and not ours.policy.usage.follows_base
-    summary = read_json(home / "summary.json") if home and is_learned else {}
-    judge = MetricJudge(run, checks, estimates, home, summary, limiting)
-    results = judge.summarize(name, other)
-    if other:
-        evaluation = replace(evaluation, against_violations=judge.list_violations(other))
-    rows = list_scenario_rows(list_metrics(run), {label: played[side.role] for label, side in sides.items()})
-    return replace(evaluation, metrics=results, feasible=are_feasible(results), scenarios=rows)
-
-
-def _add_baselines(evaluation: Evaluation, ours: PlayerSetup, schedule: Schedule, estimate: Estimate) -> Evaluation:
-    assert ours.description is not None
-    makers: dict[str, players.MakePlayer] = {players.RANDOM_PLAY: players.Player}
-    for name, action in players.list_constant_actions(ours.description).items():
-        makers[name] = functools.partial(players.ConstantPlayer, action)
-    checks = _list_checks(schedule)
+    makers: dict[PlayerId, players.MakePlayer] = {PlayerId(Role.RANDOM, players.RANDOM_PLAY): players.Player}
+    for index, (name, action) in enumerate(players.list_constant_actions(ours.description).items()):
+        makers[PlayerId(Role.CONSTANT, name, index)] = functools.partial(players.ConstantPlayer, action)
     # A baseline may never reach the goal that ends an episode.
-    longest = max(episode.length for episode in estimate.episodes)
     limit = min(schedule.max_steps, max(MIN_BASELINE_STEPS, BASELINE_LENGTH_FACTOR * longest))
     schedule = replace(schedule, outputs=None, max_steps=limit, details=Details())
-    figures: dict[str, dict[str, float]] = {}
-    comparisons = []
-    for name, make in makers.items():
-        played = _play(PlayerSetup(name, ours.run, ours.objects, make, role=name), schedule)[name]
-        row = figures[name] = {}
-        if failures := len(played) - len(list_completed(played)):
-            row["failures"] = failures
-        if failures < len(played):
-            evidence = Evidence(estimate, estimate_player(played), name, checks, True, name == players.RANDOM_PLAY)
-            comparisons.append(decide_comparison(evidence))
-            row |= _tabulate_comparison(comparisons[-1])
-        if any(episode.cut for episode in played):
-            row["cut_at"] = limit
-    return replace(evaluation, baselines=figures, baseline_comparisons=comparisons)
+    sides = {
+        each: PlayerSetup(each.name, ours.run, ours.objects, make, role=each.name) for each, make in makers.items()
+    }
+    return {player: _play(side, schedule)[side.role] for player, side in sides.items()}
 
 
-def _tabulate_comparison(comparison: Comparison) -> dict[str, float]:
-    row = {key: value for key, value in vars(comparison).items() if isinstance(value, float)}
-    if comparison.withheld:
-        row["withheld"] = True
-    if not comparison.paired:
-        row["unpaired"] = True
-    return row
+def _add_training_episodes(
+    record: TestRecord, ours: PlayerSetup, theirs: PlayerSetup, schedule: Schedule
+) -> TestRecord:
+    """As a verdict does, show whether the catastrophes of training are scenarios that are hard for both sides."""
+    if ours.policy is None or exists_once(ours.run, ours.objects):
+        return record
+    training = select_split(ours.policy.run, "train")
+    with suppress(SlipstreamError):  # the catastrophes then stay the policy's own
+        units = number_units(list_scenarios(training, ours.objects))
+        if not (units and Assessment(record).needs_training_episodes([FINAL])):
+            return record
+        data: Json = {"scenarios": training.scenarios, "env_kwargs": training.env_kwargs}
+        ours, theirs = (replace(side, run=replace(side.run, **data)) for side in (ours, theirs))
+        schedule = replace(
+            _leave_out_files(schedule),
+            episodes=min(MANY_EPISODES, len(units)),
+            max_steps=training.time_limit or schedule.max_steps,
+            control=Control(schedule.control.staging),
+        )
+        played = _play_both(ours, theirs, schedule)
+        plays = {
+            player: replace(record.plays[player], training_episodes=record_episodes(played[role], units))
+            for player, role in ((FINAL, OURS), (record.opponents[0], THEIRS))
+        }
+        return replace(record, plays=record.plays | plays)
+    return record
 
 
 def _summarize(
@@ -477,7 +427,7 @@ def _summarize(
     staging = schedule.control.staging
     return replace(
         evaluation,
-        env_kwargs={name: abbreviate_value(value) for name, value in side.run.env_kwargs.items()},
+        env_kwargs=label_arguments(side.run.env_kwargs, list_scenarios(side.run, side.objects)),
         worst_seed=evaluation.worst_seed if staging.repeats_by_seed else None,
         seed=schedule.scenarios.seed,
         remedy=staging.remedy,
@@ -500,7 +450,9 @@ def compare_with_training(evaluation: Evaluation, run: Run, env: Description, re
 def measure(policy: Policy, options: Run, episodes: int, copies: int | None = None) -> Evaluation:
     """Evaluate a loaded policy in the environment of `options`, without a control experiment or any output."""
     side = _enter_policy(policy, options, policy.objects, None)
-    schedule = _plan_episodes(side, episodes, copies, MAX_EPISODE_STEPS, Details(ranges=True), Scenarios(options.seed))
+    schedule = _plan_episodes(
+        side, episodes, copies, get_step_limit(options), Details(ranges=True), Scenarios(options.seed)
+    )
     played = [episode for _, ended in side.play(schedule) for episode in ended]
-    evaluation = _summarize(side, played, _estimate(side, played), "", schedule)
-    return _add_metrics(evaluation, side, None, {OURS: played}, schedule)
+    assessment = Assessment(record_evaluation(side, None, {OURS: played}, {}, schedule, None))
+    return add_findings(_summarize(side, played, assessment.estimates[FINAL], "", schedule), assessment, "policy")

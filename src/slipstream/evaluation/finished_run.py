@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from zlib import crc32
@@ -18,18 +18,25 @@ from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.config.values import Json
 from slipstream.envs import description
 from slipstream.errors import ConfigError
+from slipstream.evaluation.last_test import read_declared_horizon
 from slipstream.evaluation.opponents import Opponents
-from slipstream.evaluation.trend import Trend, find_trend
+from slipstream.evaluation.trend import find_trend
 from slipstream.policies.policy import exists_once
-from slipstream.store import checkpoint
+from slipstream.store import checkpoint, delivery
 from slipstream.store.checkpoint import SavedPolicy
+from slipstream.verdict.record import Trend
 
 
 class FinishedRun:
     """Reads the newest checkpoint of a run, and changes none of its weights."""
 
-    def __init__(self, directory: Path, objects: UserObjects, summary: Json, facts: Facts | None = None) -> None:
-        """`facts` have the returns of random play or of the controller of `base` before training, if there were any."""
+    def __init__(
+        self, directory: Path, objects: UserObjects, summary: Json, facts: Facts | None = None, horizon: int = 0
+    ) -> None:
+        """`facts` have the returns of random play or of the controller of `base` before training, if there were any.
+
+        `horizon` replaces the run's `evaluate_time_limit`.
+        """
         self.directory = directory
         self.objects = objects
         self.summary = summary
@@ -37,12 +44,11 @@ class FinishedRun:
         self.base_returns = facts.base.returns if facts and facts.base else ()
         self.loaded = checkpoint.load_newest(directory)
         self.state = self.loaded.state
-        self.run: Run = run_from_dict(self.state["config"])
+        run = run_from_dict(self.state["config"])
+        self.run = replace(run, evaluate_time_limit=horizon or read_declared_horizon(directory, run))
         described = description.read_description(self.state["parts"])
         self.env = described and described.outer
         self.rules = Opponents(self.run, objects)
-        self.base_name = self.rules.base_name
-        self.init_name = self.rules.init_name
 
     @cached_property
     def listed_episodes(self) -> int:
@@ -85,12 +91,12 @@ class FinishedRun:
         return dict(self.clone.state["cloning"]) if self.clone else {}
 
     @property
-    def earlier_returns(self) -> list[Sequence[float]]:
+    def earlier_returns(self) -> list[list[float]]:
         """The series of returns in which the policy may have met catastrophes."""
         recent = checkpoint.unpack_returns(self.state)
         if len(recent) < self.state["episodes"]:  # so many later episodes say more than the first ones
             return [recent]
-        return [recent, self.random_returns, self.cloning_returns.get("clone", [])]
+        return [recent, list(self.random_returns), self.cloning_returns.get("clone", [])]
 
     @property
     def last_returns(self) -> list[float]:
@@ -119,7 +125,7 @@ class FinishedRun:
     @cached_property
     def proof(self) -> SavedPolicy | None:
         """The policy that has beaten the controller of `base` in an earlier test."""
-        return checkpoint.read_proof(self.directory) if self.run.base else None
+        return delivery.read_proof(self.directory) if self.run.base else None
 
     @property
     def earlier_proof(self) -> SavedPolicy | None:

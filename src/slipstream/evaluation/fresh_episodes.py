@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -16,35 +17,37 @@ import numpy as np
 
 from slipstream.assembly.architecture import is_value_based
 from slipstream.config.files import run_from_dict
-from slipstream.config.scenario_lists import Split, count_listed_episodes
+from slipstream.config.scenario_lists import Split, count_listed_episodes, select_split
 from slipstream.config.step_cost import CostClass, classify_step_cost
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, SlipstreamError
 from slipstream.evaluation import players
-from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.last_test import read_scenarios
 from slipstream.evaluation.layout import (
     BASELINE_LENGTH_FACTOR,
+    MANY_EPISODES,
     MIN_BASELINE_STEPS,
     PLOTTED,
     POLICY_EPISODES,
-    count_endless_steps,
+    get_step_limit,
     lay_out_test,
 )
-from slipstream.evaluation.protocol.claims import CHANGED, MIN_EQUAL_EPISODES, Checks
 from slipstream.evaluation.protocol.control import Control, join_controls, mend_leak, run_control
-from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS, Scenarios
+from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
-from slipstream.evaluation.verdict_file import read_scenarios
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.system.processes import START_SECONDS
+from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.record import Role
+from slipstream.verdict.statistics.claims import CHANGED, MIN_EQUAL_EPISODES, Checks
 
-DETERMINISTIC = "deterministic"
-SAMPLED = "sampled"
-CLONE = "clone"
-PEAK = "peak"
-PROVEN = "proven"
+# A scheduler knows the run's own players by their roles.
+DETERMINISTIC = Role.FINAL.value
+SAMPLED = Role.SAMPLED.value
+CLONE = Role.CLONE.value
+PEAK = Role.PEAK.value
+PROVEN = Role.PROOF.value
 BASELINE_EPISODES = 32  # random play and constant actions are far from a useful policy
-MANY_EPISODES = 1_000  # these show a catastrophe that happens once in 300 with a probability of 96 %
 MIN_SAMPLED_EPISODES, MIN_BASELINE_EPISODES = 8, 24  # of a process, below which those players are left out
 MOST_PLAYERS = 12  # with some reserve; the baselines must not keep the policy from the end of a list
 MIN_SECONDS = 0.3  # less would not even start the workers
@@ -72,6 +75,7 @@ class VerdictLimits:
         overtime: the further seconds that a test may take if `seconds` have held too few episodes for any claim.
         split: the scenarios that are played.
         chosen: the run's own player that a validation has chosen; empty: the test chooses.
+        horizon: the `evaluate_time_limit` that the user has given for this test.
     """
 
     seconds: float
@@ -87,6 +91,7 @@ class VerdictLimits:
     overtime: float = 0.0
     split: Split = "test"
     chosen: str = ""
+    horizon: int = 0
 
 
 def list_own_players(finished: FinishedRun) -> dict[str, players.StoredPolicy]:
@@ -126,8 +131,9 @@ def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota
         quotas = {name: quota for name, quota in quotas.items() if name not in (SAMPLED, *finished.kept_policies)}
     # Random actions may harm what is being fine-tuned, and scarce episodes say more of the policy and of the rules.
     is_free = not (limits.episodes and finished.rules) and limits.split == "test" and episodes >= MOST_PLAYERS * listed
+    is_free = is_free and listed <= POLICY_EPISODES  # a part of a list decides nothing
     if (limits.has_own_start or not run.has_start) and episodes >= MIN_BASELINE_EPISODES and is_free:
-        few = min(wanted, BASELINE_EPISODES)
+        few = listed or min(wanted, BASELINE_EPISODES)
         quotas[players.RANDOM_PLAY] = Quota(players.Player, few)
         for name, action in players.list_constant_actions(finished.env).items():
             quotas[name] = Quota(partial(players.ConstantPlayer, action), few)
@@ -155,6 +161,7 @@ class FreshEpisodes:
     Attributes:
         horizon: the steps after which an episode counts as whole.
         played: the episodes so far.
+        of_training: those in the scenarios of training; `lacks_training_episodes`: the time allowed only some.
     """
 
     def __init__(self, finished: FinishedRun, limits: VerdictLimits) -> None:
@@ -165,9 +172,11 @@ class FreshEpisodes:
         self.step_seconds = max(1e-6, finished.summary.get("step_seconds", 0.0) * finished.env.agents)
         self.usual_length = float(np.mean(finished.state["lengths"] or 0))
         self.longest = max(finished.state["lengths"], default=1)
-        self.horizon = MAX_EPISODE_STEPS
+        self.horizon = get_step_limit(finished.run)
         self.control = Control()
         self.played = PlayedEpisodes()
+        self.of_training: dict[str, list[PlayedEpisode]] = {}
+        self.lacks_training_episodes = False
         widest = lay_out_test(
             finished.run, finished.objects, finished.rules, finished.directory, limits.parallel_runs, limits.split
         )
@@ -192,8 +201,7 @@ class FreshEpisodes:
         """
         self.scheduler = replace(self.scheduler, copies=self._count_copies())
         self.control = control = self._complete_control()
-        if control.has_no_end and self.finished.run.time_limit:
-            self.horizon = self.finished.run.time_limit
+        self.horizon = control.find_horizon(self.finished.run)
         self.longest = max(self.longest, 0 if control.has_no_end else control.episode_steps)
         self.scheduler = self._follow_control()
         self.quotas = {
@@ -214,7 +222,7 @@ class FreshEpisodes:
     def _limit_steps(self, name: str) -> int:
         """A player that may never reach the end must leave the others their time. Its cut episodes prove nothing."""
         run = self.finished.run
-        needs_whole = run.base or run.scenarios or run.constraints
+        needs_whole = run.base or run.scenarios or run.constraints or run.evaluate_time_limit
         is_tested = name in self.finished.rules or (name in (DETERMINISTIC, PROVEN, self.limits.chosen) and needs_whole)
         if is_tested and (self.limits.episodes or not self.control.has_no_end):
             return self.horizon
@@ -245,8 +253,7 @@ class FreshEpisodes:
         seconds = CONTROL_FRACTION * self.limits.seconds
         if name in rules:
             is_controller = rules[name].controller is not None
-            quota = replace(self.quotas[name], max_steps=count_endless_steps(self.finished.run))
-            return run_control(self.scheduler, name, quota, rules.controllers, seconds, is_controller)
+            return run_control(self.scheduler, name, self.quotas[name], rules.controllers, seconds, is_controller)
         quota = replace(self.quotas[name], max_steps=self._limit_steps(name))
         return run_control(self.scheduler, name, quota, rules.controllers, seconds)
 
@@ -284,6 +291,21 @@ class FreshEpisodes:
             self.played.episodes |= more.episodes
             self.played.unfinished = more.unfinished
 
+    def play_training_scenarios(self, names: Sequence[str]) -> None:
+        """Show whether the catastrophes of training are scenarios that are hard for all these players."""
+        finished = self.finished
+        count = min(MANY_EPISODES, count_listed_episodes(finished.run, finished.objects, "train"))
+        if not count or not finished.has_test_data:
+            return
+        training = replace(select_split(finished.run, "train"), backend=self.scheduler.run.backend)
+        scheduler = replace(self.scheduler, run=training, reference=None)
+        quotas = {name: Quota(self.quotas[name].make, count, max_steps=training.time_limit) for name in names}
+        with suppress(SlipstreamError):  # the catastrophes then stay the policy's own
+            played = scheduler.play(quotas)
+            self.of_training = played.episodes
+            fewest = min(len(played.episodes.get(name, ())) for name in names)
+            self.lacks_training_episodes = fewest < count and not played.errors
+
     def mend_leak(self) -> VerdictLimits | None:
         """Return the limits of another test, if the episodes have changed a controller. Without time, object."""
         if not self.played.leaks:
@@ -309,5 +331,10 @@ class FreshEpisodes:
         unfinished = max(self.played.unfinished.get(name, 0) for name in names)
         is_unfinished = unfinished > LONG_EPISODE_FACTOR * max(lengths, default=0)
         return Checks(
-            self.control.staging, self.horizon, self.control.objection, is_unfinished, self.finished.listed_episodes
+            self.control.staging,
+            self.horizon,
+            self.control.objection,
+            is_unfinished,
+            self.finished.listed_episodes,
+            is_declared=bool(self.finished.run.evaluate_time_limit),
         )

@@ -26,10 +26,9 @@ from slipstream.policies.policy import exists_once
 MAX_COPIES = 16  # a larger round would lose more to the deadline than batching gains
 MAX_PROCESSES = 64
 POLICY_EPISODES = 100
+MANY_EPISODES = 1_000  # these show a catastrophe that happens once in 300 with a probability of 96 %
 MIN_BASELINE_STEPS = 2_000  # after which a player that may never reach the goal is cut, where no time is limited
 BASELINE_LENGTH_FACTOR = 10  # or after so many times the longest episode, if that is more
-MIN_ENDLESS_STEPS = 10_000  # beyond the hours of a year
-ENDLESS_FACTOR = 100  # times the `time_limit`
 PLOTTED = Details(trace_first=MAX_PLOTTED_STEPS)  # the first episode, for the report
 CONTROL_SLOWNESS = 3  # times the limit of its episode, after which a control experiment hangs
 
@@ -54,7 +53,12 @@ def lay_out_test(
         run = replace(run, backend="thread")
     processes = _count_processes(run, objects, environments)
     copies = min(run.copies, environments // processes, MAX_COPIES)
-    return Scheduler(run, objects, Scenarios(run.seed), processes, copies, MAX_EPISODE_STEPS)
+    return Scheduler(run, objects, Scenarios(run.seed), processes, copies, get_step_limit(run))
+
+
+def get_step_limit(run: Run) -> int:
+    """Return the steps after which any episode of an evaluation is cut."""
+    return run.evaluate_time_limit or MAX_EPISODE_STEPS
 
 
 def _count_processes(run: Run, objects: UserObjects, environments: int) -> int:
@@ -63,13 +67,6 @@ def _count_processes(run: Run, objects: UserObjects, environments: int) -> int:
     if run.backend == "thread":
         return 1
     return min(environments, count_test_cores(run, objects), MAX_PROCESSES)
-
-
-def count_endless_steps(run: Run) -> int:
-    """Count the steps after which an episode is taken never to end. A `time_limit` then gives it its length."""
-    if not run.time_limit:
-        return MAX_EPISODE_STEPS
-    return min(MAX_EPISODE_STEPS, max(MIN_ENDLESS_STEPS, ENDLESS_FACTOR * run.time_limit))
 
 
 def control_opponents(
@@ -83,7 +80,7 @@ def control_opponents(
     hang_seconds = scheduler.run.limits.hang_seconds or math.inf
     deadline = time.monotonic() + CONTROL_SLOWNESS * episode_seconds + hang_seconds
     scheduler = replace(scheduler, deadline=deadline, should_stop=should_stop)
-    quota = Quota(opponent.make, POLICY_EPISODES, PLOTTED, count_endless_steps(scheduler.run))
+    quota = Quota(opponent.make, POLICY_EPISODES, PLOTTED)
     is_controller = opponent.controller is not None
     try:
         return run_control(scheduler, name, quota, opponents.controllers, episode_seconds, is_controller)

@@ -13,8 +13,9 @@ from slipstream.envs.columns import Cell, flatten_info
 from slipstream.envs.description import describe
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.envs.own_values import OwnValues
-from slipstream.evaluation.episodes import EpisodeLoop, Observer, PlayedEpisode, TracedStep
+from slipstream.evaluation.episodes import EpisodeLoop, Observer
 from slipstream.rollout import Array, Environment, Step
+from slipstream.verdict.episode import PlayedEpisode, TracedStep
 
 
 @dataclass(frozen=True)

@@ -10,50 +10,51 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.envs.controllers import Controller, is_controller, name_controller
 from slipstream.evaluation import players
 from slipstream.policies.policy import Policy
+from slipstream.verdict.record import Role
 
 
 @dataclass(frozen=True)
 class Opponent:
     """A controller or a policy of the user's. `controller` is None for a policy."""
 
+    role: Role
     make: players.MakePlayer
     controller: Controller | None = None
 
 
 class Opponents(dict[str, Opponent]):
-    """A run's opponents by their names, the most important first.
-
-    Attributes:
-        base_name, init_name: the names of those of `base`, which may be empty, and of `init`.
-    """
+    """A run's opponents by their unique names, the most important first."""
 
     def __init__(self, run: Run, objects: UserObjects) -> None:
         super().__init__()
-        self.base_name = f"the controller {name_controller(run.base)}" if run.base else ""
+        base = objects.base or run.base
         if run.base:
-            self._add_controller(self.base_name, objects.base or run.base)
+            self._add_controller(Role.BASE, run.base, base)
         against = objects.against.value or run.against
         if isinstance(against, Policy):
             stored = players.StoredPolicy(against.run, against.objects, against.snapshot(), against.deterministic)
-            self[f"the policy {run.against}"] = Opponent(partial(players.ForeignPolicyPlayer, stored))
+            self._add_policy(Role.AGAINST, run.against, partial(players.ForeignPolicyPlayer, stored))
         elif against and (is_controller(against) or not Path(against).is_absolute()):  # a path is absolute
-            name = f"the controller {name_controller(against)}"
-            if run.against != run.base or name_controller(against) == "<lambda>":
-                self._add_controller(f"{name} of against" if name in self else name, against)
+            # Only the place of a definition identifies a controller, as two objects of one class have the same name.
+            is_base = run.against == run.base and (is_controller(run.base) or against is objects.base)
+            if not is_base:
+                self._add_controller(Role.AGAINST, against, against)
         elif against:
-            self[f"the policy {against}"] = Opponent(partial(players.ForeignPolicyPlayer, against))
-        self.init_name = f"the controller {name_controller(run.init)}"
+            self._add_policy(Role.AGAINST, against, partial(players.ForeignPolicyPlayer, against))
         teacher = objects.controller or run.init
         if run.clones_policy:
-            self.init_name = f"the policy {run.init}"
-            self[self.init_name] = Opponent(partial(players.ForeignPolicyPlayer, run.init, base=objects.base))
+            self._add_policy(Role.INIT, run.init, partial(players.ForeignPolicyPlayer, run.init, base=objects.base))
         elif run.teacher == "controller" and teacher != against:
-            if self.init_name in self:
-                self.init_name += " of init"
-            self._add_controller(self.init_name, teacher)
+            self._add_controller(Role.INIT, run.init, teacher)
 
-    def _add_controller(self, name: str, controller: Controller) -> None:
-        self[name] = Opponent(partial(players.ControllerPlayer, controller), controller)
+    def _add_policy(self, role: Role, path: str, make: players.MakePlayer) -> None:
+        self[f"the policy {path}"] = Opponent(role, make)
+
+    def _add_controller(self, role: Role, named: Controller, controller: Controller) -> None:
+        name = f"the controller {name_controller(named)}"
+        if name in self:
+            name += f" of {role}"
+        self[name] = Opponent(role, partial(players.ControllerPlayer, controller), controller)
 
     @property
     def controllers(self) -> dict[str, Controller]:

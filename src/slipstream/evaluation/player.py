@@ -6,8 +6,7 @@ import numpy as np
 
 from slipstream.envs.random_actions import sample_random_actions
 from slipstream.rollout import Array, Environment
-
-Ranges = dict[str, tuple[float, float, float, int]]  # the minimum, maximum, sum and count of each named number
+from slipstream.verdict.episode import Ranges
 
 
 class Player:

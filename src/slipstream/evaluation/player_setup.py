@@ -17,15 +17,15 @@ from slipstream.envs.controllers import Controller
 from slipstream.envs.description import Description, describe
 from slipstream.errors import ConfigError
 from slipstream.evaluation import players
-from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.observers import Details
 from slipstream.evaluation.players import MakePlayer, Player, PolicyPlayer, StoredPolicy
 from slipstream.evaluation.protocol.control import Control, mend_leak, run_control
 from slipstream.evaluation.protocol.scenarios import Scenarios
-from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.scheduler import Leak, PlayerError, Quota, Round, Scheduler
 from slipstream.policies.policy import Policy, check_spaces
 from slipstream.rollout import Environment
+from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.staging import Staging
 
 OURS, THEIRS = "ours", "theirs"
 

@@ -14,16 +14,17 @@ from slipstream.envs.columns import flatten_value
 from slipstream.envs.controllers import ControlledEpisode, Controller, import_controller, is_copyable, name_controller
 from slipstream.envs.description import Description, describe
 from slipstream.envs.own_values import OwnValues
+from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ConfigError
 from slipstream.evaluation.corrected_player import CorrectedPlayer
 from slipstream.evaluation.player import Player as Player
-from slipstream.evaluation.player import Ranges
 from slipstream.nets import distributions
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, check_spaces
 from slipstream.processes.pickling import pickle_job
 from slipstream.rollout import Array, Environment
 from slipstream.store.checkpoint import SavedPolicy
+from slipstream.verdict.episode import Ranges
 
 RANDOM_PLAY = "random play"
 MAX_CONSTANT_ACTIONS = 4
@@ -179,7 +180,7 @@ class ForeignPolicyPlayer(Player):
         self.deterministic = self.policy.deterministic if isinstance(source, str) else source.deterministic
         self.policy.rng = rng
         own = self.policy.description.outer
-        if (own.observation_space, own.action_space) != (described.observation_space, described.action_space):
+        if list_space_changes(own, described):  # the bounds of observations may follow the data
             raise ConfigError(f"against: the environment has {described}, but the policy was trained with {own}")
         self.values = OwnValues(env)
         self.corrected = CorrectedPlayer(self.policy, self.deterministic, env) if self.policy.needs_base else None

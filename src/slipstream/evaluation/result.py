@@ -12,16 +12,15 @@ from pathlib import Path
 import numpy as np
 
 from slipstream.config.values import Json
-from slipstream.evaluation.comparison import Comparison
-from slipstream.evaluation.episodes import PlayedEpisode, list_completed, list_returns
-from slipstream.evaluation.estimate import Estimate, Rate, keep_finite
-from slipstream.evaluation.metric_results import MetricResult
-from slipstream.evaluation.repeats import count_distinct
+from slipstream.display import show_briefly
 from slipstream.evaluation.traces import PLOT_FILE, Curves, keep_curves
 from slipstream.store import checkpoint
-from slipstream.watch.display import show_briefly
-from slipstream.watch.intervals import bootstrap_iqm
-from slipstream.watch.iqm import compute_iqm
+from slipstream.verdict.episode import PlayedEpisode, list_completed, list_returns
+from slipstream.verdict.statistics.comparison import Comparison
+from slipstream.verdict.statistics.estimate import Estimate, Rate, keep_finite
+from slipstream.verdict.statistics.metric_results import MetricResult
+from slipstream.verdict.statistics.repeats import count_distinct
+from slipstream.watch.iqm import bootstrap_iqm, compute_iqm
 from slipstream.watch.reader import read_json
 
 
@@ -67,6 +66,7 @@ class Evaluation:
         scenarios: with scenarios or metrics, a row for each episode and player; `pandas.DataFrame` takes them.
         split: the list of the run's scenarios that was played, if any.
         against_violations: the constrained metrics whose limits the other side is shown to violate.
+        horizon: the steps of each episode for which the claims hold; 0 if all have ended by themselves.
     """
 
     run: str
@@ -114,6 +114,7 @@ class Evaluation:
     scenarios: list[Json] = field(default_factory=list, repr=False)
     split: str = ""
     against_violations: list[str] = field(default_factory=list)
+    horizon: int = 0
 
     _repr_pretty_ = show_briefly
 

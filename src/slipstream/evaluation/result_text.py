@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from slipstream.digits import format_figure
 from slipstream.evaluation import traffic_baselines
-from slipstream.evaluation.comparison import Comparison, describe_reduction
-from slipstream.evaluation.estimate import describe_interval, describe_seed
 from slipstream.evaluation.result import Evaluation
-from slipstream.watch.digits import format_figure
+from slipstream.verdict.statistics.comparison import Comparison, describe_reduction
+from slipstream.verdict.statistics.estimate import describe_interval, describe_seed
 
 MAX_SHOWN_INFOS = 4
 MAX_SHOWN_ROWS = 40
@@ -29,6 +29,8 @@ def _format_returns(e: Evaluation) -> list[str]:
     player = f"{how}, checkpoint {e.checkpoint} ({e.steps:,} steps)" if e.checkpoint else f"controller {e.run}"
     spread = {"mean": e.mean, "std": e.std, "min": e.minimum, "max": e.maximum}
     lines = [f"{e.episodes} episodes, {player}"]
+    if e.horizon:
+        lines[0] += f"; only the first {e.horizon:,} steps of each count"
     if e.feasible is not None:
         lines[0] += f"; {_describe_feasibility(e)}"
     if e.env_kwargs:

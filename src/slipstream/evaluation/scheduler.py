@@ -31,7 +31,7 @@ from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.seeding import has_own_generators, set_episode_seeds
 from slipstream.envs.wrappers.global_seeds import GlobalSeeds
 from slipstream.errors import ConfigError, RunFailed
-from slipstream.evaluation.episodes import Observer, PlayedEpisode, play_episodes
+from slipstream.evaluation.episodes import Observer, play_episodes
 from slipstream.evaluation.jobs import borrow_simulators, run_jobs
 from slipstream.evaluation.observers import Details
 from slipstream.evaluation.players import ControllerPlayer, MakePlayer, Player
@@ -48,11 +48,12 @@ from slipstream.evaluation.protocol.scenarios import (
     Scenarios,
     Share,
 )
-from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.stage import Stage
 from slipstream.processes.simulator_pool import find_open_pool
 from slipstream.rollout import Environment
 from slipstream.system.clock import read_callers_clock
+from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.staging import Staging
 
 Item = TypeVar("Item")
 MAX_START_DELAY_SECONDS = 5.0  # by which workers that start late may postpone the deadline

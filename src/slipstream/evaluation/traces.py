@@ -17,8 +17,8 @@ from slipstream.config.files import write_file
 from slipstream.envs.columns import Cell, flatten_value, name_columns, split_leaves
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
-from slipstream.evaluation.episodes import PlayedEpisode, TracedStep
 from slipstream.experience.replay_buffer.demonstrations import FIELDS, DemonstrationEpisodes
+from slipstream.verdict.episode import PlayedEpisode, TracedStep
 
 PLOT_FILE = "episode.json"  # in a run's directory
 MAX_PLOTTED_STEPS = 2_000

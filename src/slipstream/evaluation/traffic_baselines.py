@@ -10,11 +10,12 @@ import numpy as np
 
 from slipstream.config.run import Hierarchy, Run, UserObjects
 from slipstream.errors import ConfigError
-from slipstream.evaluation.episodes import ENDLESS, PlayedEpisode, play_episodes, require_completed
+from slipstream.evaluation.episodes import ENDLESS, play_episodes, require_completed
 from slipstream.evaluation.player_setup import PlayerSetup, Schedule
 from slipstream.evaluation.players import PolicyPlayer
 from slipstream.policies.loading import make_untrained_policy
 from slipstream.policies.policy import Policy, open_environments
+from slipstream.verdict.episode import PlayedEpisode
 
 Figures = dict[str, float]  # see `Simulation.summarize_episode`
 COLUMNS = {  # heading and format

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import math
 from pathlib import Path
-from typing import Literal
 
 import numpy as np
 
-from slipstream.watch.digits import format_figure
+from slipstream.digits import format_figure
+from slipstream.verdict.record import Trend
 from slipstream.watch.reader import read_metrics
 
-Trend = Literal["improving", "level", "falling", "unknown"]
 MIN_EPISODES = 5  # in each quarter
 MIN_STANDARD_ERRORS = 3.0  # more than the usual 2, as the episodes of one policy version are not independent
 ROUNDING = 1e-6  # of a return

@@ -13,17 +13,20 @@ from dataclasses import dataclass, replace
 from slipstream.assembly.user_objects import find_unsendable
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import select_split
-from slipstream.evaluation import choice, judge
-from slipstream.evaluation.episodes import PlayedEpisode
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import DETERMINISTIC, SAMPLED, list_own_players
 from slipstream.evaluation.players import MakePlayer
 from slipstream.evaluation.protocol.control import Control, run_control
 from slipstream.evaluation.protocol.scenarios import Scenarios
-from slipstream.evaluation.protocol.staging import Staging
-from slipstream.evaluation.scheduler import Quota, Scheduler
-from slipstream.evaluation.verdict_file import write_verdict
+from slipstream.evaluation.recorder import record_plays
+from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
 from slipstream.planning.learner_kind import find_learner
+from slipstream.store import delivery
+from slipstream.verdict.assessment import Assessment
+from slipstream.verdict.choice import DELIVERIES, choose_policy
+from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.staging import Staging
+from slipstream.verdict.statistics.claims import Checks
 
 CHOICE_FRACTION = 0.25  # of the episodes, which decide among a run's own players
 MIN_CHOICE_EPISODES = 5
@@ -106,17 +109,12 @@ class Validation:
         few = math.ceil(CHOICE_FRACTION * self.episodes.episodes)
         if others := {name: Quota(make, few) for name, make in players.items() if name != DETERMINISTIC}:
             played |= replace(self.scheduler.follow(self.staging), least_seconds=0.0).play(others).episodes
-        estimates = choice.estimate_players(finished, played, self.staging)
-        if not estimates.keys() - {SAMPLED}:  # every episode has failed
-            return played[DETERMINISTIC]
-        chosen = choice.choose_policy(finished, estimates, self.staging)
-        if chosen not in estimates:
-            return played[DETERMINISTIC]
-        if len(played[chosen]) < len(played[DETERMINISTIC]):
+        checks = Checks(self.staging, is_declared=self.episodes.max_steps == finished.run.evaluate_time_limit)
+        chosen = choose_policy(Assessment(record_plays(finished, played, PlayedEpisodes(played), checks, "validation")))
+        name = chosen.role.value
+        if len(played[name]) < len(played[DETERMINISTIC]):
             self.scheduler = replace(self.scheduler, deadline=time.monotonic() + self.episodes.seconds)
-            played[chosen] = max(played[chosen], self.play(players[chosen], played[chosen]), key=len)
-            estimates = choice.estimate_players(finished, played, self.staging)
-        verdict = judge.summarize_fresh_episodes(finished, estimates, chosen, self.staging)
-        verdict = replace(verdict, seed=self.episodes.seed, training_mean=None)
-        write_verdict(finished.directory, verdict, finished.state["version"])
-        return played[chosen]
+            played[name] = max(played[name], self.play(players[name], played[name]), key=len)
+        choice = delivery.Choice(delivery.identify_weights(finished.loaded), DELIVERIES[chosen], self.episodes.seed)
+        delivery.write_choice(finished.directory, choice)
+        return played[name]

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 from slipstream.assembly.user_objects import separate_large_arguments
@@ -17,8 +19,13 @@ from slipstream.config.scenario_lists import (
     normalize_scenarios,
     select_split,
 )
+from slipstream.envs.controller_fingerprint import compute_controller_fingerprint
+from slipstream.envs.controllers import import_controller, is_controller, name_controller
+from slipstream.envs.core.fingerprint import fingerprints_differ
 from slipstream.errors import ConfigError
 from slipstream.evaluation.opponents import Opponents
+from slipstream.policies.policy import Policy
+from slipstream.store.checkpoint import find_run_directory
 
 
 def apply_scenarios(run: Run, objects: UserObjects, scenarios: object, default: Split) -> tuple[Run, str]:
@@ -54,10 +61,30 @@ def count_episodes(run: Run, objects: UserObjects, episodes: int | None, is_give
     return episodes or (count if count > 1 or is_given else None)
 
 
-def find_limiting_controller(run: Run, objects: UserObjects, replaced: Collection[str]) -> tuple[str, Any]:
-    """Name the player whose means are limits of the run, and return it if it is a controller that is at hand."""
-    if not any(each.is_relative and each.metric.name not in replaced for each in list_constraints(run)):
-        return "", None
+def find_limiting_controller(
+    run: Run, objects: UserObjects, replaced: Collection[str], against: Any
+) -> tuple[Any, str]:
+    """Return the other side, by default the player whose means are limits; and that one's name if it will not play."""
     opponents = Opponents(run, objects)
-    first = next(iter(opponents), "")
-    return first.removeprefix("the controller ").removeprefix("the policy "), opponents.controllers.get(first)
+    if not opponents or not any(
+        each.is_relative and each.metric.name not in replaced for each in list_constraints(run)
+    ):
+        return against, ""
+    key, first = next(iter(opponents.items()))
+    stored = vars(run)[first.role]
+    if first.controller is None:
+        place = against.checkpoint if isinstance(against, Policy) else against
+        is_path = isinstance(place, str | os.PathLike)
+        is_same = is_path and find_run_directory(Path(place)).resolve() == find_run_directory(Path(stored)).resolve()
+        return against, "" if is_same else stored
+    name = name_controller(stored)
+    controller = opponents.controllers.get(key)
+    if against is None:
+        return controller, name if controller is None else ""
+    if not is_controller(against) or name_controller(against) != name:
+        return against, name
+    known = objects.base_sample.fingerprint if objects.base_sample else None
+    if controller is not None:
+        known = compute_controller_fingerprint(import_controller(controller))
+    is_retuned = fingerprints_differ(known, compute_controller_fingerprint(import_controller(against)))
+    return against, f"the run's own {name}" if is_retuned else ""

@@ -24,6 +24,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.typed_options import TrainOptions
 from slipstream.config.values import Json, flatten_options
+from slipstream.display import show_briefly
 from slipstream.envs import registry
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
@@ -39,7 +40,6 @@ from slipstream.planning.decisions.steps import needs_global_seeds
 from slipstream.planning.env_limits import MemoryShortage
 from slipstream.planning.plan import OptionSource
 from slipstream.policies.policy import announce_steps
-from slipstream.watch.display import show_briefly
 from slipstream.watch.episode_metrics import EpisodeMetrics
 
 RANDOM_PLAY_SECONDS = 2.0  # of the random play that the figures are of
@@ -328,7 +328,9 @@ def _check_random_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
         )
     if not played.returns:
         text = f"no episode ended in {played.steps:,} steps"
-        yield Problem("warning", text, "if none ever does, give time_limit, or return truncated=True")
+        yield Problem(
+            "warning", text, "if none ever does, give time_limit and evaluate_time_limit, or return truncated=True"
+        )
     elif len(played.returns) > 1 and not any(played.rewards):
         text = f"all {len(played.rewards):,} rewards of random play were 0"
         yield Problem("warning", text, "check the reward; if it is sparse, try explore=counts or rnd, or shape it")

@@ -26,7 +26,7 @@ from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.nets import policy_file
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy
-from slipstream.store import checkpoint
+from slipstream.store.delivery import read_stored_policy
 
 
 def name_base(base: object, objects: UserObjects) -> tuple[str, UserObjects]:
@@ -88,7 +88,7 @@ def name_opponent(against: object, objects: UserObjects) -> tuple[str, UserObjec
     if isinstance(against, str | os.PathLike):
         path = Path(against).expanduser().absolute()
         try:
-            policy_file.read(path) if policy_file.is_policy_file(path) else checkpoint.read_stored_policy(path)
+            policy_file.read(path) if policy_file.is_policy_file(path) else read_stored_policy(path)
         except ConfigError as error:
             raise ConfigError(f"against: {error}; give a run, a policy file, or a controller as FILE.py:NAME") from None
         return str(path), check_base_of_policy("against", path, None, objects)
@@ -104,7 +104,7 @@ def check_base_of_policy(option: str, path: Path, base: object, objects: UserObj
     if policy_file.is_policy_file(path):
         name = policy_file.read(path).options.get("base")
     else:
-        name = checkpoint.read_stored_policy(path).state["config"].get("base")
+        name = read_stored_policy(path).state["config"].get("base")
     if not name:
         return objects
     policy = load(path, torso=objects.torso, base=base)

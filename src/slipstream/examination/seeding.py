@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
 from slipstream.envs.seeding import get_global_generators, set_episode_seeds
 from slipstream.rollout import Environment
+from slipstream.verdict.staging import Order
 
-Order = Literal["seeded", "in order", "unseeded"]
 Record = Callable[
     [Environment], list[int]
 ]  # resets a batch, plays it deterministically, and gives each copy's checksum

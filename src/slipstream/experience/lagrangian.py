@@ -16,10 +16,10 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from slipstream.config.metrics import TRAINING_ERRORS, Constraint
 from slipstream.config.values import METRICS_KEY, Json
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
+from slipstream.verdict.metrics import TRAINING_ERRORS, Constraint
 
 Gains = tuple[float, float, float]  # KP, KI, KD
 GRADUAL_GAINS = 2.0, 4.0, 2.0  # for a policy that follows the multipliers with a lag

@@ -13,12 +13,13 @@ from typing import TYPE_CHECKING, Any
 from slipstream.config.machine import use_one_thread
 from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json
+from slipstream.display import show_briefly
 from slipstream.errors import ConfigError, RunFailed, unknown
 from slipstream.nets.policy_file import SUFFIX
-from slipstream.store.checkpoint import read_verdict
+from slipstream.store.delivery import find_verdict_of_weights
 from slipstream.system.files import replace_path
+from slipstream.verdict.result import describe_infeasibility, join_sentences
 from slipstream.version import __version__
-from slipstream.watch.display import show_briefly
 
 if TYPE_CHECKING:
     from slipstream.policies.policy import Policy
@@ -155,10 +156,14 @@ def export(
 def _warn_of_limits(policy: Policy) -> None:
     if not policy.run.constraints:
         return
-    verdict = {} if policy.file else read_verdict(policy.snapshot())
-    if not verdict.get("feasible") or policy.usage.follows_base:
-        first = " ".join(verdict.get("lines", [])[: 1 + policy.usage.follows_base])
-        print(f"warning: no verdict shows that this policy meets its constraints. {first}", file=sys.stderr)
+    verdict = None if policy.file else find_verdict_of_weights(policy.snapshot())
+    if verdict is None or not verdict.feasible or policy.usage.follows_base:
+        text = join_sentences(
+            "warning: no verdict shows that this policy meets its constraints.",
+            describe_infeasibility(verdict) if verdict else "",
+            "The controller is delivered unchanged." if policy.usage.follows_base else "",
+        )
+        print(text, file=sys.stderr)
 
 
 def _export_policy_file(run: Any, policy: Policy, file: Path) -> Export:

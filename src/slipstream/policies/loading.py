@@ -29,6 +29,7 @@ from slipstream.nets import policy_file
 from slipstream.nets.pieces import lay_out_parameters
 from slipstream.policies.policy import Policy
 from slipstream.store import checkpoint
+from slipstream.store.delivery import read_stored_policy
 from slipstream.store.run_lock import find_trainer
 
 
@@ -91,10 +92,8 @@ def _load_policy(
             return _from_file(Path(run), env, torso, env_kwargs)
     if Path(run).suffix == policy_file.SUFFIX and not Path(run).exists():
         raise ConfigError(f"{run}: no such file")
-    loaded = checkpoint.read_stored_policy(_find_checkpoint(Path(run), which) if which else Path(run))
+    loaded = read_stored_policy(_find_checkpoint(Path(run), which) if which else Path(run))
     options = run_from_dict(loaded.state["config"])
-    if options.base and not which and checkpoint.find_run_directory(Path(run)) == Path(run):
-        loaded.state["follows_base"] = not checkpoint.read_verdict(loaded).get("beats_base")
     if loaded.state.get("format", 1) < 3:
         options = _restore_integer_keys(options, checkpoint.find_run_directory(Path(run)))
     objects = load_user_objects(run, env, torso, bool(options.exclusive))

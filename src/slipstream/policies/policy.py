@@ -45,6 +45,8 @@ from slipstream.policies.finite import require_finite
 from slipstream.policies.resizing import ResizedPolicies
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
+from slipstream.store.delivery import read_delivery
+from slipstream.verdict.decision import Delivery
 
 ASSUMED_EPISODE_STEPS = 1_000  # where those of training are not known
 
@@ -452,7 +454,7 @@ def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) ->
     """Gather what a run's checkpoint and its verdict say about the use of the policy."""
     if isinstance(usage := loaded.state.get("usage"), Usage):  # of a policy file
         return usage
-    samples = not checkpoint.read_verdict(loaded).get("deterministic", True)
+    samples = (read_delivery(loaded) or Delivery()).samples
     longest = 0 if run.time_limit else max(loaded.state.get("lengths", ()), default=0)
     follows_base = bool(loaded.state.get("follows_base"))
     return Usage(samples, int(longest), run.worker_count * run.copies, bool(run.waits), follows_base)

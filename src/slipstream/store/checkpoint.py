@@ -34,12 +34,10 @@ Arrays = dict[str, Array]
 BEST = "best"  # among the checkpoints: the policy of the best evaluation
 CLONE = "clone"  # likewise the clone of a controller or a log
 PEAK = "peak"  # likewise the policy with the highest returns in the training of a clone
-VERDICT_FILE = "verdict.json"  # in a run's directory
-PROOF = "proof/policy.safetensors"  # likewise the policy that has beaten the controller of `base`, with its verdict
 VIDEO_POLICY = "filmed.safetensors"  # the policy of the video that is being recorded
 KEPT_POLICY = re.compile(
     r"checkpoints/(best(-until-\d+)?|clone|peak|filmed\.safetensors)|pool/\d+\.safetensors"
-    r"|proof/policy(-\d+)?\.safetensors"
+    r"|proof/policy(-\d+)*\.safetensors"
 )
 NAMING_CODE = ("env", "algorithm", "net.torso", "update", "compress", "replay.kind")  # options that may be imported
 WISH = ".save"  # this file's presence requests a checkpoint
@@ -318,41 +316,6 @@ def _is_of_run(config: Json, directory: Path) -> bool:
     )
 
 
-def read_stored_policy(path: Path) -> Loaded | SavedPolicy:
-    """Read the policy from a run, a checkpoint or a policy file.
-
-    Raises:
-        ConfigError: nothing there to load, or it is damaged.
-    """
-    if is_policy(path):
-        return read_policy(path)
-    if (path / "state.json").exists():
-        return Loaded(path)
-    if (proof := read_proof(path)) is not None:
-        return proof
-    loaded = load_newest(path)
-    verdict = read_verdict(loaded)
-    if verdict.get("delivers_clone"):
-        return read_policy(path / "checkpoints" / CLONE)
-    if verdict.get("peak_steps"):
-        return read_policy(path / "checkpoints" / PEAK)
-    return loaded
-
-
-def read_proof(directory: Path) -> SavedPolicy | None:
-    """Read the policy that has beaten a run's controller, if one has. A race may have had another winner since.
-
-    Raises:
-        ConfigError: it is damaged, or of a newer format.
-    """
-    path = directory / PROOF
-    if not path.is_file():
-        return None
-    state, arrays = read_part(path)
-    check_format(state.get("format"), path)
-    return SavedPolicy(path, relocate_sources(state, directory), arrays)
-
-
 def pack_returns(returns: Iterable[float]) -> str:
     """Write the recent returns of training as one line of a checkpoint's state."""
     return " ".join(f"{value:.7g}" for value in returns)
@@ -363,17 +326,6 @@ def unpack_returns(state: Json) -> list[float]:
     if "recent_returns" in state:
         return [float(value) for value in state["recent_returns"].split()]
     return list(state.get("returns", ()))
-
-
-def read_verdict(loaded: Loaded | SavedPolicy) -> Json:
-    """Return the verdict of the run if it is of this version of the weights, and else nothing."""
-    if "verdict" in loaded.state:  # of a proof
-        return dict(loaded.state["verdict"])
-    with suppress(OSError, ValueError, LookupError, TypeError):
-        verdict: Json = json.loads((find_run_directory(loaded.path) / VERDICT_FILE).read_bytes())
-        if verdict["version"] == loaded.state["version"]:
-            return verdict
-    return {}
 
 
 def find_run_directory(path: Path) -> Path:

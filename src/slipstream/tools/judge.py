@@ -10,11 +10,11 @@ from dataclasses import replace
 from numbers import Integral
 from pathlib import Path
 
-from slipstream.assembly.metrics import explain_missing_metrics, list_missing_metrics
+from slipstream.assembly.metrics import list_missing_metrics
 from slipstream.assembly.user_objects import capture_modules, load_user_objects, override_env_kwargs
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import EXTERNAL, LocalValue, Run, UserObjects
-from slipstream.config.scenario_lists import select_split
+from slipstream.config.scenario_lists import count_listed_episodes, select_split
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import Controller, name_controller
@@ -23,16 +23,18 @@ from slipstream.errors import ConfigError, abbreviate_value, quote_shell_word
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.judge import count_tested_episodes
 from slipstream.evaluation.layout import POLICY_EPISODES
-from slipstream.evaluation.proof import secure_proof
-from slipstream.evaluation.protocol.claims import MIN_EPISODES
-from slipstream.evaluation.verdict import Verdict
 from slipstream.evaluation.yardstick import apply_metrics, count_episodes
 from slipstream.examination.given_players import name_base, name_opponent
 from slipstream.policies.corrected import check_same_base, find_base
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
+from slipstream.store.delivery import read_case, read_proof, secure_proof
 from slipstream.store.run_lock import hold_directory
 from slipstream.training.session.conclusion import conclude_run
+from slipstream.verdict.metrics import explain_missing_metrics
+from slipstream.verdict.result import Verdict
+from slipstream.verdict.statistics.claims import MIN_EPISODES
+from slipstream.verdict.summary import judge_case
 
 UNLIMITED_SECONDS = 1e7  # the scenarios end the test, in rounds that survive Ctrl-C
 FEW_EPISODES = 12
@@ -49,6 +51,8 @@ def judge(
     against: object = None,
     metrics: Mapping[str, object] | None = None,
     show: str = "auto",
+    evaluate_time_limit: int = 0,
+    recorded: bool = False,
 ) -> Verdict:
     """Test a run's newest policy against its controller, and keep the new verdict. A correction that wins is delivered.
 
@@ -58,6 +62,9 @@ def judge(
             complete test had. A list of scenarios is played once.
         env, torso, base, against, metrics: those of the run, where they cannot be imported.
         show: `none` prints nothing.
+        evaluate_time_limit: as in `train`, for a run that was not given one. Its later tests keep it.
+        recorded: compute the verdict of the last test again from its record. That needs no simulator, and changes
+            nothing.
 
     Raises:
         ConfigError: there is no such run, it is being trained, or one of its objects is missing.
@@ -70,10 +77,17 @@ def judge(
     if directory.is_file() or checkpoint.find_run_directory(directory) != directory:
         word = quote_shell_word(directory)
         raise ConfigError(f"{directory} is one policy or checkpoint, not a run; `slipstream eval {word}` measures it")
+    if recorded:
+        if any(each is not None for each in (episodes, env, torso, base, against, metrics)) or evaluate_time_limit:
+            raise ConfigError("recorded: plays no episode, so it takes no option of a test")
+        return _judge_record(directory, show)
     loaded = checkpoint.load_newest(directory)
     options = run_from_dict(loaded.state["config"])
     if options.env == EXTERNAL:
         raise ConfigError(f"{directory}: only its own program can step the environment, so it has no test")
+    horizon = run_from_dict({"evaluate_time_limit": evaluate_time_limit}, options).evaluate_time_limit
+    if horizon and options.evaluate_time_limit not in (0, horizon):
+        raise ConfigError(f"evaluate_time_limit: the run has {options.evaluate_time_limit}; `resume` changes it")
     objects = load_user_objects(run, env, torso, bool(options.exclusive))
     if env is not None:
         _require_same_environment(options, objects)
@@ -88,8 +102,8 @@ def judge(
     episodes = count_episodes(select_split(options, "test"), objects, episodes, is_given=False)
     objects = capture_modules(options, objects)
     summary = _read_summary(directory)
-    tested = count_tested_episodes(loaded, checkpoint.read_proof(directory))
-    if episodes is not None and episodes < tested:
+    tested = count_tested_episodes(loaded, read_proof(directory))
+    if episodes is not None and episodes < tested and not count_listed_episodes(options, objects, "test"):
         command = f"slipstream eval {quote_shell_word(directory)} --episodes {episodes}"
         raise ConfigError(
             f"episodes: {episodes} cannot replace the run's test of {tested}; give at least so many, or use "
@@ -101,8 +115,17 @@ def judge(
         print(f"each player plays {episodes} episodes in {where}", flush=True)
     with hold_directory(directory):
         secure_proof(directory)
-        limits = VerdictLimits(UNLIMITED_SECONDS, episodes=episodes)
+        limits = VerdictLimits(UNLIMITED_SECONDS, episodes=episodes, horizon=horizon)
         return Verdict.from_dict(conclude_run(directory, objects, summary, limits, show)["verdict"])
+
+
+def _judge_record(directory: Path, show: str) -> Verdict:
+    case = read_case(directory)
+    labels = replace(case.record.labels, directory=str(directory))  # the run may have moved
+    _, verdict = judge_case(replace(case, record=replace(case.record, labels=labels)))
+    if show in ("auto", "plain"):
+        print(verdict, flush=True)
+    return verdict
 
 
 def _require_same_environment(run: Run, objects: UserObjects) -> None:

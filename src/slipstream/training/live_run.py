@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Any, Unpack, cast
 from slipstream.config.request import read_request
 from slipstream.config.run import Run
 from slipstream.config.typed_options import TrainOptions
+from slipstream.digits import format_figure
 from slipstream.errors import ConfigError
 from slipstream.training.callbacks import Callback, Callbacks, Progress
 from slipstream.training.opening import Pending, open_run
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
 from slipstream.training.train import finish
-from slipstream.watch.digits import format_figure
 from slipstream.watch.reader import read_metrics
 
 if TYPE_CHECKING:

@@ -28,7 +28,6 @@ from slipstream.envs.controllers import name_controller
 from slipstream.envs.core import instances
 from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, TooManyCopies, explain_read_errors, quote_shell_word
-from slipstream.evaluation.proof import secure_proof
 from slipstream.examination import probe
 from slipstream.examination.given_players import name_base, name_opponent
 from slipstream.examination.planning import describe_machine, find_access, make_request, plan_run
@@ -43,6 +42,7 @@ from slipstream.policies.corrected import check_same_base
 from slipstream.processes.launcher import Launcher, reclaim
 from slipstream.processes.simulator_pool import close_pool, find_open_pool, find_pool, open_pool
 from slipstream.store import checkpoint
+from slipstream.store.delivery import secure_proof
 from slipstream.store.run_lock import hold_directory
 from slipstream.training import requeue
 from slipstream.training.cluster.pool import open_cluster_pool

@@ -141,6 +141,8 @@ def _choose_stored_device(run: Run, objects: UserObjects, parts: Json) -> str:
 
 def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: Path) -> Run:
     """Apply `settings` to a run's options, and check the result."""
+    if settings.get("scenarios"):  # without its list, training would draw the test's scenarios too
+        settings = settings | {"scenarios": old.scenarios | settings["scenarios"]}
     new = override_env_kwargs(
         separate_large_arguments(run_from_dict(nest_options(settings), old), objects), objects, directory
     )

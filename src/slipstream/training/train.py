@@ -12,6 +12,7 @@ from slipstream.config.files import load_config
 from slipstream.config.request import read_request
 from slipstream.config.run import Run
 from slipstream.config.typed_options import TrainOptions
+from slipstream.digits import format_figure
 from slipstream.errors import ConfigError, Interrupted, TooManyCopies
 from slipstream.evaluation.advice import fit_advice
 from slipstream.examination.planning import make_request
@@ -26,7 +27,6 @@ from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard
 from slipstream.watch import notify as notifying
-from slipstream.watch.digits import format_figure
 
 
 def train(

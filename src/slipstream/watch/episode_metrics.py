@@ -7,13 +7,18 @@ from collections import deque
 from itertools import islice
 from statistics import fmean
 
+import numpy as np
+
 from slipstream.config.metrics import list_constraints, list_metrics
 from slipstream.config.run import Run
 from slipstream.config.values import METRICS_KEY, Json
 from slipstream.errors import nearest
+from slipstream.verdict.statistics.catastrophes import has_catastrophes
 
 PREFIX = "metric_"  # in metrics.jsonl
 KEPT_EPISODES = 2_000
+EXTREMES = "metric_extremes"  # in a run's summary
+LATE_FRACTION = 0.25  # of the recent episodes, whose rare values may still be the final policy's
 UNSEEN_EPISODES = 5  # without a key, after which the user is told
 
 
@@ -70,3 +75,15 @@ class EpisodeMetrics:
 def select_episode_metrics(line: Json) -> dict[str, float]:
     """Return those in a line of metrics.jsonl, by their names."""
     return {name.removeprefix(PREFIX): value for name, value in line.items() if name.startswith(PREFIX)}
+
+
+def summarize_extremes(training: EpisodeMetrics) -> Json:
+    """Find the `worst` recent value of each constrained metric, and a `rare` one that lies far from the others."""
+    extremes = {}
+    for constraint in training.constraints:
+        values = constraint.sign * np.array(training.recent[constraint.metric.name])
+        if len(values):
+            late = values[-math.ceil(LATE_FRACTION * len(values)) :]
+            rare = constraint.sign * float(late.max()) if has_catastrophes(-late) else None
+            extremes[constraint.metric.name] = {"worst": constraint.sign * float(values.max()), "rare": rare}
+    return extremes

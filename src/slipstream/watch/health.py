@@ -18,7 +18,7 @@ import psutil
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.values import Json
-from slipstream.watch.digits import format_figure
+from slipstream.digits import format_figure
 
 Line = dict[str, Any]
 Lines = Sequence[Line]

@@ -6,14 +6,8 @@ import re
 import shlex
 from collections.abc import Mapping
 
-# The function of each command, and the run's Python objects that it takes.
-FUNCTIONS = {
-    "resume": ("resume", ("env", "torso", "base", "against", "metrics")),
-    "judge": ("judge", ("env", "torso", "base", "against", "metrics")),
-    "eval": ("evaluate", ("env", "torso", "base")),
-    "export": ("export", ("env", "torso", "base")),
-    "replay": ("replay", ("env", "torso")),
-}
+from slipstream.verdict.wording import FUNCTIONS, format_call
+
 FLAG = re.compile(r"(?<![^\s(])--([a-z][a-z-]++)(?!\.\w)(?: \(\w+=\)| (\d\w*))?")
 GROUP_FLAG = re.compile(r"--(\w+)\.([\w-]+) (\d+(?:\.\d+)?\b|\w+(?=\)))")
 QUOTED_FLAG = re.compile(r"`--[^`]+` \((\w+=)\)")
@@ -29,13 +23,11 @@ def translate_command(command: str, objects: Mapping[str, str] | None = None) ->
     lexer.whitespace_split = True
     lexer.escape = lexer.commenters = ""  # the backslashes of Windows
     _, name, run, *flags = lexer
-    function, taken = FUNCTIONS[name]
-    arguments = [repr(run)]
+    keywords = []
     for flag, value in zip(flags, [*flags[1:], "--"], strict=False):
         if flag.startswith("--"):
-            arguments.append(_format_keyword(flag[2:], "True" if value.startswith("--") else value))
-    arguments += [f"{key}={text}" for key, text in (objects or {}).items() if key in taken]
-    return f"ss.{function}({', '.join(arguments)})"
+            keywords.append(_format_keyword(flag[2:], "True" if value.startswith("--") else value))
+    return format_call(name, run, keywords, objects or {})
 
 
 def translate_advice(text: str, objects: Mapping[str, str] | None = None) -> str:

@@ -9,7 +9,7 @@ from collections import deque
 from typing import Any, TextIO
 
 from slipstream.config.values import Json
-from slipstream.watch.digits import format_figure
+from slipstream.digits import format_figure
 from slipstream.watch.episode_metrics import select_episode_metrics
 from slipstream.watch.python_advice import translate_advice
 

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
-from statistics import fmean, pvariance
+from statistics import fmean
 
-from slipstream.watch.digits import format_figure
+from slipstream.digits import format_figure
+from slipstream.verdict.statistics.intervals import is_far_below
 
 COMPARED_EPISODES = 20  # on each side of a comparison of lengths
 MAX_LENGTH_RATIO = 0.5
 MIN_COST_RATIO = 1.1  # times the earlier cost of a step
-MIN_GAP_ERRORS, MIN_GAP_FRACTION = (
-    4.0,
-    0.25,
-)  # a gap is far if it exceeds both: standard errors, and this fraction of the larger return
 
 
 class EndsEarly:
@@ -49,16 +45,6 @@ class EndsEarly:
             "further costs. If ending is a failure, penalize it by more than the remaining steps would cost, or add "
             "a constant to every reward"
         )
-
-
-def is_far_below(lower: Sequence[float], higher: Sequence[float]) -> bool:
-    """Tell whether one series of returns is below another by many standard errors, and by much of their size."""
-    if min(len(lower), len(higher)) < 5:
-        return False
-    low = fmean(lower)
-    high = fmean(higher)
-    error = math.sqrt(max(pvariance(lower), pvariance(higher)) * (1 / len(lower) + 1 / len(higher)))
-    return high - low > max(MIN_GAP_ERRORS * error, MIN_GAP_FRACTION * max(abs(low), abs(high)))
 
 
 def explain_evaluation_gap(deterministic: Sequence[float], sampled: Sequence[float], loops: int) -> str | None:

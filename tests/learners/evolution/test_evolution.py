@@ -115,6 +115,7 @@ def test_the_linear_weights_are_in_the_users_units(trained: Path) -> None:
     assert ">temperature</th><td>\N{MINUS SIGN}" in report([trained]).read_text(encoding="utf-8")
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_another_environment_is_noticed_in_the_replay(trained: Path) -> None:
     assert ss.replay(trained, until_update=20).updates == 20
@@ -200,6 +201,7 @@ def test_it_refines_a_policy_of_ppo(tmp_path: Path) -> None:
     np.testing.assert_allclose(back.weights, ss.load(start).weights, atol=1e-6)
 
 
+@pytest.mark.guarantee
 @pytest.mark.trains
 def test_killed_processes_lose_nothing_and_the_resumed_run_is_replayed(tmp_path: Path) -> None:
     def kill_each_kind(live: harness.Live) -> bool:

@@ -190,6 +190,7 @@ def test_another_algorithm_has_no_linear_model(tmp_path: Path) -> None:
         ss.linear_model(run)
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_a_killed_run_is_resumed_and_replayed(tmp_path: Path) -> None:
     run = tmp_path / "run"

@@ -86,6 +86,7 @@ def test_it_learns_actions_without_bounds_from_a_sensor_that_fails(tmp_path: Pat
     assert ss.evaluate(run, 20, env=partial(Room, is_bounded=False)).mean > -30
 
 
+@pytest.mark.guarantee
 def test_killed_processes_lose_nothing_and_the_resumed_run_is_replayed(tmp_path: Path) -> None:
     def kill_actor_and_learner(live: harness.Live) -> bool:
         for index in (0, 2):

@@ -15,6 +15,7 @@ from slipstream.nets import policy_file
 from slipstream.nets.pieces import Piece
 from slipstream.nets.policy_file import PolicyFile
 from slipstream.store import checkpoint
+from slipstream.store.delivery import read_stored_policy
 
 FILE = START_FILE
 EXAMPLES_FILE = "cloning.safetensors"  # in a run's directory: the states of cloning, with the clone's outputs
@@ -43,7 +44,7 @@ def read(name: str, directory: Path | None = None) -> PolicyFile:
 
 
 def _read_run_policy(path: Path) -> PolicyFile:
-    loaded = checkpoint.read_stored_policy(path)
+    loaded = read_stored_policy(path)
     parts = loaded.state.get("parts", {})
     if "pieces" not in parts:  # the best policy has only the description
         parts = checkpoint.load_newest(checkpoint.find_run_directory(path)).state["parts"]

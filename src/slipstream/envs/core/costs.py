@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from slipstream.rollout import Array
 
 if TYPE_CHECKING:
-    from slipstream.config.metrics import Constraint
+    from slipstream.verdict.metrics import Constraint
 
 
 class CostMeter(Protocol):

@@ -9,13 +9,13 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.config.metrics import Constraint, Metric, MetricValues
 from slipstream.config.values import METRICS_KEY
 from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.open_envs import ROW
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped, strip_wrappers
 from slipstream.errors import ConfigError, abbreviate_value, format_one_line
 from slipstream.rollout import Array
+from slipstream.verdict.metrics import Constraint, Metric, MetricValues
 
 
 class EpisodeMeter:

@@ -19,16 +19,17 @@ from slipstream.config.files import run_to_dict
 from slipstream.config.run import Run
 from slipstream.envs import registry
 from slipstream.envs.controllers import Controller
-from slipstream.evaluation.episodes import PlayedEpisode
-from slipstream.evaluation.protocol.claims import NO_CONTROL
 from slipstream.evaluation.protocol.controller_check import ControllerCheck, FirstActions
 from slipstream.evaluation.protocol.experiments import Experiments, FirstPlay, NewEnvironment
 from slipstream.evaluation.protocol.reference import Divergence, Reference
-from slipstream.evaluation.protocol.staging import AS_IT_IS, Staging
+from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.scheduler import MAX_SKIPPED_EPISODES, Quota, Scheduler
 from slipstream.policies.policy import exists_once
 from slipstream.processes.simulator_pool import find_other_nodes
 from slipstream.system.processes import START_SECONDS
+from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.staging import AS_IT_IS, Staging
+from slipstream.verdict.statistics.claims import NO_CONTROL
 
 Item = TypeVar("Item")
 USERS_FAMILIES = ("python", "gymnasium", "pettingzoo")  # the copies of the others are ours, and are kept apart
@@ -57,7 +58,7 @@ class Control:
         reference: what a lent copy must repeat.
         closing_checks: what each controller must still repeat after the test, by their players.
         objection: why no staging is fair.
-        has_no_end: the episode has not ended by itself.
+        has_no_end: the episode has ended neither by itself nor at `evaluate_time_limit`.
         action_seconds: of each controller.
         opening_seconds: until a worker with lent copies plays; `first_opening_seconds`: one without.
         renewal_seconds: that the staging adds to each episode.
@@ -85,6 +86,15 @@ class Control:
     def holds_for(self, run: Run) -> bool:
         """Tell whether it is complete, and of the environment that a run opens."""
         return self.conditions == _describe_conditions(run) and self.objection != NO_CONTROL
+
+    def find_horizon(self, run: Run) -> int:
+        """Return the steps of an episode that count. One that only the time has cut may still have an end."""
+        is_endless = self.has_no_end and self.episode_steps >= MAX_EPISODE_STEPS
+        return run.evaluate_time_limit or (run.time_limit if is_endless else 0) or MAX_EPISODE_STEPS
+
+    def lacks_whole_episodes(self, run: Run) -> bool:
+        """Tell whether the episodes of the test are longer than the one that it has played."""
+        return self.has_no_end and self.episode_steps <= self.find_horizon(run)
 
     @property
     def may_be_blind(self) -> bool:
@@ -204,6 +214,8 @@ class _Investigation:
             closing_checks[self.player] = reference.shorten(max(1, steps))
         elif first.first_actions is not None and self.compares_player and not (self.is_once or objection):
             closing_checks[self.player] = first.first_actions
+        has_ended = any(not episode.cut for episode in first.episodes)
+        is_declared = any(episode.length == scheduler.run.evaluate_time_limit for episode in first.episodes)
         return Control(
             staging=staging,
             closing_checks=closing_checks,
@@ -211,7 +223,7 @@ class _Investigation:
             reference=reference,
             objection=objection,
             is_vectorized=first.is_vectorized,
-            has_no_end=first.steps > 0 and all(episode.cut for episode in first.episodes),
+            has_no_end=first.steps > 0 and not (is_declared or has_ended),
             episode_steps=first.steps,
             episode_seconds=min(
                 max(first.seconds, first.steps * self.staged_step_seconds), MAX_SLOWDOWN * first.seconds
@@ -296,7 +308,7 @@ class _Investigation:
         walks = _shows_sequence(reference, first.used, new.divergence)
         if walks:
             self.renewal_seconds += MAX_SKIPPED_EPISODES / 2 * new.reset_seconds
-        cause = "The seed does not determine an episode, so the players' episodes are not paired"
+        cause = "The seed does not determine an episode, so noise remains between the players' episodes"
         if self.renewal_seconds <= max(CHEAP_RENEWAL_SECONDS, first.seconds) and not self.scheduler.run.waits:
             remedy = f"{cause}, and each has a new environment."
             return replace(usual, order="unseeded", renewal="episode", can_skip=walks, remedy=remedy)

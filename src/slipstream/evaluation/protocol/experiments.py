@@ -14,7 +14,7 @@ from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.seeding import has_own_generators
 from slipstream.envs.wrappers.global_seeds import has_drawn_since_seed
 from slipstream.errors import RunFailed
-from slipstream.evaluation.episodes import PlayedEpisode, stop_at
+from slipstream.evaluation.episodes import stop_at
 from slipstream.evaluation.players import ControllerPlayer
 from slipstream.evaluation.protocol.controller_check import (
     ControllerCheck,
@@ -35,6 +35,7 @@ from slipstream.policies.policy import exists_once
 from slipstream.processes.jobs import get_loading_seconds
 from slipstream.rollout import Environment
 from slipstream.system.clock import read_callers_clock
+from slipstream.verdict.episode import PlayedEpisode
 
 Timed = TypeVar("Timed")
 MAX_TRIED_SCENARIOS = 3  # for an episode whose first step does not raise

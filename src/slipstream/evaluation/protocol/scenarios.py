@@ -16,8 +16,9 @@ import numpy as np
 
 from slipstream.config.seeding import Role
 from slipstream.envs.seeding import has_own_generators
-from slipstream.evaluation.episodes import PlayedEpisode, divide_episodes
+from slipstream.evaluation.episodes import divide_episodes
 from slipstream.rollout import Environment
+from slipstream.verdict.episode import PlayedEpisode
 
 Key = tuple[int, int]  # a scenario's number within its stream, and that stream
 DEFAULT_STREAMS = 16

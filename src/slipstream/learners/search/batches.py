@@ -8,8 +8,8 @@ from enum import IntEnum
 
 import numpy as np
 
-from slipstream.config.metrics import Metric, MetricValues
 from slipstream.rollout import Array
+from slipstream.verdict.metrics import Metric, MetricValues
 
 
 class Purpose(IntEnum):

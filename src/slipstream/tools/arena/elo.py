@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 
 from slipstream.config.values import Json
 from slipstream.rollout import Array
-from slipstream.watch.intervals import find_central_interval
+from slipstream.verdict.statistics.intervals import find_central_interval
 
 SCALE = 400 / np.log(10)
 PRIOR_DRAWS = 1.0  # virtual draws for each pair of players

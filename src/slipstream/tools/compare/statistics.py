@@ -16,8 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.values import Json
-from slipstream.watch.intervals import bootstrap_iqm
-from slipstream.watch.iqm import compute_iqm
+from slipstream.watch.iqm import bootstrap_iqm, compute_iqm
 
 Array = NDArray[np.float64]
 UNREACHED_COST = 1e30  # stands for a target that was not reached: large, yet finite, so that quantiles can interpolate

@@ -14,6 +14,7 @@ from slipstream.assembly.user_objects import EnvFactory, collect_user_objects, w
 from slipstream.config.files import run_to_dict, save_config
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
+from slipstream.digits import format_figure
 from slipstream.errors import RunFailed
 from slipstream.store import checkpoint
 from slipstream.store.layout import Header, compute_checksum
@@ -34,7 +35,6 @@ from slipstream.tools.federate.flower import (
 )
 from slipstream.tools.federate.settings import Federation, from_flower, serialize_config
 from slipstream.training.session.run_directory import make_directory
-from slipstream.watch.digits import format_figure
 from slipstream.watch.log import Log
 from slipstream.watch.writer import Writer
 

@@ -10,11 +10,11 @@ from slipstream.config.values import Json
 from slipstream.evaluation.ending import MAX_COLUMNS, summarize_verdict
 from slipstream.evaluation.result import Evaluation
 from slipstream.evaluation.result_text import format_evaluation
-from slipstream.evaluation.verdict import Verdict
 from slipstream.examination.check import EnvCheck
 from slipstream.tools.report import leaderboard
 from slipstream.tools.report.run_files import read_run
 from slipstream.training.session.result import Result
+from slipstream.verdict.result import Verdict
 
 if TYPE_CHECKING:
     from slipstream.exporting.export import Export

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from slipstream.evaluation.comparison import Comparison
-from slipstream.evaluation.ending import choose_next_step, describe_cautions
-from slipstream.evaluation.outcome import decide_outcome, list_own_players
-from slipstream.evaluation.verdict import Verdict, describe_fresh_episodes
+from slipstream.evaluation.ending import describe_cautions
 from slipstream.tools.report.markup import (
     DASH,
     e,
@@ -18,6 +15,8 @@ from slipstream.tools.report.markup import (
     render_text,
 )
 from slipstream.tools.report.run_files import RunFiles
+from slipstream.verdict.result import Verdict, describe_fresh_episodes, state_outcome
+from slipstream.verdict.statistics.comparison import Comparison
 
 Figures = Sequence[float | None]  # a mean, and the ends of its interval
 
@@ -27,12 +26,12 @@ def render_answer(run: RunFiles) -> str:
     verdict = run.verdict
     if verdict is None:
         return _render_interruption(run) if run.state == "interrupted" else ""
-    outcome = decide_outcome(verdict)
-    step = choose_next_step(verdict)
+    step = verdict.next_step
     notes = describe_cautions(verdict), step and f"Next: {step}."
     details = _render_lines(notes) + _link_evaluation(run)
-    banner = f'<div class="outcome {outcome.word}"><strong>{e(str(outcome))}</strong>{details}</div>'
-    whole = f'<div class="verdict">{_render_lines(run.summary["verdict"].get("lines", []))}</div>'
+    banner = f'<div class="outcome {verdict.outcome}"><strong>{e(state_outcome(verdict))}</strong>{details}</div>'
+    lines = [line for line in run.summary["verdict"].get("lines", []) if line != state_outcome(verdict)]
+    whole = f'<div class="verdict">{_render_lines(lines)}</div>'
     if not verdict.fresh:
         return banner + whole
     return banner + _render_returns(verdict) + _render_metrics(verdict) + render_fold("The whole verdict", whole)
@@ -70,7 +69,7 @@ def _get_policy_figures(verdict: Verdict) -> Figures:
 
 def _list_rivals(verdict: Verdict) -> list[Comparison]:
     """List the user's own players, or else the best baseline."""
-    own = [each for each in verdict.comparisons if each.name in list_own_players(verdict)]
+    own = [each for each in verdict.comparisons if each.name in verdict.rules]
     return own or sorted(verdict.comparisons, key=lambda each: each.difference)[:1]
 
 
@@ -124,5 +123,5 @@ def _list_cells(run: RunFiles) -> list[str]:
     for other in _list_rivals(verdict)[:1]:
         rival = [f"{other.name}: {format_number(other.mean)}", _format_figures(other.difference, other.low, other.high)]
         rival[0] += ", violates a limit" if other.name in verdict.infeasible_players else ""
-    word = decide_outcome(verdict).word + (", not feasible" if verdict.feasible is False else "")
+    word = verdict.outcome + (", not feasible" if verdict.feasible is False else "")
     return [run.name, word, _format_figures(*_get_policy_figures(verdict)), *rival, policy]

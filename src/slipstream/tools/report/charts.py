@@ -16,8 +16,7 @@ from slipstream.errors import SlipstreamError
 from slipstream.tools.report.run_files import RunFiles, read_options_without_imports
 from slipstream.watch.budget import WHAT, budget
 from slipstream.watch.episode_metrics import PREFIX
-from slipstream.watch.intervals import bootstrap_iqm
-from slipstream.watch.iqm import compute_iqm
+from slipstream.watch.iqm import bootstrap_iqm, compute_iqm
 
 Array = NDArray[np.float64]
 Groups = dict[str, list[RunFiles]]

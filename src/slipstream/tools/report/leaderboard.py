@@ -54,9 +54,9 @@ def _describe_leader(run: RunFiles) -> str:
         return "best so far"
     if "attempts" not in run.summary:
         return "best, and trained further since"
-    if verdict.delivers_base:
+    if verdict.delivery == "controller":
         return "best, but the controller stays"
-    return "best, but an earlier policy stays" if verdict.proven_steps or verdict.delivers_clone else "delivered"
+    return "delivered" if verdict.delivery == "final" else "best, but an earlier policy stays"
 
 
 def format_trial(row: Json) -> list[str]:

@@ -14,8 +14,6 @@ from typing import TYPE_CHECKING
 
 from slipstream.config.source_files import hide_folders
 from slipstream.config.values import Json
-from slipstream.evaluation.comparison import Comparison, describe_reduction
-from slipstream.evaluation.metric_results import MetricResult
 from slipstream.tools.report import charts
 from slipstream.tools.report.answer import render_answer, render_verdicts
 from slipstream.tools.report.charts import Chart, Groups
@@ -38,6 +36,8 @@ from slipstream.tools.report.race import make_race_chart
 from slipstream.tools.report.regulator import list_model_tables, make_step_chart
 from slipstream.tools.report.returns import frame_returns
 from slipstream.tools.report.run_files import RunFiles, group_runs, list_commands
+from slipstream.verdict.statistics.comparison import Comparison, describe_reduction
+from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.watch.reader import read_json
 
 HERE = Path(__file__).parent

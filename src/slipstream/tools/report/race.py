@@ -5,8 +5,8 @@ from __future__ import annotations
 from statistics import median
 
 from slipstream.config.values import Json
+from slipstream.digits import format_figure
 from slipstream.tools.report.charts import Chart
-from slipstream.watch.digits import format_figure
 
 MAX_TRIALS = 7  # the best checkpoint, and the best by their last scores
 FLOOR_SPREADS = 3  # times the distance from the best score to the median, below which scores would flatten the rest

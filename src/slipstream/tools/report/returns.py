@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from statistics import fmean, median
 
-from slipstream.evaluation.outcome import list_own_players
 from slipstream.tools.report.charts import Chart
 from slipstream.tools.report.markup import format_number
 from slipstream.tools.report.run_files import RunFiles
@@ -45,7 +44,8 @@ def _list_comparable_means(run: RunFiles) -> dict[str, float]:
         verdict is None
         or verdict.env_kwargs
         or verdict.split in ("validation", "test")
+        or verdict.declared_horizon
         or run.options.get("time_limit")
     ):
         return {}
-    return {each.name: each.mean for each in verdict.comparisons if each.name in list_own_players(verdict)}
+    return {each.name: each.mean for each in verdict.comparisons if each.name in verdict.rules}

@@ -22,10 +22,10 @@ from slipstream.config.source_files import hide_folder
 from slipstream.config.values import KWARGS, Json, flatten_options, nest_options
 from slipstream.envs.controllers import is_controller
 from slipstream.errors import ConfigError, nearest
-from slipstream.evaluation.verdict import Verdict
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import find_trainer
 from slipstream.system.desktop import join_command
+from slipstream.verdict.result import Verdict
 from slipstream.watch.python_advice import translate_command
 from slipstream.watch.reader import Metrics, read_json
 

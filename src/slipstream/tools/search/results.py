@@ -14,6 +14,7 @@ from slipstream.config.request import SEARCH_HEADING
 from slipstream.config.run import Run
 from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.config.yaml_files import to_yaml
+from slipstream.digits import format_figure
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.planning.search_ranges import Choice, SearchRange
 from slipstream.store.checkpoint import write_file
@@ -21,7 +22,6 @@ from slipstream.tools.search.metrics import Metric
 from slipstream.tools.search.study import Tell, format_value
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
-from slipstream.watch.digits import format_figure
 
 if TYPE_CHECKING:
     import optuna

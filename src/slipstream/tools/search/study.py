@@ -15,13 +15,13 @@ import numpy as np
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.run import Run
 from slipstream.config.values import Json, flatten_options, nest_options
+from slipstream.digits import format_figure
 from slipstream.errors import ConfigError, SlipstreamError
 from slipstream.planning.search_ranges import Choice, SearchRange
 from slipstream.tools.search.claims import Claims
 from slipstream.tools.search.metrics import Metric
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
-from slipstream.watch.digits import format_figure
 from slipstream.watch.warnings import LoggedWarning
 
 if TYPE_CHECKING:

@@ -21,16 +21,9 @@ from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.families.board_games.rows import Boards
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.errors import ConfigError, Interrupted, RunFailed
-from slipstream.evaluation.episodes import (
-    EpisodeLoop,
-    Observer,
-    list_completed,
-    play_episodes,
-    require_completed,
-)
-from slipstream.evaluation.estimate import describe_seed
+from slipstream.evaluation.episodes import EpisodeLoop, Observer, play_episodes, require_completed
+from slipstream.evaluation.last_test import read_scenarios
 from slipstream.evaluation.players import make_policy_player
-from slipstream.evaluation.verdict_file import read_scenarios
 from slipstream.policies.corrected import find_base
 from slipstream.policies.loading import load
 from slipstream.policies.policy import announce_steps, get_artifact_path
@@ -38,6 +31,8 @@ from slipstream.store import checkpoint
 from slipstream.system.desktop import has_display
 from slipstream.tools.video import encoder, render
 from slipstream.training.session.stop_signals import catch_stop_signals
+from slipstream.verdict.episode import list_completed
+from slipstream.verdict.statistics.estimate import describe_seed
 
 
 @dataclass(frozen=True)

@@ -20,11 +20,11 @@ from slipstream.evaluation.layout import lay_out_test
 from slipstream.evaluation.opponents import Opponents
 from slipstream.evaluation.players import Player
 from slipstream.evaluation.protocol.control import USERS_FAMILIES
-from slipstream.evaluation.protocol.staging import Staging
 from slipstream.evaluation.scheduler import Quota, Scheduler
 from slipstream.policies.policy import exists_once
 from slipstream.rollout import Array, Step
 from slipstream.training.cluster.seating import Seating
+from slipstream.verdict.staging import Staging
 
 STEPS = 8
 ROUNDS = 6  # in which a difference must repeat, as an environment may ignore its seed

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from slipstream.digits import format_figure
 from slipstream.training.race.scheduling.ledger import Bracket, TrialRecord
 from slipstream.training.race.scheduling.messages import BEST_CHECKPOINT, Decision, Event, Failed, Finish, Validated
 from slipstream.training.race.scheduling.scheduler import Scheduler
 from slipstream.training.race.state import BudgetState
 from slipstream.training.race.tables import format_standings
-from slipstream.watch.digits import format_figure
 from slipstream.watch.terminal import format_duration
 
 OVERDUE_SECONDS = 5.0

@@ -126,7 +126,7 @@ class TimeBudget:
         self._reserve_verdict()
         if control.staging.remedy:
             state.view.say(control.staging.remedy)
-        if not can_hold_test(state) or (control.has_no_end and not plan.run.time_limit):
+        if not can_hold_test(state) or control.lacks_whole_episodes(plan.run):
             state.view.say(explain_lack_of_time(plan, self.objects, self.directory, control))
 
     def _make_trials(self) -> None:

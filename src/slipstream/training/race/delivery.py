@@ -21,12 +21,13 @@ from slipstream.planning.completion import complete_run
 from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.plan import Plan
 from slipstream.planning.resolver import resolve_again
+from slipstream.store.delivery import PROOF_FOLDER, RECORD_FILE
 from slipstream.system.desktop import join_command
 from slipstream.system.files import copy_tree, replace_path
 from slipstream.watch.terminal import is_in_notebook
 
-# TensorBoard shows the trials themselves.
-NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json", "sources.json")
+# TensorBoard shows the trials themselves. The budget has its own count of tests, and its own proof.
+NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json", "sources.json", RECORD_FILE, PROOF_FOLDER)
 LOGS = ("metrics.jsonl", "log.jsonl", "episode.json")  # no policy, resume or replay depends on them
 
 

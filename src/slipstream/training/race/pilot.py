@@ -84,6 +84,8 @@ def measure_episode_steps(state: BudgetState, finished: FinishedRun) -> int:
         return ledger.episode_steps
     if state.control is not None and state.control.episode_steps and not state.control.has_no_end:
         return state.control.episode_steps
+    if state.plan.run.evaluate_time_limit:
+        return state.plan.run.evaluate_time_limit
     seconds = MEASURING_FRACTION * ledger.seconds
     steps = min(MAX_EPISODE_STEPS, int(seconds / (ledger.step_seconds + CALL_SECONDS)))
     one = ValidationSet(finished.run.seed, 1, 1, 1, max(1, steps), seconds + START_SECONDS)

@@ -7,12 +7,12 @@ import math
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.evaluation.layout import POLICY_EPISODES
-from slipstream.evaluation.protocol.claims import MIN_EPISODES
 from slipstream.evaluation.protocol.control import MAX_REPLAY_SECONDS, PROCESS_SECONDS, Control
 from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.training.race.state import BudgetState
 from slipstream.training.session.conclusion import TIME_FRACTION
 from slipstream.training.session.first_control import measure_duration
+from slipstream.verdict.statistics.claims import MIN_EPISODES
 
 MIN_FRACTION, MAX_FRACTION, EPISODES = 0.03, 0.08, 1_000
 AMPLE_SECONDS, AMPLE_FACTOR = 30.0, 5  # times the cost of its episodes
@@ -57,7 +57,7 @@ def reserve_verdict_seconds(state: BudgetState, policy_seconds: float = 0.0) -> 
 def can_hold_test(state: BudgetState) -> bool:
     """Tell whether the budget has the time for a fair test against the user's own players."""
     control = state.control
-    if control is None or control.has_no_end:  # parts of episodes are then played, up to `time_limit` if it is given
+    if control is None or control.has_no_end:  # parts of episodes are then played
         return True
     rest = state.ledger.seconds - state.used_before
     return measure_duration(state.plan, control).estimate_seconds(MIN_EPISODES) <= MAX_TEST_FRACTION * rest

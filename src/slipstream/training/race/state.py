@@ -14,6 +14,7 @@ from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
+from slipstream.digits import format_figure
 from slipstream.envs import registry
 from slipstream.evaluation.protocol.control import Control
 from slipstream.examination.precision import decide_precision
@@ -31,7 +32,6 @@ from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
 from slipstream.training.race.tables import format_live_table
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.watch import terminal
-from slipstream.watch.digits import format_figure
 from slipstream.watch.warnings import LoggedWarning
 
 LEDGER_SECONDS, LEDGER_FRACTION = 1.0, 0.001  # of the budget; so much of its time a kill may leave uncounted

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+from slipstream.digits import format_figure
 from slipstream.training.race.scheduling.ledger import Bracket, Ledger, TrialRecord
 from slipstream.training.race.scheduling.standings import rank_trials
-from slipstream.watch.digits import format_figure
 from slipstream.watch.terminal import format_duration
 
 MAX_ROWS, MAX_COLUMNS = 12, 5

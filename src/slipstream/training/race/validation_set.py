@@ -9,7 +9,7 @@ import numpy as np
 from slipstream.config.facts import Facts
 from slipstream.config.run import Run
 from slipstream.config.step_cost import CostClass
-from slipstream.evaluation.layout import MAX_COPIES, MAX_PROCESSES
+from slipstream.evaluation.layout import MAX_COPIES, MAX_PROCESSES, get_step_limit
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.validation import CHOICE_FRACTION, ValidationSet
 from slipstream.training.race.scheduling.ledger import Ledger
@@ -60,5 +60,6 @@ def size_validation_set(
         longest = LONGEST_EPISODE_FRACTION * bracket_seconds
         max_steps = max(max_steps, min(MAX_EPISODE_STEPS, int(longest / step_seconds)))
         limit = max(limit, 2 * longest) + (facts.open_seconds if facts else 0.0)
+    max_steps = min(max_steps, get_step_limit(run))
     episodes = 1 if ledger.is_one_episode else max(1, rounds) * copies * processes
     return ValidationSet(run.seed, min(episodes, listed or episodes), processes, copies, max_steps, limit)

@@ -12,23 +12,23 @@ from statistics import fmean
 from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.environment import find_spare_index
 from slipstream.config.files import load_config
-from slipstream.config.metrics import list_constraints, list_metrics
+from slipstream.config.metrics import list_constraints, list_metrics, read_yardstick
 from slipstream.config.scenario_lists import select_split
 from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
+from slipstream.digits import format_figure
 from slipstream.errors import SlipstreamError, format_one_line
-from slipstream.evaluation.episodes import PlayedEpisode, list_returns
-from slipstream.evaluation.feasibility import measure_violation
 from slipstream.evaluation.finished_run import FinishedRun
-from slipstream.evaluation.metric_results import list_values
-from slipstream.evaluation.protocol.staging import Staging
-from slipstream.evaluation.repeats import is_one_episode
 from slipstream.evaluation.validation import Validation, ValidationSet
 from slipstream.training.race.reserve import reserve_verdict_seconds
 from slipstream.training.race.scheduling.messages import BEST_CHECKPOINT, Validate, Validated
 from slipstream.training.race.sharing import add_step_log
 from slipstream.training.race.state import BudgetState
-from slipstream.watch.digits import format_figure
+from slipstream.verdict.episode import PlayedEpisode, list_returns
+from slipstream.verdict.staging import Staging
+from slipstream.verdict.statistics.feasibility import measure_violation
+from slipstream.verdict.statistics.metric_results import list_values
+from slipstream.verdict.statistics.repeats import is_one_episode
 
 MAX_INTERRUPTED_SECONDS = 4.0  # of a validation after a stop signal
 MIN_LATE_SECONDS = 1.5  # of one that the end of the budget overtakes
@@ -54,9 +54,10 @@ class Validator:
         name = "the best checkpoint" if is_best else str(self.ledger.trials[order.trial - 1])
         episodes = self._play_policy(finished, name)
         is_partial = state.runner.stopping.is_set() and len(episodes) < self._get_episodes().episodes
-        are_whole = bool(episodes) and not any(episode.cut for episode in episodes)
+        are_whole = bool(episodes) and not self._has_early_cuts(episodes)
         episode_seconds = fmean(episode.seconds for episode in episodes) if are_whole else 0.0
-        violation = measure_violation(finished.run, episodes, self._play_limiting_controller(finished, len(episodes)))
+        of_controller = self._play_limiting_controller(finished, len(episodes))
+        violation = measure_violation(read_yardstick(finished.run), episodes, of_controller)
         values = {metric.name: list_values(metric, episodes) for metric in list_metrics(finished.run)}
         ended = state.now
         rules = self._play_rules(finished) if order.with_rules and not state.is_stopping else {}
@@ -162,8 +163,11 @@ class Validator:
                     )
         return scores
 
+    def _has_early_cuts(self, episodes: list[PlayedEpisode]) -> bool:
+        return any(each.cut and each.length != self.state.plan.run.evaluate_time_limit for each in episodes)
+
     def _tell_of_cut(self, episodes: list[PlayedEpisode]) -> None:
-        if not self.has_told_of_cut and any(episode.cut for episode in episodes):
+        if not self.has_told_of_cut and self._has_early_cuts(episodes):
             self.has_told_of_cut = True
             steps = self._get_episodes().max_steps
             self.state.view.warn(

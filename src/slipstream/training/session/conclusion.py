@@ -22,12 +22,12 @@ from slipstream.evaluation.finished_run import FinishedRun, find_refusal
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.judge import pass_verdict
 from slipstream.evaluation.opponents import Opponents
-from slipstream.evaluation.protocol.claims import MIN_EQUAL_EPISODES
 from slipstream.evaluation.protocol.control import Control
 from slipstream.evaluation.protocol.duration import Duration
-from slipstream.evaluation.verdict import Verdict
 from slipstream.training.session.result import Result
 from slipstream.training.session.stop_signals import catch_stop_signals
+from slipstream.verdict.result import Verdict
+from slipstream.verdict.statistics.claims import MIN_EQUAL_EPISODES
 from slipstream.watch.terminal import is_in_notebook, is_interactive
 
 TIME_FRACTION = 0.1
@@ -83,6 +83,8 @@ def _estimate_test_seconds(result: Result, run: Run, control: Control | None) ->
         scenarios += 2
     elif control.has_no_end:
         return math.inf
+    elif run.time_limit:  # the episodes of training were only parts
+        policy_seconds = max(control.episode_seconds, result.summary.get("step_seconds", 0.0) * control.episode_steps)
     processes = min(run.worker_count * run.copies, run.worker_count if run.waits else count_usable_cores())
     return Duration(run, control, policy_seconds or control.episode_seconds, processes).estimate_seconds(scenarios)
 
@@ -106,7 +108,7 @@ def conclude_run(
         Interrupted: a signal has cut the evaluation short; the verdict has the episodes until then.
         RunFailed: a test that the user has asked for has not got as far as the stored one.
     """
-    finished = FinishedRun(directory, objects, summary, facts)
+    finished = FinishedRun(directory, objects, summary, facts, limits.horizon)
     is_finished = bool(summary)  # else it was killed, and has no summary
     shown = show in ("auto", "plain")
     if not limits.episodes:  # else the user asks for the test
@@ -144,8 +146,8 @@ def format_ending(summary: Json) -> str:
 
 
 def _describe_delivery(verdict: Verdict, learned: str) -> str:
-    if verdict.delivers_base:
+    if verdict.delivery == "controller":
         return f"{verdict.base}, unchanged"
-    if verdict.proven_steps:
+    if verdict.delivery == "proof":
         return f"{verdict.base} with the correction of step {verdict.proven_steps:,}"
     return learned

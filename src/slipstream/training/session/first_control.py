@@ -8,19 +8,18 @@ from pathlib import Path
 
 from slipstream.config.user_objects import UserObjects
 from slipstream.errors import ConfigError
-from slipstream.evaluation.advice import suggest_test
+from slipstream.evaluation.advice import describe_later_test
 from slipstream.evaluation.finished_run import find_refusal
 from slipstream.evaluation.layout import control_opponents, lay_out_test
 from slipstream.evaluation.opponents import Opponents
-from slipstream.evaluation.protocol.claims import MIN_EPISODES, NO_CONTROL
 from slipstream.evaluation.protocol.control import Control
 from slipstream.evaluation.protocol.duration import Duration
 from slipstream.planning.plan import Plan
 from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE, get_time_limit
 from slipstream.training.session.conclusion import MAX_TEST_SECONDS
+from slipstream.verdict.statistics.claims import MIN_EPISODES, NO_CONTROL
 
 EPISODE_FRACTION = 0.2  # of the time of training; a test of longer episodes would not fit anyway
-LIMITED_FRACTION = 0.05  # the same where `time_limit` gives an episode that does not end its length
 MIN_EPISODE_SECONDS = 1.0
 UNTIMED_EPISODE_SECONDS = 15.0  # the least, where no limit of time is given
 
@@ -38,11 +37,10 @@ def control_before_training(
     opponents = Opponents(run, objects)
     if not opponents or find_refusal(run, objects) or (plan.facts is not None and plan.facts.game):
         return None
-    fraction = LIMITED_FRACTION if run.time_limit else EPISODE_FRACTION
-    episode_seconds = max(MIN_EPISODE_SECONDS, fraction * min(seconds, get_time_limit(run)))
+    episode_seconds = max(MIN_EPISODE_SECONDS, EPISODE_FRACTION * min(seconds, get_time_limit(run)))
     if math.isinf(episode_seconds):
         training_seconds = run.total_steps * (plan.facts.step_seconds if plan.facts else 0.0) / plan.machine.cores
-        episode_seconds = fraction * max(training_seconds, UNTIMED_EPISODE_SECONDS / EPISODE_FRACTION)
+        episode_seconds = max(EPISODE_FRACTION * training_seconds, UNTIMED_EPISODE_SECONDS)
     scheduler = lay_out_test(run, objects, opponents, directory, parallel_runs)
     return control_opponents(scheduler, opponents, episode_seconds, should_stop)
 
@@ -69,7 +67,7 @@ def explain_lack_of_time(plan: Plan, objects: UserObjects, directory: Path, cont
     if control.has_no_end:
         cause = f"an episode of {control.player} has not ended in {control.episode_steps:,} steps"
     delivery = "the controller will be delivered. Afterwards" if plan.run.base else "there will be none. Afterwards"
-    advice = suggest_test(plan.run, objects, directory)
+    advice = describe_later_test(plan.run, objects, directory, control.has_no_end)
     return f"the time cannot hold a fair test, as {cause}, so {delivery} {advice}"
 
 
@@ -81,8 +79,7 @@ def describe_single_test(plan: Plan, objects: UserObjects, directory: Path, cont
     if math.isinf(limit):
         step_seconds = plan.facts.step_seconds if plan.facts else 0.0
         allowed = max(MAX_TEST_SECONDS, plan.run.total_steps * step_seconds / plan.machine.cores)
-    is_endless = control.has_no_end and not plan.run.time_limit
-    if is_endless or (
+    if control.lacks_whole_episodes(plan.run) or (
         not control.has_no_end and measure_duration(plan, control).estimate_seconds(MIN_EPISODES) > allowed
     ):
         lines.append(explain_lack_of_time(plan, objects, directory, control))

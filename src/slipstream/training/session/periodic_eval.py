@@ -17,8 +17,8 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import count_listed_episodes, select_split
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
+from slipstream.digits import format_figure
 from slipstream.errors import ConfigError
-from slipstream.evaluation.estimate import Rate, fails_more_often
 from slipstream.evaluation.evaluate import compare_with_training, measure
 from slipstream.evaluation.result import Evaluation
 from slipstream.policies.policy import Policy
@@ -27,7 +27,7 @@ from slipstream.store import checkpoint
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.system.processes import lower_priority
 from slipstream.training.session.context import Context, Service
-from slipstream.watch.digits import format_figure
+from slipstream.verdict.statistics.estimate import Rate, fails_more_often
 
 MAX_FAILURES = 3  # in a row, after which evaluation is given up
 NICENESS = 10  # beside busy workers an evaluation gets a tenth of a core

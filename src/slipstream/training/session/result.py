@@ -17,11 +17,11 @@ from slipstream.assembly.builder import make_builder, make_policy_kind
 from slipstream.config.files import write_file
 from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json
-from slipstream.evaluation.feasibility import EXTREMES, summarize_extremes
-from slipstream.evaluation.verdict import Verdict
+from slipstream.display import show_briefly
 from slipstream.store.counters import Counter
 from slipstream.training.session.context import Context
-from slipstream.watch.display import show_briefly
+from slipstream.verdict.result import Verdict
+from slipstream.watch.episode_metrics import EXTREMES, summarize_extremes
 
 
 class StopCause(StrEnum):

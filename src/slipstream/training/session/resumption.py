@@ -119,7 +119,9 @@ def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -
             context.episodes_restart = True
             name = objects.get("env", {}).get("defined", context.run.env)
             changes.append(f"env: {name} differs in its code or settings from the environment trained so far")
-    context.environment_changed = context.episodes_restart or "evaluate_env_kwargs" in options
+    context.environment_changed = context.episodes_restart or bool(
+        options & {"evaluate_env_kwargs", "evaluate_time_limit"}
+    )
     context.episodes_restart |= context.drops_open_episodes
 
 

@@ -15,12 +15,13 @@ from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
 from slipstream.errors import ConfigError, quote_shell_word
+from slipstream.store import delivery
 
 OURS = (
     ".lock", "config.yaml", "given.json", "environments.json", "parts.json", "log.jsonl", "metrics.jsonl",
     "schedule.bin", "parameters.bin", "summary.json", "demonstrations.npz", "lower.safetensors", "init.safetensors",
-    "arguments", "checkpoints", "outputs", "pool", "tensorboard", "workers", "verdict.json", "episode.json",
-    "budget.json", "attempts", "cloning.safetensors", "sources.json", "proof", "controller.json", "race.jsonl",
+    "arguments", "checkpoints", "outputs", "pool", "tensorboard", "workers", "episode.json",
+    "budget.json", "attempts", "cloning.safetensors", "sources.json", "controller.json", "race.jsonl", *delivery.FILES,
 )  # fmt: skip
 
 

@@ -9,18 +9,25 @@ from statistics import fmean
 
 from slipstream.config.metrics import list_constraints
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.scenario_lists import SPLITS, count_listed_episodes, find_leaked_scenario
+from slipstream.config.scenario_lists import (
+    SPLITS,
+    count_listed_episodes,
+    find_leaked_scenario,
+    list_scenarios,
+    number_units,
+    warn_of_overridden_arguments,
+)
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
-from slipstream.evaluation.layout import POLICY_EPISODES, count_endless_steps, lay_out_test
-from slipstream.evaluation.metric_results import list_values
+from slipstream.evaluation.layout import POLICY_EPISODES, get_step_limit, lay_out_test
 from slipstream.evaluation.opponents import Opponents
-from slipstream.evaluation.protocol.claims import MIN_EPISODES
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scenario_check import check_scenarios
 from slipstream.evaluation.scheduler import Quota
 from slipstream.planning.plan import Plan
 from slipstream.planning.time_limits import get_time_limit
+from slipstream.verdict.statistics.claims import MIN_EPISODES
+from slipstream.verdict.statistics.metric_results import list_values
 
 TIME_FRACTION, MAX_SECONDS = 0.08, 60.0  # for the controller's episodes
 UNSAFE_TRAINING = "training itself violates the constraints; only the verdict says whether the final policy meets them"
@@ -46,8 +53,13 @@ def _list_warnings(run: Run, objects: UserObjects) -> list[str]:
     for split in SPLITS:
         if split in run.scenarios:
             found += check_scenarios(lay_out_test(run, objects, Opponents(run, objects), None, split=split))
-    if 0 < count_listed_episodes(run, objects, "test") < MIN_EPISODES:
-        found.append(f"scenarios: a test of fewer than {MIN_EPISODES} calls no policy better or feasible")
+    tested = list_scenarios(run, objects, "test")
+    if 0 < len(set(number_units(tested).values())) < MIN_EPISODES:
+        found.append(
+            f"scenarios: a test of fewer than {MIN_EPISODES} calls no policy better or feasible; those that differ "
+            "only in their seeds count as one"
+        )
+    found += warn_of_overridden_arguments("evaluate_env_kwargs", run.evaluate_env_kwargs, tested)
     if leaked := find_leaked_scenario(run, objects):
         found.append(f"scenarios: {leaked!r} of the test is in another list too, which flatters the policy")
     if run.constraints and run.time_limit:
@@ -64,7 +76,7 @@ def _measure_controller(run: Run, objects: UserObjects) -> tuple[float, ...]:
     name, opponent = next(iter(opponents.items()))
     scheduler = lay_out_test(run, objects, opponents, None, split="train")
     scheduler = replace(scheduler, scenarios=Scenarios(run.seed, validation_width=1), copies=1)
-    scheduler = replace(scheduler, max_steps=run.time_limit or count_endless_steps(run))
+    scheduler = replace(scheduler, max_steps=run.time_limit or get_step_limit(run))
     listed = count_listed_episodes(run, objects, "train") or 1
     quota = Quota(opponent.make, listed * max(1, POLICY_EPISODES // listed))
     deadline = time.monotonic() + min(MAX_SECONDS, TIME_FRACTION * get_time_limit(run))

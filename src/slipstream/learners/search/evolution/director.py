@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.config.metrics import CHOICE_ERRORS, TRAINING_ERRORS, list_constraints
+from slipstream.config.metrics import list_constraints
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.learners.search.batches import EpisodeBatch, News, Purpose, Results
@@ -20,6 +20,7 @@ from slipstream.learners.search.evolution.noise import Effort
 from slipstream.learners.search.evolution.space import Space
 from slipstream.nets.small.blocks import Blocks, count_used_units
 from slipstream.rollout import Array
+from slipstream.verdict.metrics import CHOICE_ERRORS, TRAINING_ERRORS
 
 FIRST_UNITS = 4  # after the linear stage
 STAGES_PER_DOUBLING = 5  # of the units, up to `net.units`; a stage without a new incumbent doubles them at once

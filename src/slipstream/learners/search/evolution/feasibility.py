@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from slipstream.config.metrics import Constraint
 from slipstream.learners.search.batches import Results
 from slipstream.rollout import Array
+from slipstream.verdict.metrics import Constraint
 
 
 def measure_metrics(results: Results, constraints: Sequence[Constraint]) -> tuple[Array, Array]:

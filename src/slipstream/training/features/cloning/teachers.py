@@ -21,7 +21,7 @@ from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.description import Description, describe
 from slipstream.envs.remote import Local, Remote
 from slipstream.errors import ConfigError
-from slipstream.evaluation.episodes import ENDLESS, EpisodeLoop, list_returns
+from slipstream.evaluation.episodes import ENDLESS, EpisodeLoop
 from slipstream.evaluation.players import ControllerPlayer
 from slipstream.experience.logs.observation_check import check_observations
 from slipstream.experience.logs.steps import is_table, read_steps
@@ -29,6 +29,7 @@ from slipstream.experience.replay_buffer import demonstrations
 from slipstream.policies.as_controller import PolicyAsController
 from slipstream.policies.loading import load
 from slipstream.rollout import Array
+from slipstream.verdict.episode import list_returns
 
 if TYPE_CHECKING:
     from slipstream.training.features.cloning.dagger import Dagger

@@ -15,6 +15,7 @@ from slipstream.errors import ConfigError
 from slipstream.nets.pieces import Piece
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import Arrays
+from slipstream.store.delivery import read_stored_policy
 from slipstream.training.features.hierarchy.levels import LOWER
 
 FILE = "lower.safetensors"  # in a run's directory
@@ -33,7 +34,7 @@ def read(run: Run, directory: Path | None) -> Arrays:
         return checkpoint.read_part(file)[1]
     source = run.hierarchy.lower
     try:
-        loaded = checkpoint.read_stored_policy(Path(source))
+        loaded = read_stored_policy(Path(source))
         parts = checkpoint.load_newest(checkpoint.find_run_directory(Path(source))).state[
             "parts"
         ]  # which a best policy has not

@@ -24,12 +24,13 @@ from slipstream.envs.residual.noise import add_action_noise
 from slipstream.envs.seeding import set_episode_seeds
 from slipstream.envs.tables.layout import list_entries, name_tables
 from slipstream.errors import ConfigError
-from slipstream.evaluation.episodes import ENDLESS, PlayedEpisode, list_returns, play_episodes, stop_at
+from slipstream.evaluation.episodes import ENDLESS, play_episodes, stop_at
 from slipstream.evaluation.player import Player
 from slipstream.evaluation.players import ControllerPlayer
 from slipstream.planning.time_limits import get_time_limit
 from slipstream.policies.corrected import find_base
 from slipstream.rollout import Array, Environment
+from slipstream.verdict.episode import PlayedEpisode, list_returns
 
 NOISES = (0.01, 0.03, 0.1, 0.3, 1.0)  # a deviation in `Residual.units`, or the probability of a random choice
 TOLERANCE = 0.5  # the return that exploration may cost, in standard deviations of the controller's returns

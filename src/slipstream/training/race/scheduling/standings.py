@@ -8,7 +8,7 @@ from statistics import fmean
 
 from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
 from slipstream.training.race.scheduling.messages import Returns, Validated
-from slipstream.watch.intervals import ROUNDING, Interval, estimate_margin, estimate_rate
+from slipstream.verdict.statistics.intervals import ROUNDING, Interval, estimate_margin, estimate_rate
 
 ASSUMED_MARGIN = 0.25  # of a score from too few episodes for an interval
 BEST_CHECKPOINT_MARGIN = 0.25  # of the 95 % margin, so about half a standard error

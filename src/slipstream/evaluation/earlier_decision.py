@@ -1,0 +1,60 @@
+"""Reads what a run's next decision needs of its past: its proof, its losses and its count of tests."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from slipstream import plugins
+from slipstream.config.files import run_from_dict
+from slipstream.config.values import Json
+from slipstream.evaluation.conditions import identify_scenarios, label_fingerprint, list_checksums
+from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.store import delivery
+from slipstream.store.checkpoint import SavedPolicy
+from slipstream.verdict.decision import Decision, Findings, Proof
+from slipstream.verdict.record import Conditions, Role
+from slipstream.verdict.result import Verdict
+
+
+def read_earlier_decision(finished: FinishedRun) -> Decision:
+    """The proof is taken from its own file, which a kill may have left behind the record."""
+    decision = delivery.read_decision(finished.directory) or _recover_decision(finished)
+    proven = finished.proof
+    proof = None if proven is None else delivery.describe_proof(proven) or _recover_proof(finished, proven)
+    return replace(decision, proof=proof)
+
+
+def _recover_decision(finished: FinishedRun) -> Decision:
+    """A verdict without a record counts as a test of today's data."""
+    verdict = delivery.read_last_verdict(finished.directory)
+    if verdict is None or not verdict.fresh or verdict.is_incomplete or not verdict.advice:  # a validation had none
+        return Decision()
+    scenarios = identify_scenarios(finished.run, finished.objects)
+    decision = Decision(tests=dict.fromkeys(scenarios, verdict.test_number))
+    if delivery.read_verdict(finished.loaded) is None or verdict.proven_steps:
+        return decision
+    return replace(
+        decision,
+        findings=_recover_findings(verdict),
+        weights=delivery.identify_weights(finished.loaded),
+        conditions=_recover_conditions(finished, finished.state),
+    )
+
+
+def _recover_proof(finished: FinishedRun, proven: SavedPolicy) -> Proof:
+    findings = _recover_findings(delivery.read_verdict(proven) or Verdict())
+    conditions = _recover_conditions(finished, proven.state)
+    return Proof(
+        delivery.identify_weights(proven), proven.state["steps"], conditions, findings, not findings.beats_base
+    )
+
+
+def _recover_findings(verdict: Verdict) -> Findings:
+    findings: Findings = plugins.load_module("former_names", "verdicts").recover_findings(verdict)
+    return findings
+
+
+def _recover_conditions(finished: FinishedRun, state: Json) -> Conditions:
+    checksums = list_checksums(run_from_dict(state["config"]), finished.objects, state["parts"])
+    sample = finished.objects.base_sample
+    return Conditions(checksums | label_fingerprint(Role.BASE, sample.fingerprint if sample else None))

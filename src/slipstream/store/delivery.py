@@ -1,0 +1,211 @@
+"""The only reader and writer of the files that say which policy a run delivers.
+
+A proof is a file of its own, as training replaces the checkpoints, and a race the whole folder of them.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+from contextlib import suppress
+from dataclasses import dataclass
+from hashlib import blake2b
+from pathlib import Path
+
+from slipstream.config.files import check_format, write_file
+from slipstream.config.source_files import relocate_sources
+from slipstream.config.values import Json
+from slipstream.errors import ConfigError, explain_read_errors
+from slipstream.store import checkpoint
+from slipstream.store.checkpoint import Loaded, SavedPolicy
+from slipstream.system.files import replace_path
+from slipstream.verdict.decision import Decision, Delivery, Proof
+from slipstream.verdict.result import Verdict
+from slipstream.verdict.stored_form import decode, encode
+from slipstream.verdict.summary import Case
+
+VERDICT_FILE = "verdict.json"
+RECORD_FILE = "test-record.json"  # the inputs of that verdict, and its decision
+CHOICE_FILE = "choice.json"
+PROOF_FOLDER = "proof"
+PROOF = f"{PROOF_FOLDER}/policy.safetensors"  # the policy that has beaten the controller of `base`, with its verdict
+FILES = VERDICT_FILE, RECORD_FILE, CHOICE_FILE, PROOF_FOLDER
+NOT_KEPT = ("files", "verdict", "proof")  # of a checkpoint's state
+UNREADABLE = OSError, ValueError, LookupError, TypeError
+
+
+@dataclass(frozen=True)
+class Choice:
+    """What a race's validation has chosen for some weights, until they have a verdict. `seed` is the user's."""
+
+    weights: str
+    delivery: Delivery
+    seed: int
+
+
+def identify_weights(policy: Loaded | SavedPolicy) -> str:
+    """Return the checksum by which evidence is bound to a policy."""
+    return blake2b(policy.arrays["weights"].tobytes(), digest_size=8).hexdigest()
+
+
+def read_stored_policy(path: Path) -> Loaded | SavedPolicy:
+    """Read the delivered policy of a run, or that of a checkpoint or a kept file.
+
+    Raises:
+        ConfigError: nothing there to load, or it is damaged.
+    """
+    if checkpoint.is_policy(path):
+        return checkpoint.read_policy(path)
+    if (path / "state.json").exists():
+        return Loaded(path)
+    proof = read_proof(path)
+    if proof is not None and not _is_suspended(proof):
+        return proof
+    loaded = checkpoint.load_newest(path)
+    delivery = read_delivery(loaded) or Delivery()
+    if delivery.policy in (checkpoint.CLONE, checkpoint.PEAK):
+        return checkpoint.read_policy(path / "checkpoints" / delivery.policy)
+    if loaded.state["config"].get("base"):
+        verdict = read_verdict(loaded)
+        is_proven = proof is None and verdict is not None and verdict.beats_base and verdict.delivery == "final"
+        loaded.state["follows_base"] = not is_proven
+    return loaded
+
+
+def read_delivery(policy: Loaded | SavedPolicy) -> Delivery | None:
+    """Return what a verdict, or else a validation, has chosen for these weights."""
+    if (verdict := read_verdict(policy)) is not None:
+        return Delivery(verdict.delivery, samples=not verdict.deterministic)
+    choice = read_choice(checkpoint.find_run_directory(policy.path))
+    return choice.delivery if choice is not None and choice.weights == identify_weights(policy) else None
+
+
+def read_verdict(policy: Loaded | SavedPolicy) -> Verdict | None:
+    """Return the verdict of a proof, or that of the run if it was passed on these weights."""
+    with suppress(*UNREADABLE):
+        if "verdict" in policy.state:
+            return Verdict.from_dict(policy.state["verdict"])
+        directory = checkpoint.find_run_directory(policy.path)
+        stored = json.loads((directory / VERDICT_FILE).read_bytes())
+        is_current = stored.get("weights") == identify_weights(policy)
+        if "weights" not in stored:  # an earlier release wrote it, so any choice is newer
+            is_current = read_choice(directory) is None
+        if is_current and stored["version"] == policy.state["version"]:
+            return Verdict.from_dict(stored)
+    return None
+
+
+def find_verdict_of_weights(policy: SavedPolicy) -> Verdict | None:
+    """Find the verdict whose figures are of a loaded policy of a run, which may be its proof."""
+    proof = read_proof(checkpoint.find_run_directory(policy.path))
+    if proof is not None and not _is_suspended(proof) and identify_weights(proof) == identify_weights(policy):
+        return read_verdict(proof)
+    verdict = read_verdict(policy)
+    return None if verdict is None or verdict.delivery == "proof" else verdict
+
+
+def read_last_verdict(directory: Path) -> Verdict | None:
+    """Return a run's last verdict, though training may have gone on since."""
+    with suppress(*UNREADABLE):
+        return Verdict.from_dict(json.loads((directory / VERDICT_FILE).read_bytes()))
+    return None
+
+
+def write_verdict(directory: Path, verdict: Verdict, newest: Loaded) -> None:
+    """On a full disk the one before stays."""
+    stored = verdict.to_dict() | {"version": newest.state["version"], "weights": identify_weights(newest)}
+    with suppress(OSError):
+        write_file(directory / VERDICT_FILE, json.dumps(stored, indent=1).encode())
+
+
+def read_choice(directory: Path) -> Choice | None:
+    """Return that of the last validation."""
+    with suppress(*UNREADABLE):
+        return decode(Choice, json.loads((directory / CHOICE_FILE).read_bytes()))
+    return None
+
+
+def write_choice(directory: Path, choice: Choice) -> None:
+    """On a full disk the final weights are delivered."""
+    with suppress(OSError):
+        write_file(directory / CHOICE_FILE, json.dumps(encode(choice)).encode())
+
+
+def write_record(directory: Path, case: Case, decision: Decision) -> None:
+    """On a full disk the one before stays."""
+    stored = {"case": encode(case), "decision": encode(decision)}
+    with suppress(OSError):
+        write_file(directory / RECORD_FILE, json.dumps(stored, separators=(",", ":")).encode())
+
+
+def read_case(directory: Path) -> Case:
+    """Read the inputs of a run's last verdict; raises ConfigError if they are missing or damaged."""
+    path = directory / RECORD_FILE
+    if not path.is_file():
+        raise ConfigError(f"{directory} has no {RECORD_FILE}; `slipstream judge` plays a test and records it")
+    with explain_read_errors(f"{path}: damaged"):
+        return decode(Case, json.loads(path.read_bytes())["case"])
+
+
+def read_decision(directory: Path) -> Decision | None:
+    """Return a run's last decision; an earlier release has stored none."""
+    with suppress(*UNREADABLE):
+        return decode(Decision, json.loads((directory / RECORD_FILE).read_bytes())["decision"])
+    return None
+
+
+def read_proof(directory: Path) -> SavedPolicy | None:
+    """Read the policy that has beaten a run's controller, if one has; raises ConfigError if it is damaged."""
+    path = directory / PROOF
+    if not path.is_file():
+        return None
+    state, arrays = checkpoint.read_part(path)
+    check_format(state.get("format"), path)
+    return SavedPolicy(path, relocate_sources(state, directory), arrays)
+
+
+def describe_proof(proven: SavedPolicy) -> Proof | None:
+    """Return the evidence in the file of a proof; an earlier release has stored only its verdict."""
+    return decode(Proof, proven.state["proof"]) if "proof" in proven.state else None
+
+
+def _is_suspended(proven: SavedPolicy) -> bool:
+    proof = describe_proof(proven)
+    return proof is not None and proof.is_suspended
+
+
+def keep_proof(directory: Path, policy: Loaded | SavedPolicy, verdict: Verdict, proof: Proof | None) -> None:
+    """Make this the run's proof. The policy that it replaces stays beside it; raises OSError."""
+    path = directory / PROOF
+    path.parent.mkdir(exist_ok=True)
+    before = read_proof(directory)
+    if before is not None and identify_weights(before) != identify_weights(policy):
+        write_file(_name_former_proof(before), path.read_bytes())
+    state: Json = {name: value for name, value in policy.state.items() if name not in NOT_KEPT}
+    state["verdict"] = verdict.to_dict()
+    if proof is not None:
+        state["proof"] = encode(proof)
+    checkpoint.write_part(path, state, {name: policy.arrays[name] for name in ("weights", "moments")})
+
+
+def withdraw_proof(proven: SavedPolicy) -> None:
+    """Deliver the controller again. The policy stays beside its former place; raises OSError."""
+    replace_path(proven.path, _name_former_proof(proven))
+
+
+def _name_former_proof(proven: SavedPolicy) -> Path:
+    """Two trials of a race may have the same steps."""
+    stem = f"{proven.path.stem}-{proven.state['steps']}"
+    stems = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
+    return next(path for path in map(proven.path.with_stem, stems) if not path.exists())
+
+
+def secure_proof(directory: Path) -> None:
+    """Before a run is trained further, keep a policy whose proof is only in the verdict of its newest checkpoint."""
+    last = read_last_verdict(directory)
+    if (directory / PROOF).exists() or last is None or not last.beats_base or last.delivery != "final":
+        return
+    with suppress(ConfigError):  # the resumption reports it
+        loaded = checkpoint.load_newest(directory)
+        if read_verdict(loaded) is not None:
+            keep_proof(directory, loaded, last, (read_decision(directory) or Decision()).proof)

@@ -1,0 +1,234 @@
+"""Applies the statistics to the players of a record."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import cached_property
+
+import numpy as np
+
+from slipstream.verdict.decision import Findings
+from slipstream.verdict.episode import PlayedEpisode, list_completed
+from slipstream.verdict.record import BASE, FINAL, PROOF, SAMPLED, PlayerId, Role, TestRecord
+from slipstream.verdict.staging import Staging
+from slipstream.verdict.statistics import claims
+from slipstream.verdict.statistics.catastrophes import get_worst
+from slipstream.verdict.statistics.claims import Checks, Evidence, decide_comparison
+from slipstream.verdict.statistics.comparison import Comparison, find_pairs
+from slipstream.verdict.statistics.estimate import Estimate, estimate_player, estimate_returns
+from slipstream.verdict.statistics.feasibility import MetricJudge, are_feasible, list_violations, measure_violation
+from slipstream.verdict.statistics.intervals import TAIL, allot_tail, is_far_below
+from slipstream.verdict.statistics.metric_results import MetricResult
+from slipstream.verdict.statistics.repeats import drop_repeats
+
+COMPARED_TRAINING_EPISODES = 20  # earlier ones are of an older policy
+HARDER_DATA = 0.5  # of the policy's loss on the test data; if the controller loses as much, that is not overfitting
+
+
+class Assessment:
+    """The figures of one record.
+
+    Attributes:
+        estimates: of the players that have a return in a fresh episode.
+    """
+
+    def __init__(self, record: TestRecord) -> None:
+        self.record = record
+        self.estimates: dict[PlayerId, Estimate] = {}
+        cycle = _find_cycle(record.plays[FINAL].episodes) if record.checks.order == "in order" else None
+        for player, play in record.plays.items():
+            if not play.error and list_completed(play.episodes[:cycle]):
+                estimate = estimate_player(play.episodes[:cycle], play.earlier_returns)
+                self.estimates[player] = replace(estimate, played=len(play.episodes))
+
+    def estimate_untested(self, player: PlayerId) -> Estimate | None:
+        """Estimate a player that has not played from its returns outside the test, if it has any."""
+        play = self.record.plays[player]
+        if play.episodes or play.error or not play.untested_returns:
+            return None
+        return estimate_returns(play.untested_returns, play.earlier_returns if player == FINAL else ())
+
+    def examine(self, player: PlayerId, test_number: int = 1, proven_number: int = 0) -> Findings:
+        """Find what the test shows of a policy. One that has beaten `base` in `proven_number` defends that win."""
+        record = self.record
+        if player not in self.estimates:
+            return self._examine_untested(player)
+        own = self.estimates[player]
+        tail = allot_tail(proven_number or test_number)
+        comparisons = {}
+        is_incomplete = False
+        for other in self._list_rivals():
+            if other in self.estimates:
+                evidence = self.gather_evidence(player, other, tail if other == BASE else allot_tail(test_number))
+                comparisons[other] = decide_comparison(evidence)
+                is_explained = comparisons[other].is_won or not record.lacks_training_episodes
+                is_decisive = is_explained and claims.is_decisive(comparisons[other], evidence)
+                is_incomplete |= other.is_opponent and not is_decisive
+            else:
+                comparisons |= self._compare_untested(own, other)
+                is_incomplete |= other.is_opponent and not (record.plays[other].error or record.plays[other].episodes)
+        metrics = self._decide_limits(player, tail)
+        notes = {result.note for result in metrics.values()}
+        if record.checks.listed:  # more time adds nothing to a whole list
+            notes.discard(claims.TOO_FEW)
+        is_incomplete |= own.played < record.checks.listed or not notes.isdisjoint(claims.LACKS_OF_TIME)
+        infeasible, excused = self._apply_limits_to_rivals(tail)
+        target = record.yardstick.target
+        opponents = [self.estimates[other] for other in record.opponents if other in self.estimates]
+        return Findings(
+            player=player,
+            played=own.played,
+            test_number=proven_number or test_number,
+            opponents=tuple(record.opponents),
+            comparisons=_keep_best_constant(comparisons, excused),
+            infeasible=infeasible,
+            excused=excused,
+            target=None if target is None else claims.decide_target(own, target, record.checks, tail),
+            has_failures=own.failures.fraction > claims.TOLERATED_FAILURES,
+            horizon=claims.find_horizon(record.checks, own, *opponents),
+            metrics=metrics,
+            feasible=are_feasible(metrics),
+            is_incomplete=is_incomplete,
+            is_one_episode=own.is_one_episode,
+            training_mean=None if player == PROOF else self._find_distant_training_mean(own),
+            better_checkpoint=self.find_better_checkpoint(player) or record.better_checkpoint,
+        )
+
+    def _list_rivals(self) -> list[PlayerId]:
+        return [*self.record.opponents, *(player for player in self.record.plays if player.is_baseline)]
+
+    def _examine_untested(self, player: PlayerId) -> Findings:
+        record = self.record
+        comparisons: dict[PlayerId, Comparison] = {}
+        if (own := self.estimate_untested(player)) is not None:
+            for other in self._list_rivals():
+                comparisons |= self._compare_untested(own, other)
+        needs_test = bool(record.opponents or record.yardstick.constraints or record.has_list)
+        return Findings(
+            player,
+            opponents=tuple(record.opponents),
+            comparisons=comparisons,
+            has_failures=record.state == "failed" or bool(record.plays[player].episodes),
+            feasible=False if record.yardstick.constraints else None,
+            is_incomplete=needs_test and record.state == "skipped" and not record.training.is_external,
+        )
+
+    def _compare_untested(self, own: Estimate, other: PlayerId) -> dict[PlayerId, Comparison]:
+        theirs = self.estimate_untested(other)
+        return {} if theirs is None else {other: decide_comparison(Evidence(own, theirs, other.name, Checks()))}
+
+    def gather_evidence(self, player: PlayerId, other: PlayerId, tail: float = TAIL) -> Evidence:
+        """Gather what a comparison of two players that have returns needs."""
+        plays = self.record.plays
+        return Evidence(
+            self.estimates[player],
+            self.estimates[other],
+            other.name,
+            self.record.checks,
+            is_weak=other.is_baseline,
+            samples=other.role is Role.RANDOM,
+            tail=tail,
+            training_pairs=find_pairs(plays[player].training_episodes, plays[other].training_episodes),
+        )
+
+    def needs_training_episodes(self, policies: Sequence[PlayerId]) -> bool:
+        """Tell whether a policy leads an opponent, but has met catastrophes that hard scenarios may explain."""
+        for player, other in itertools.product(policies, self.record.opponents):
+            if {player, other} <= self.estimates.keys() and get_worst(
+                self.estimates[player].catastrophes[1:]
+            ) is not None:
+                comparison = decide_comparison(self.gather_evidence(player, other))
+                if comparison.difference > 0 and not comparison.withheld:
+                    return True
+        return False
+
+    @cached_property
+    def _judge(self) -> MetricJudge:
+        record = self.record
+        episodes = (episode for estimate in self.estimates.values() for episode in estimate.episodes)
+        occurred = {name for episode in episodes for name, value in episode.metrics.items() if value is not None}
+        occurred.update(record.training.occurred)
+        return MetricJudge(
+            record.yardstick, record.checks, occurred, record.training.extremes, record.absent_controller
+        )
+
+    def summarize_metrics(self, player: PlayerId, tail: float = TAIL) -> dict[str, MetricResult]:
+        """Return a player's metrics beside those of the user's first player."""
+        controller = next(iter(self.record.opponents), BASE)
+        return self._judge.summarize(self.estimates[player], self.estimates.get(controller), controller.name, tail)
+
+    def _decide_limits(self, player: PlayerId, tail: float) -> dict[str, MetricResult]:
+        """The shown intervals are always those of 95 %."""
+        results = self.summarize_metrics(player)
+        if tail < TAIL and any(result.feasible for result in results.values()):
+            for name, strict in self.summarize_metrics(player, tail).items():
+                if results[name].feasible and not strict.feasible:
+                    results[name] = replace(results[name], feasible=None, note=claims.REPEATED)
+        return results
+
+    def _apply_limits_to_rivals(self, tail: float) -> tuple[tuple[PlayerId, ...], tuple[PlayerId, ...]]:
+        """Return `Findings.infeasible` and `excused`. A controller's violation can give a win, so it needs the tail."""
+        if not self.record.yardstick.constraints:
+            return (), ()
+        infeasible = []
+        excused = []
+        for other in filter(self.estimates.__contains__, self._list_rivals()):
+            results = self.summarize_metrics(other, tail if other.is_opponent else TAIL)
+            if list_violations(results):
+                infeasible.append(other)
+            if other in infeasible or (other.is_baseline and not are_feasible(results)):
+                excused.append(other)
+        return tuple(infeasible), tuple(excused)
+
+    def rank_policies(self, first: Estimate, second: Estimate, name: str = "") -> Comparison:
+        """Compare two policies of a run, which share the catastrophes of training. Parts of episodes may rank them."""
+        first, second = (estimate_player(side.episodes) for side in (first, second))
+        checks = Checks(self.record.checks.staging or Staging("unseeded"))
+        return decide_comparison(Evidence(first, second, name, checks))
+
+    def find_better_checkpoint(self, player: PlayerId) -> Comparison | None:
+        """Find the best of the run's other checkpoints that beats a policy within the constraints."""
+        compared = [
+            self.rank_policies(self.estimates[player], estimate, other.name)
+            for other, estimate in self.estimates.items()
+            if other.role is Role.CHECKPOINT and not measure_violation(self.record.yardstick, estimate.episodes)
+        ]
+        return max((each for each in compared if each.outcome == "worse"), key=lambda each: each.mean, default=None)
+
+    def _find_distant_training_mean(self, own: Estimate) -> float | None:
+        """Return the mean of the last training episodes if test data are far below it, or fresh ones far from it."""
+        training = self.record.training
+        last = self.record.plays[FINAL].untested_returns[-COMPARED_TRAINING_EPISODES:]
+        sampled = self.estimates.get(SAMPLED)
+        if training.has_time_limit or not last:
+            return None
+        if training.has_test_data:
+            is_distant = is_far_below(own.returns * own.played if len(own.returns) == 1 else own.returns, last)
+            if training.base_returns and BASE in self.estimates:
+                base_loss = np.mean(training.base_returns) - self.estimates[BASE].interval.mean
+                is_distant &= bool(base_loss < HARDER_DATA * (np.mean(last) - own.interval.mean))
+        elif sampled is None or not training.samples_actions:
+            return None
+        else:
+            is_distant = is_far_below(last, sampled.returns) or is_far_below(sampled.returns, last)
+        return float(np.mean(last)) if is_distant else None
+
+
+def _keep_best_constant(
+    comparisons: dict[PlayerId, Comparison], excused: Sequence[PlayerId]
+) -> dict[PlayerId, Comparison]:
+    """One that defeats the policy comes before one with a higher return that does not."""
+
+    def rank(player: PlayerId) -> tuple[bool, float]:
+        return comparisons[player].outcome != "worse" or player in excused, comparisons[player].difference
+
+    dropped = sorted((player for player in comparisons if player.role is Role.CONSTANT), key=rank)[1:]
+    return {player: each for player, each in comparisons.items() if player not in dropped}
+
+
+def _find_cycle(deterministic: Sequence[PlayedEpisode]) -> int | None:
+    """Count the episodes of one cycle through the environment's data. Sampled actions would hide that it repeats."""
+    cycle = len(drop_repeats(deterministic))
+    return cycle if cycle < len(deterministic) else None

@@ -1,0 +1,188 @@
+"""What follows from a test: its outcome, the delivered policy, the findings and the next steps."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import StrEnum, auto
+from typing import Literal
+
+from slipstream.verdict.record import BASE, FINAL, Conditions, PlayerId
+from slipstream.verdict.statistics import comparison
+from slipstream.verdict.statistics.comparison import Comparison
+from slipstream.verdict.statistics.metric_results import MetricResult
+
+Word = Literal["won", "lost", "undecided"]
+DeliveredPolicy = Literal["final", "clone", "peak", "proof", "controller"]
+
+
+@dataclass(frozen=True)
+class Findings:
+    """What a test shows of one of the run's policies.
+
+    Attributes:
+        played: its fresh episodes; 0 if it was not tested.
+        test_number: among the run's tests of the same data.
+        opponents: the user's players, of which `comparisons` lack those without a return.
+        infeasible: the players that are shown to violate a limit.
+        excused: those, and the baselines that are not shown to meet the limits. Their higher return is no defeat.
+        target: the mean return against the user's target; None without one.
+        has_failures: the environment has raised in too many of its episodes.
+        horizon: see `Comparison`.
+        metrics, feasible, is_incomplete, is_one_episode, training_mean, better_checkpoint: see `Verdict`.
+    """
+
+    player: PlayerId = FINAL
+    played: int = 0
+    test_number: int = 1
+    opponents: tuple[PlayerId, ...] = ()
+    comparisons: dict[PlayerId, Comparison] = field(default_factory=dict)
+    infeasible: tuple[PlayerId, ...] = ()
+    excused: tuple[PlayerId, ...] = ()
+    target: comparison.Outcome | None = None
+    has_failures: bool = False
+    horizon: int = 0
+    metrics: dict[str, MetricResult] = field(default_factory=dict)
+    feasible: bool | None = None
+    is_incomplete: bool = False
+    is_one_episode: bool = False
+    training_mean: float | None = None
+    better_checkpoint: Comparison | None = None
+
+    @property
+    def defeats(self) -> list[PlayerId]:
+        """The players to which the policy has lost."""
+        better = [player for player, each in self.comparisons.items() if each.outcome == "worse"]
+        return [player for player in better if player not in self.excused]
+
+    @property
+    def beats_base(self) -> bool:
+        """Whether it may replace the controller. It needs the higher return, unless that violates a limit."""
+        if BASE not in self.comparisons or self.feasible is False or self.has_failures:
+            return False
+        return self.comparisons[BASE].is_won or BASE in self.infeasible
+
+
+class Ground(StrEnum):
+    """The reason of an outcome."""
+
+    NOT_TESTED = auto()
+    VIOLATES_LIMIT = auto()
+    WORSE = auto()
+    LIMITS_NOT_SHOWN = auto()
+    FAILURES = auto()
+    ONE_EPISODE = auto()
+    NOT_BETTER = auto()
+    BETTER = auto()
+    ALONE_FEASIBLE = auto()
+    REACHES_TARGET = auto()
+    BELOW_TARGET = auto()
+    TARGET_NOT_SHOWN = auto()
+    NO_OPPONENT = auto()
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """It is said of the learned policy, also where the controller is delivered. The ground concerns the `players`."""
+
+    word: Word = "undecided"
+    ground: Ground = Ground.NOT_TESTED
+    players: tuple[PlayerId, ...] = ()
+
+
+@dataclass(frozen=True)
+class Delivery:
+    """The policy that `load` returns for a run, and whether it samples its actions."""
+
+    policy: DeliveredPolicy = "final"
+    samples: bool = False
+
+
+class Reason(StrEnum):
+    """The purpose of a next step, or the concern that leads to the following one."""
+
+    RATE_IN_ARENA = auto()
+    NEEDS_UPDATE = auto()
+    CONTINUE_PROGRAM = auto()
+    COMPLETE_TEST = auto()
+    DECLARE_HORIZON = auto()
+    GIVE_OPPONENT = auto()
+    DO_NOT_USE = auto()
+    MEND_ERROR = auto()
+    MEASURE_LIMITS = auto()
+    NARROW_INTERVAL = auto()
+    NEEDS_DATA = auto()
+    VARY_DATA = auto()
+    VARY_EPISODES = auto()
+    NEW_TEST_DATA = auto()
+    MORE_SCENARIOS = auto()
+    MORE_EPISODES = auto()
+    MEASURE_LEARNED = auto()
+    MEASURE_CHECKPOINT = auto()
+    USE_BASE = auto()
+    KEEP_BEST = auto()
+    CLONE_NOT_IMPROVED = auto()
+    MODEL_FAILED = auto()
+    NO_CANDIDATE = auto()
+    NOT_BETTER = auto()
+    TARGET_UNTESTED = auto()
+    TARGET_REACHED = auto()
+    TARGET_MISSED = auto()
+    TARGET_NOT_SHOWN = auto()
+    MORE_STEPS = auto()
+    CONTINUE_RACE = auto()
+    START_RACE = auto()
+    LONGER_RACE = auto()
+    EXPORT = auto()
+
+
+@dataclass(frozen=True)
+class NextStep:
+    """One piece of advice.
+
+    Attributes:
+        command: of `slipstream`, for this run; empty if the step is up to the user.
+        options: of that command, by their Python names.
+    """
+
+    reason: Reason
+    command: str = ""
+    options: dict[str, str | int] = field(default_factory=dict, hash=False)
+
+
+@dataclass(frozen=True)
+class Proof:
+    """The win of some weights over the controller of `base`.
+
+    Attributes:
+        is_suspended: the conditions have changed, so the weights must win again before they are delivered.
+    """
+
+    weights: str
+    steps: int
+    conditions: Conditions
+    findings: Findings
+    is_suspended: bool = False
+
+
+@dataclass(frozen=True)
+class Decision:
+    """The result of `decide`, and all that the run's next decision needs of the past.
+
+    Attributes:
+        rests_on_proof: the findings are those of the proof's own test, which this one does not outweigh.
+        proof: the one that the run has now.
+        weights, conditions: of the findings.
+        tests: how often each of `TestRecord.scenarios` has been tested.
+        evidence: the checksum of the returns in the last of those tests.
+    """
+
+    outcome: Outcome = Outcome()
+    delivery: Delivery = Delivery()
+    findings: Findings = field(default_factory=Findings)
+    next_steps: tuple[NextStep, ...] = ()
+    rests_on_proof: bool = False
+    proof: Proof | None = None
+    weights: str = ""
+    conditions: Conditions = field(default_factory=Conditions)
+    tests: dict[str, int] = field(default_factory=dict)
+    evidence: int = 0

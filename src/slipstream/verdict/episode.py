@@ -1,0 +1,101 @@
+"""What is known of one episode."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from numpy.typing import NDArray
+
+from slipstream.verdict.metrics import MetricValues
+
+Array = NDArray[Any]  # as in `rollout`, which a decision does not load
+Json = dict[str, Any]
+Ranges = dict[str, tuple[float, float, float, int]]  # the minimum, maximum, sum and count of each named number
+NOT_FINITE = "the return is NaN or infinite"
+
+
+class TracedStep(NamedTuple):
+    """One step in the environment's own spaces; `encoded` and `next_encoded` are as the network gets them."""
+
+    obs: object
+    action: object
+    reward: float
+    terminated: bool
+    truncated: bool
+    info: Json
+    encoded: Array
+    next_encoded: Array
+
+
+@dataclass
+class PlayedEpisode:
+    """The record of one episode.
+
+    Attributes:
+        key: its number and its stream; equal for the episodes of two players that had the same seed.
+        origin: the number of episodes that its environment object had played for this player, and that object's index.
+        total: the return; that of all agents together, and in a game the first player's.
+        seed: the argument of `reset`; None in a vectorized environment.
+        is_repeatable: by that seed alone, as far as is known: no global random generator was used meanwhile.
+        error: what the environment has raised; the return is then unknown.
+        start, checksum: of the first observation, and of all observations and the return.
+        cut: it was truncated at the step limit.
+        looped: it did not terminate, and most of its observations repeated earlier ones.
+        success: what `info` reports, or NaN.
+        ranges: minimum, maximum, sum and count of each number in `info`.
+        corrections: the same of a policy's corrections of its controller.
+        was_clipped: its player is a controller whose actions have exceeded the bounds by its end.
+        seconds: its part of the time of its round, if that had a deadline.
+        metrics: the user's.
+        scenario: its name in the user's list, if there is one.
+        unit: equal for the entries of that list that repeat one scenario; None without a list.
+    """
+
+    key: tuple[int, int]
+    origin: tuple[int, int]
+    total: float = 0.0
+    length: int = 0
+    seed: int | None = None
+    is_repeatable: bool = True
+    error: str = ""
+    start: int | None = None
+    checksum: int = 0
+    cut: bool = False
+    looped: bool = False
+    success: float = math.nan
+    last_info: Json = field(default_factory=dict)
+    agents: dict[str, float] = field(default_factory=dict)
+    ranges: Ranges = field(default_factory=dict)
+    trace: list[TracedStep] = field(default_factory=list)
+    corrections: Ranges = field(default_factory=dict)
+    was_clipped: bool = False
+    seconds: float = 0.0
+    metrics: MetricValues = field(default_factory=dict)
+    scenario: str | None = None
+    unit: int | None = None
+
+    @property
+    def has_raised(self) -> bool:
+        """Whether its environment has raised, and was replaced."""
+        return self.error not in ("", NOT_FINITE)
+
+
+def list_completed(episodes: Sequence[PlayedEpisode]) -> list[PlayedEpisode]:
+    """List the episodes that have a return."""
+    return [episode for episode in episodes if not episode.error]
+
+
+def list_returns(episodes: Sequence[PlayedEpisode]) -> list[float]:
+    """List the returns of the episodes that have one."""
+    return [episode.total for episode in list_completed(episodes)]
+
+
+def average_repeats(episodes: Sequence[PlayedEpisode], values: Iterable[float]) -> list[float]:
+    """Turn a value of each episode into one of each scenario. Only these are independent samples."""
+    groups: dict[int, list[float]] = {}
+    for index, (episode, value) in enumerate(zip(episodes, values, strict=True)):
+        groups.setdefault(~index if episode.unit is None else episode.unit, []).append(value)
+    return [math.fsum(group) / len(group) for group in groups.values()]
