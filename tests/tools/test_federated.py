@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import psutil
 import pytest
 
 import slipstream as ss
@@ -27,6 +28,7 @@ from slipstream.tools.federate.local_learner import (
     to_averageable_moments,
     to_mergeable_moments,
 )
+from slipstream.tools.federate.local_ray import run_local_ray
 from slipstream.tools.federate.settings import from_flower
 
 pytestmark = pytest.mark.heavy
@@ -199,3 +201,16 @@ def test_the_bonus_of_a_preset_is_for_its_own_exploration_method() -> None:
 def test_devices_begin_with_the_defaults_of_new_runs() -> None:
     net = from_flower({"options": "{net: {fast_lstm: false}}"})[0].net
     assert (net.parts, net.background, net.fast_lstm) == (True, True, False)
+
+
+def test_the_head_of_a_simulation_has_its_own_cluster_file_and_the_user_keeps_the_home_folder() -> None:
+    ray = pytest.importorskip("ray")
+    ray.shutdown()
+    home = os.environ["HOME"]
+    with run_local_ray(1):
+        children = [each for each in psutil.Process().children() if each.status() != psutil.STATUS_ZOMBIE]
+        (of_head,) = [each.environ() for each in children if "dashboard/dashboard.py" in " ".join(each.cmdline())]
+        assert of_head["HOME"] != home
+        assert Path(of_head["HOME"], "ray_bootstrap_config.yaml").is_file()
+        assert ray.get(ray.remote(lambda: os.environ["HOME"]).remote()) == os.environ["HOME"] == home
+    assert not ray.is_initialized()

@@ -17,6 +17,7 @@ from slipstream.envs import registry
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.examination.planning import make_request, plan_run
 from slipstream.planning.resolver import draft_run, is_derived
+from slipstream.tools.federate.local_ray import run_local_ray
 from slipstream.tools.federate.settings import Federation
 from slipstream.training.session.run_directory import make_directory
 
@@ -129,21 +130,9 @@ def federate(
     cores = count_usable_cores()
     say(f"run {directory}")
     logging.getLogger("flwr").setLevel(logging.ERROR)
-    run_simulation(
-        server,
-        make_client_app(objects),
-        clients,
-        backend_config={
-            "client_resources": {"num_cpus": 1, "num_gpus": 0.0},
-            "init_args": {
-                "address": "local",
-                "num_cpus": cores,
-                "logging_level": logging.ERROR,
-                "log_to_driver": False,
-                "_node_ip_address": "127.0.0.1",
-            },
-        },
-    )
+    with run_local_ray(cores):
+        backend = {"client_resources": {"num_cpus": 1, "num_gpus": 0.0}}
+        run_simulation(server, make_client_app(objects), clients, backend_config=backend)
     if "error" in outcome:
         raise outcome["error"]
     if not outcome:
