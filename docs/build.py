@@ -194,7 +194,7 @@ def tabulate_statistics() -> str:
         "episodes of random play and constant actions": f"{fresh.BASELINE_EPISODES}",
         "a trend": f"{trend.MIN_STANDARD_ERRORS:.0f} standard errors between the last two quarters of the steps",
         "its time": f"{format_percent(conclusion.TIME_FRACTION)} of the training time",
-        "the least time with a controller or a met target": f"{conclusion.CLOSE_SECONDS:.0f} s",
+        "the least time with a controller, or a met target after 10,000 steps": f"{conclusion.CLOSE_SECONDS:.0f} s",
         f"otherwise, from {conclusion.MIN_JUDGED_STEPS:,} steps on": f"{conclusion.SHORT_RUN_SECONDS:.0f} s",
         "the most for a test against your own player": f"{conclusion.MAX_TEST_SECONDS:.0f} s, or the time of training",
         "its part of a time budget": f"up to {format_percent(reserve.MAX_FRACTION)}, or "

@@ -190,7 +190,8 @@ def test_a_stored_run_with_base_keeps_its_delivery(name: str, outcome: str, deli
     judged = ss.judge(stored, 22 if outcome == "won" else 6, show="none")
     assert (judged.beats_base, judged.test_number) == (outcome == "won", 2)
     assert ss.load(stored).usage.follows_base == before.usage.follows_base
-    assert (before.steps in [ss.load(file).steps for file in stored.glob("proof/*")]) == (outcome == "won")
+    kept = [ss.load(file).weights.tobytes() for file in stored.glob("proof/*")]
+    assert (before.weights.tobytes() in kept) == (outcome == "won")
 
 
 @pytest.mark.slow

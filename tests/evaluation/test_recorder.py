@@ -137,12 +137,14 @@ def test_one_module_opens_the_files_of_a_delivery(won: Path) -> None:
     assert all(delivery.__file__ in files for files in stacks)
 
 
-def test_two_tunings_of_one_class_are_two_players(tmp_path: Path) -> None:
+def test_two_tunings_of_one_class_are_two_players(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     limits = {"energy": "controller"}
     run = ss.train(House, base=Curve(), against=Curve(0), constraints=limits, total_steps=1_000, run=tmp_path, **QUICK)
     assert run.verdict.rules == ("the controller Curve", "the controller Curve of against")
     assert (run.verdict.outcome, run.verdict.comparisons[1].outcome) == ("lost", "worse")
     assert ss.judge(tmp_path, base=Curve(), show="none").outcome == "lost"  # though `against` is not at hand
+    ss.export(ss.load(run, "last").checkpoint, "policy", base=Curve())
+    assert "this policy has lost its test" in capsys.readouterr().err
     assert "needs the run's own Curve" in ss.evaluate(run, 6, against=Curve(0.9)).metrics["energy"].note
 
 
@@ -177,3 +179,32 @@ def test_an_argument_that_the_scenarios_override_is_not_named_as_the_data() -> N
     found = ss.evaluate(Curve, env=House, env_kwargs={"leak": 0.5, "length": 3}, scenarios=scenarios)
     assert found.env_kwargs == {"length": "3"}
     assert "leak=0.5 is not played in 2 of the 2 scenarios" in found.warning
+
+
+@pytest.mark.guarantee
+def test_a_resume_at_another_site_that_ends_before_its_test_delivers_the_controller(won: Path) -> None:
+    with pytest.raises(ZeroDivisionError):
+        ss.resume(won, total_steps=10**7, env_kwargs={"leak": 0.35}, on_update=lambda _: 1 // 0, show="none")
+    assert ss.load(won).usage.follows_base
+    with pytest.warns(UserWarning, match="does not hold for what"):
+        ss.judge(won, recorded=True, show="none")
+
+
+@pytest.mark.parametrize(("horizon", "message"), [(-1, "is not a number of steps"), (2, "last test have ended")])
+def test_judge_refuses_a_horizon_that_would_hide_steps(horizon: int, message: str, won: Path) -> None:
+    with pytest.raises(ss.ConfigError, match=message):
+        ss.judge(won, evaluate_time_limit=horizon)
+
+
+def test_a_damaged_proof_is_named_before_training_with_its_remedy(won: Path) -> None:
+    (won / delivery.PROOF).write_bytes(b"cut")
+    with pytest.raises(ss.ConfigError, match="move it away"):
+        ss.resume(won, total_steps=10**9, show="none")
+    (won / delivery.PROOF).unlink()
+    assert ss.judge(won, show="none").outcome == "won"
+
+
+def test_an_option_that_the_simulator_ignores_makes_no_further_scenario() -> None:
+    scenarios = [{"options": {"week": 9 + index % 2, "id": index}} for index in range(12)]
+    found = ss.evaluate(Curve(0), env=House, against=Curve, scenarios=scenarios, constraints={"energy": 99})
+    assert (found.against.outcome, found.feasible) == ("not distinguishable", False)

@@ -368,6 +368,7 @@ def test_options_named_exist(page: str) -> None:
         "--save",
         "--baselines",
         "--training-data",
+        "--recorded",
         "--max-episode-steps",
         "--deterministic",
         "--opset",

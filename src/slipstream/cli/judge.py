@@ -25,8 +25,8 @@ class Judge:
     """Likewise the controller of --base."""
     against: str | None = None
     """Likewise the controller of --against."""
-    evaluate_time_limit: int = 0
-    """Declares that episodes never end, and that so many steps of each count."""
+    evaluate_time_limit: int | None = None
+    """Declares that episodes never end, and that so many steps of each count. Later tests keep it; 0 clears it."""
     recorded: bool = False
     """Compute the last verdict again from its record, without a simulator."""
     json: bool = False

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 from slipstream import plugins
 from slipstream.config.files import run_from_dict
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.evaluation.conditions import identify_scenarios, label_fingerprint, list_checksums
 from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.last_test import read_declared_horizon
 from slipstream.store import delivery
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.verdict.decision import Decision, Findings, Proof
@@ -20,8 +23,23 @@ def read_earlier_decision(finished: FinishedRun) -> Decision:
     """The proof is taken from its own file, which a kill may have left behind the record."""
     decision = delivery.read_decision(finished.directory) or _recover_decision(finished)
     proven = finished.proof
-    proof = None if proven is None else delivery.describe_proof(proven) or _recover_proof(finished, proven)
+    proof = None if proven is None else _read_evidence(proven, finished.objects)
     return replace(decision, proof=proof)
+
+
+def suspend_outdated_proof(directory: Path, run: Run, objects: UserObjects, parts: Json) -> bool:
+    """Suspend a proof as soon as a resume changes its conditions, as the run may be stopped before its next test."""
+    proven = delivery.read_proof(directory)
+    if proven is None:
+        return False
+    proof = _read_evidence(proven, objects)
+    run = replace(run, evaluate_time_limit=read_declared_horizon(directory, run))
+    if proof.is_suspended or proof.conditions.agree_with(Conditions(list_checksums(run, objects, parts))):
+        return False
+    delivery.keep_proof(
+        directory, proven, delivery.read_verdict(proven) or Verdict(), replace(proof, is_suspended=True)
+    )
+    return True
 
 
 def _recover_decision(finished: FinishedRun) -> Decision:
@@ -36,17 +54,17 @@ def _recover_decision(finished: FinishedRun) -> Decision:
     return replace(
         decision,
         findings=_recover_findings(verdict),
-        weights=delivery.identify_weights(finished.loaded),
-        conditions=_recover_conditions(finished, finished.state),
+        weights=delivery.identify_policy(finished.loaded),
+        conditions=_recover_conditions(finished.objects, finished.state),
     )
 
 
-def _recover_proof(finished: FinishedRun, proven: SavedPolicy) -> Proof:
+def _read_evidence(proven: SavedPolicy, objects: UserObjects) -> Proof:
+    if (proof := delivery.describe_proof(proven)) is not None:
+        return proof
     findings = _recover_findings(delivery.read_verdict(proven) or Verdict())
-    conditions = _recover_conditions(finished, proven.state)
-    return Proof(
-        delivery.identify_weights(proven), proven.state["steps"], conditions, findings, not findings.beats_base
-    )
+    conditions = _recover_conditions(objects, proven.state)
+    return Proof(delivery.identify_policy(proven), proven.state["steps"], conditions, findings, not findings.beats_base)
 
 
 def _recover_findings(verdict: Verdict) -> Findings:
@@ -54,7 +72,7 @@ def _recover_findings(verdict: Verdict) -> Findings:
     return findings
 
 
-def _recover_conditions(finished: FinishedRun, state: Json) -> Conditions:
-    checksums = list_checksums(run_from_dict(state["config"]), finished.objects, state["parts"])
-    sample = finished.objects.base_sample
+def _recover_conditions(objects: UserObjects, state: Json) -> Conditions:
+    checksums = list_checksums(run_from_dict(state["config"]), objects, state["parts"])
+    sample = objects.base_sample
     return Conditions(checksums | label_fingerprint(Role.BASE, sample.fingerprint if sample else None))

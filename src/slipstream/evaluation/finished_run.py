@@ -31,7 +31,12 @@ class FinishedRun:
     """Reads the newest checkpoint of a run, and changes none of its weights."""
 
     def __init__(
-        self, directory: Path, objects: UserObjects, summary: Json, facts: Facts | None = None, horizon: int = 0
+        self,
+        directory: Path,
+        objects: UserObjects,
+        summary: Json,
+        facts: Facts | None = None,
+        horizon: int | None = None,
     ) -> None:
         """`facts` have the returns of random play or of the controller of `base` before training, if there were any.
 
@@ -45,7 +50,9 @@ class FinishedRun:
         self.loaded = checkpoint.load_newest(directory)
         self.state = self.loaded.state
         run = run_from_dict(self.state["config"])
-        self.run = replace(run, evaluate_time_limit=horizon or read_declared_horizon(directory, run))
+        if horizon is None:
+            horizon = read_declared_horizon(directory, run)
+        self.run = replace(run, evaluate_time_limit=horizon)
         described = description.read_description(self.state["parts"])
         self.env = described and described.outer
         self.rules = Opponents(self.run, objects)
@@ -130,7 +137,7 @@ class FinishedRun:
     @property
     def earlier_proof(self) -> SavedPolicy | None:
         """That policy, unless it is the final one."""
-        if self.proof is None or np.array_equal(self.proof.arrays["weights"], self.loaded.arrays["weights"]):
+        if self.proof is None or delivery.identify_policy(self.proof) == delivery.identify_policy(self.loaded):
             return None
         return self.proof
 

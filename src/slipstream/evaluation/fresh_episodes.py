@@ -91,7 +91,7 @@ class VerdictLimits:
     overtime: float = 0.0
     split: Split = "test"
     chosen: str = ""
-    horizon: int = 0
+    horizon: int | None = None
 
 
 def list_own_players(finished: FinishedRun) -> dict[str, players.StoredPolicy]:

@@ -138,7 +138,7 @@ def complete_record(record: TestRecord, finished: FinishedRun, scenarios: Scenar
     return replace(
         record,
         yardstick=read_yardstick(run),
-        weights=delivery.identify_weights(finished.loaded),
+        weights=delivery.identify_policy(finished.loaded),
         conditions=_describe_conditions(record, finished),
         scenarios=conditions.identify_scenarios(run, finished.objects),
         has_list=bool(run.scenarios),
@@ -156,9 +156,9 @@ def _describe_conditions(record: TestRecord, finished: FinishedRun) -> Condition
     scenarios = list_scenarios(finished.run, finished.objects, "test")
     tested = {each.name: scenario_lists.identify_scenario(each) for each in scenarios}
     controllers = {player.role.value: play for player, play in record.plays.items() if play.is_controller}
-    policies = {delivery.identify_weights(finished.loaded): record.plays[FINAL]} if finished.run.base else {}
+    policies = {delivery.identify_policy(finished.loaded): record.plays[FINAL]} if finished.run.base else {}
     if finished.earlier_proof is not None:
-        policies[delivery.identify_weights(finished.earlier_proof)] = record.plays[PROOF]
+        policies[delivery.identify_policy(finished.earlier_proof)] = record.plays[PROOF]
     return Conditions(
         checksums, *(conditions.list_repeatable_returns(each, tested) for each in (controllers, policies))
     )

@@ -130,7 +130,8 @@ def summarize_episodes(
     episodes = list_completed(played)
     returns = np.array(estimate.returns)
     agents = dict.fromkeys(agent for episode in episodes for agent in episode.agents)
-    iqm_low, iqm_high = bootstrap_iqm(returns)
+    samples = np.array(estimate.samples)
+    iqm_low, iqm_high = bootstrap_iqm(samples)
     successes = estimate.successes
     evaluation = Evaluation(
         run=run,
@@ -139,7 +140,7 @@ def summarize_episodes(
         episodes=len(episodes),
         mean=estimate.interval.mean,
         std=float(returns.std()),
-        iqm=float(compute_iqm(returns)),
+        iqm=float(compute_iqm(samples)),
         iqm_low=float(iqm_low),
         iqm_high=float(iqm_high),
         minimum=float(returns.min()),

@@ -63,8 +63,8 @@ def find_test_number(ours: PlayerSetup, home: Path | None) -> int:
         return 1
     scenarios = identify_scenarios(replace(ours.run, evaluate_env_kwargs={}), ours.objects)
     count = max(1, *(decision.tests.get(scenario, 0) for scenario in scenarios))
-    is_tested = decision.weights == delivery.identify_weights(ours.policy.snapshot())
-    return min(count, decision.findings.test_number) if is_tested else count
+    verdict = delivery.find_verdict_of_weights(ours.policy.snapshot())
+    return min(count, verdict.test_number) if verdict is not None and verdict.fresh else count
 
 
 def add_findings(evaluation: Evaluation, assessment: Assessment, name: str, test_number: int = 1) -> Evaluation:

@@ -125,7 +125,7 @@ def export(
 
     if format == "policy":
         policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs, base=base)
-        _warn_of_limits(policy)
+        _warn_of_verdict(policy)
         return _export_policy_file(
             run, policy, Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", SUFFIX)
         )
@@ -143,7 +143,7 @@ def export(
         file.parent.mkdir(parents=True, exist_ok=True)
     except (FileExistsError, NotADirectoryError) as e:
         raise ConfigError(f"out: cannot make {file.parent}: {e.strerror}") from None
-    _warn_of_limits(policy)
+    _warn_of_verdict(policy)
     if not policy.deterministic:
         print(
             "warning: this policy samples its actions by default, but the exported action is the deterministic one; "
@@ -153,11 +153,11 @@ def export(
     return _write_verified_files(run, format, policy, file, tolerance, opset)
 
 
-def _warn_of_limits(policy: Policy) -> None:
-    if not policy.run.constraints:
-        return
+def _warn_of_verdict(policy: Policy) -> None:
     verdict = None if policy.file else find_verdict_of_weights(policy.snapshot())
-    if verdict is None or not verdict.feasible or policy.usage.follows_base:
+    if verdict is not None and verdict.outcome == "lost" and not policy.usage.follows_base:
+        print(f"warning: this policy has lost its test: {verdict.outcome_reason}", file=sys.stderr)
+    if policy.run.constraints and (verdict is None or not verdict.feasible or policy.usage.follows_base):
         text = join_sentences(
             "warning: no verdict shows that this policy meets its constraints.",
             describe_infeasibility(verdict) if verdict else "",

@@ -15,7 +15,7 @@ from pathlib import Path
 from slipstream.config.files import check_format, write_file
 from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError, explain_read_errors
+from slipstream.errors import ConfigError, explain_read_errors, quote_shell_word
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import Loaded, SavedPolicy
 from slipstream.system.files import replace_path
@@ -44,8 +44,13 @@ class Choice:
 
 
 def identify_weights(policy: Loaded | SavedPolicy) -> str:
-    """Return the checksum by which evidence is bound to a policy."""
+    """Return the checksum of the weights alone, as a loaded policy has only some of the running statistics."""
     return blake2b(policy.arrays["weights"].tobytes(), digest_size=8).hexdigest()
+
+
+def identify_policy(policy: Loaded | SavedPolicy) -> str:
+    """Return the checksum by which evidence is bound to a policy. It covers the normalization too."""
+    return blake2b(policy.arrays["weights"].tobytes() + policy.arrays["moments"].tobytes(), digest_size=8).hexdigest()
 
 
 def read_stored_policy(path: Path) -> Loaded | SavedPolicy:
@@ -147,6 +152,17 @@ def read_case(directory: Path) -> Case:
         return decode(Case, json.loads(path.read_bytes())["case"])
 
 
+def has_changed_since(directory: Path, case: Case) -> bool:
+    """Tell whether a run has been trained further since a test, or its proof has been suspended."""
+    if not checkpoint.list_checkpoints(directory):
+        return False
+    proven = read_proof(directory)
+    last = read_last_verdict(directory)
+    if proven is not None and _is_suspended(proven) and last is not None and last.beats_base:
+        return True
+    return identify_policy(checkpoint.load_newest(directory)) != case.record.weights
+
+
 def read_decision(directory: Path) -> Decision | None:
     """Return a run's last decision; an earlier release has stored none."""
     with suppress(*UNREADABLE):
@@ -159,7 +175,11 @@ def read_proof(directory: Path) -> SavedPolicy | None:
     path = directory / PROOF
     if not path.is_file():
         return None
-    state, arrays = checkpoint.read_part(path)
+    try:
+        state, arrays = checkpoint.read_part(path)
+    except ConfigError as error:
+        command = f"slipstream judge {quote_shell_word(directory)}"
+        raise ConfigError(f"{error}; restore it, or move it away and test the newest policy with `{command}`") from None
     check_format(state.get("format"), path)
     return SavedPolicy(path, relocate_sources(state, directory), arrays)
 
@@ -179,7 +199,7 @@ def keep_proof(directory: Path, policy: Loaded | SavedPolicy, verdict: Verdict, 
     path = directory / PROOF
     path.parent.mkdir(exist_ok=True)
     before = read_proof(directory)
-    if before is not None and identify_weights(before) != identify_weights(policy):
+    if before is not None and identify_policy(before) != identify_policy(policy):
         write_file(_name_former_proof(before), path.read_bytes())
     state: Json = {name: value for name, value in policy.state.items() if name not in NOT_KEPT}
     state["verdict"] = verdict.to_dict()
@@ -203,7 +223,7 @@ def _name_former_proof(proven: SavedPolicy) -> Path:
 def secure_proof(directory: Path) -> None:
     """Before a run is trained further, keep a policy whose proof is only in the verdict of its newest checkpoint."""
     last = read_last_verdict(directory)
-    if (directory / PROOF).exists() or last is None or not last.beats_base or last.delivery != "final":
+    if read_proof(directory) is not None or last is None or not last.beats_base or last.delivery != "final":
         return
     with suppress(ConfigError):  # the resumption reports it
         loaded = checkpoint.load_newest(directory)

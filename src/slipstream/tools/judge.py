@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import warnings
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -28,10 +29,11 @@ from slipstream.examination.given_players import name_base, name_opponent
 from slipstream.policies.corrected import check_same_base, find_base
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
-from slipstream.store.delivery import read_case, read_proof, secure_proof
+from slipstream.store.delivery import has_changed_since, read_case, read_last_verdict, read_proof, secure_proof
 from slipstream.store.run_lock import hold_directory
 from slipstream.training.session.conclusion import conclude_run
 from slipstream.verdict.metrics import explain_missing_metrics
+from slipstream.verdict.record import FINAL
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.statistics.claims import MIN_EPISODES
 from slipstream.verdict.summary import judge_case
@@ -51,7 +53,7 @@ def judge(
     against: object = None,
     metrics: Mapping[str, object] | None = None,
     show: str = "auto",
-    evaluate_time_limit: int = 0,
+    evaluate_time_limit: int | None = None,
     recorded: bool = False,
 ) -> Verdict:
     """Test a run's newest policy against its controller, and keep the new verdict. A correction that wins is delivered.
@@ -62,7 +64,7 @@ def judge(
             complete test had. A list of scenarios is played once.
         env, torso, base, against, metrics: those of the run, where they cannot be imported.
         show: `none` prints nothing.
-        evaluate_time_limit: as in `train`, for a run that was not given one. Its later tests keep it.
+        evaluate_time_limit: as in `train`, for a run that was not given one. Its later tests keep it; 0 clears it.
         recorded: compute the verdict of the last test again from its record. That needs no simulator, and changes
             nothing.
 
@@ -78,16 +80,14 @@ def judge(
         word = quote_shell_word(directory)
         raise ConfigError(f"{directory} is one policy or checkpoint, not a run; `slipstream eval {word}` measures it")
     if recorded:
-        if any(each is not None for each in (episodes, env, torso, base, against, metrics)) or evaluate_time_limit:
+        if any(each is not None for each in (episodes, env, torso, base, against, metrics, evaluate_time_limit)):
             raise ConfigError("recorded: plays no episode, so it takes no option of a test")
         return _judge_record(directory, show)
     loaded = checkpoint.load_newest(directory)
     options = run_from_dict(loaded.state["config"])
     if options.env == EXTERNAL:
         raise ConfigError(f"{directory}: only its own program can step the environment, so it has no test")
-    horizon = run_from_dict({"evaluate_time_limit": evaluate_time_limit}, options).evaluate_time_limit
-    if horizon and options.evaluate_time_limit not in (0, horizon):
-        raise ConfigError(f"evaluate_time_limit: the run has {options.evaluate_time_limit}; `resume` changes it")
+    horizon = _check_horizon(evaluate_time_limit, options, directory)
     objects = load_user_objects(run, env, torso, bool(options.exclusive))
     if env is not None:
         _require_same_environment(options, objects)
@@ -119,8 +119,28 @@ def judge(
         return Verdict.from_dict(conclude_run(directory, objects, summary, limits, show)["verdict"])
 
 
+def _check_horizon(horizon: int | None, run: Run, directory: Path) -> int | None:
+    if horizon is None:
+        return None
+    if isinstance(horizon, bool) or not isinstance(horizon, Integral) or horizon < 0:
+        raise ConfigError(f"evaluate_time_limit: {abbreviate_value(horizon)} is not a number of steps, or 0 for none")
+    if run.evaluate_time_limit not in (0, horizon):
+        raise ConfigError(f"evaluate_time_limit: the run has {run.evaluate_time_limit}; `resume` changes it")
+    last = read_last_verdict(directory)
+    if horizon and not run.evaluate_time_limit and last is not None and last.fresh and not last.cut_at:
+        raise ConfigError(
+            "evaluate_time_limit: is for episodes that never end, and those of the last test have ended; `eval` with "
+            "max_episode_steps measures their first steps"
+        )
+    return int(horizon)
+
+
 def _judge_record(directory: Path, show: str) -> Verdict:
     case = read_case(directory)
+    if has_changed_since(directory, case):
+        steps = case.record.plays[FINAL].steps
+        note = f"this verdict is of step {steps:,}, and does not hold for what {directory} has become since"
+        warnings.warn(f"{note}; `slipstream judge {quote_shell_word(directory)}` tests that", stacklevel=3)
     labels = replace(case.record.labels, directory=str(directory))  # the run may have moved
     _, verdict = judge_case(replace(case, record=replace(case.record, labels=labels)))
     if show in ("auto", "plain"):

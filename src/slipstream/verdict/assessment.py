@@ -50,6 +50,11 @@ class Assessment:
             return None
         return estimate_returns(play.untested_returns, play.earlier_returns if player == FINAL else ())
 
+    def lacks_evidence(self, player: PlayerId) -> bool:
+        """Tell whether a player, one of its scenarios or the rest of an episode is missing."""
+        estimate = self.estimates.get(player)
+        return estimate is None or bool(claims.find_missing_evidence(estimate, self.record.checks))
+
     def examine(self, player: PlayerId, test_number: int = 1, proven_number: int = 0) -> Findings:
         """Find what the test shows of a policy. One that has beaten `base` in `proven_number` defends that win."""
         record = self.record

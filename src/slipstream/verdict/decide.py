@@ -12,7 +12,6 @@ from slipstream.verdict.next_steps import choose_next_steps
 from slipstream.verdict.outcome import decide_outcome
 from slipstream.verdict.proof import Settlement, holds_for, settle_proof
 from slipstream.verdict.record import BASE, PROOF, Conditions, Play, PlayerId, TestRecord
-from slipstream.verdict.statistics.claims import find_missing_evidence
 from slipstream.verdict.statistics.feasibility import list_violations
 
 EARLIER_VIOLATION = "these figures are of an earlier test"
@@ -31,7 +30,9 @@ def decide(record: TestRecord, earlier: Decision | None = None) -> Decision:
 
     def examine(player: PlayerId, weights: str) -> Findings:
         findings = assessment.examine(player, test_number, _find_proven_number(proof, weights, record))
-        return _keep_losses(findings, earlier.findings) if _is_same_question(earlier, weights, record) else findings
+        if not _is_same_question(earlier, weights, record):
+            return findings
+        return _keep_losses(findings, earlier.findings, assessment)
 
     newer = examine(chosen, record.weights)
     retest = None
@@ -72,7 +73,7 @@ def _count_test(assessment: Assessment, chosen: PlayerId, earlier: Decision) -> 
     opponents = [player for player in record.opponents if player in estimates]
     has_question = opponents or record.yardstick.constraints or record.yardstick.target is not None
     policies = [player for player in (chosen, PROOF) if player in estimates]
-    if not has_question or all(find_missing_evidence(estimates[player], record.checks) for player in policies):
+    if not has_question or all(map(assessment.lacks_evidence, policies)):
         return earlier
     returns = [f"{value:.4g}" for player in (*policies, *opponents) for value in estimates[player].returns]
     evidence = crc32(repr([record.weights, sorted(record.scenarios), returns]).encode())
@@ -93,15 +94,15 @@ def _is_same_question(earlier: Decision, weights: str, record: TestRecord) -> bo
     return earlier.weights == weights and earlier.conditions.agree_with(record.conditions)
 
 
-def _keep_losses(findings: Findings, earlier: Findings) -> Findings:
+def _keep_losses(findings: Findings, earlier: Findings, assessment: Assessment) -> Findings:
     """Keep each defeat and each violation of the same policy that this test has not measured again in full."""
     if PROOF not in (findings.player, earlier.player) and findings.played and findings.player != earlier.player:
         return findings
-    is_smaller = findings.played < earlier.played or findings.is_incomplete or findings.has_failures
+    is_smaller = findings.played < earlier.played or assessment.lacks_evidence(findings.player)
     for player in earlier.defeats:
         now = findings.comparisons.get(player)
         lost = earlier.comparisons[player]
-        is_partial = now is None or is_smaller or now.withheld or now.failures or now.episodes < lost.episodes
+        is_partial = now is None or is_smaller or assessment.lacks_evidence(player) or now.episodes < lost.episodes
         if (is_partial or player in findings.excused) and player not in (*findings.defeats, *findings.infeasible):
             comparisons = findings.comparisons | {player: replace(lost, is_earlier=True)}
             excused = tuple(other for other in findings.excused if other != player)

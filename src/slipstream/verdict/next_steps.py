@@ -76,7 +76,8 @@ class _Adviser:
             return [NextStep(Reason.DECLARE_HORIZON)]
         if claims.REPEATED in self.objections:
             return [NextStep(Reason.NEW_TEST_DATA)]
-        is_short_list = self.record.checks.listed and len(self.record.scenarios) == claims.MIN_EPISODES - 1
+        units = {episode.unit for episode in self.record.plays[FINAL].episodes} - {None}
+        is_short_list = 0 < len(units) < claims.MIN_EPISODES or claims.FEW_SCENARIOS in self.objections
         return [NextStep(Reason.MORE_SCENARIOS)] if is_short_list else []
 
     def _judge_limits(self) -> Steps:
@@ -132,7 +133,7 @@ class _Adviser:
         if self.record.yardstick.target is None or not self.training.has_met_target or findings.is_one_episode:
             return []
         if not findings.played:
-            return [NextStep(Reason.TARGET_UNTESTED), self._suggest_evaluation()]
+            return [NextStep(Reason.TARGET_UNTESTED), *suggest_test(self.record.has_no_end)]
         if findings.target == "worse":
             return [NextStep(Reason.TARGET_MISSED), self._suggest_steps()]
         if findings.target != "better":

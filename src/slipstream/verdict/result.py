@@ -277,7 +277,7 @@ def describe_yardstick(verdict: Verdict) -> str:
             f"The run has had {verdict.test_number} tests of these data, so a win needs a {level} interval."
         )
     if verdict.averaged_scenarios:
-        sentences.append(f"Repeats with other seeds are averaged, so {verdict.averaged_scenarios} scenarios count.")
+        sentences.append(f"Repeats of a scenario are averaged, so the list counts as {verdict.averaged_scenarios}.")
     if verdict.split in ("train", "validation"):
         sentences.append(
             f"There is no test list, so these figures are of the {verdict.split} scenarios, which flatter it."
@@ -305,7 +305,8 @@ def get_base_comparison(verdict: Verdict) -> Comparison:
 
 def _describe_delivered_base(verdict: Verdict) -> str:
     kind = "policy" if verdict.feasible is None else "feasible policy"
-    first = f"{verdict.base.capitalize()[:1]}{verdict.base[1:]} is delivered unchanged, as no {kind} has beaten it."
+    when = " under today's conditions" if verdict.is_suspended else ""
+    first = f"{verdict.base[0].upper()}{verdict.base[1:]} is delivered unchanged, as no {kind} has beaten it{when}."
     first = join_sentences(first, describe_lost_proof(verdict))
     if verdict.base_mean is None:
         reason = verdict.reason or "; ".join(verdict.unmeasured)

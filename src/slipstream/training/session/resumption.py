@@ -15,6 +15,7 @@ from slipstream.envs import description
 from slipstream.envs.core import fingerprint
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ConfigError
+from slipstream.evaluation.earlier_decision import suspend_outdated_proof
 from slipstream.experience.replay_buffer.buffer import refill
 from slipstream.store import checkpoint, step_size
 from slipstream.store.checkpoint import Loaded
@@ -31,6 +32,7 @@ class Resumption(Start):
         super().__init__(context)
         self.loaded = loaded
         self.changes = changes
+        self.has_suspended = False
         self.incarnations = loaded.state["incarnations"]
 
     def check_environment(self) -> None:
@@ -42,6 +44,8 @@ class Resumption(Start):
         warm_up = self._warm_up_learning_rate()
         self.states = get_saved_states(context, self.loaded)
         refill_buffer(context, self.states)
+        parts = {"fingerprint": context.parts.fingerprint}
+        self.has_suspended = suspend_outdated_proof(context.directory, context.run, context.objects, parts)
         save_config(context.run, context.directory / "config.yaml")  # only now are these options known to work
         write_user_objects(context.directory, context.objects, context.run)
         earlier = []
@@ -57,6 +61,8 @@ class Resumption(Start):
             self.show_warnings()
         for change in self.changes:
             self.context.say(f"changed: {change}")
+        if self.has_suspended:
+            self.context.say("the proof is of other conditions, so the controller is delivered until a new win")
         continue_from(self.context, self.loaded, quiet)
 
     def is_given(self, option: str) -> bool:

@@ -13,10 +13,12 @@ from slipstream.verdict.statistics.comparison import (
     Difference,
     Outcome,
     Pair,
+    find_pairs,
     measure_difference,
 )
 from slipstream.verdict.statistics.estimate import Estimate
 from slipstream.verdict.statistics.intervals import ROUNDING, TAIL, bound_skewed_mean, estimate_mean
+from slipstream.verdict.statistics.repeats import count_distinct
 
 MIN_EPISODES = 3  # or scenarios, of a player that is called better
 MIN_EQUAL_EPISODES = 6  # that show an environment to have only one; a choice of two gives so many once in 32 times
@@ -128,7 +130,10 @@ def find_missing_evidence(player: Estimate, checks: Checks) -> str:
         return CUT
     if player.failures.fraction > TOLERATED_FAILURES:
         return FAILED
-    return _object_to_count(len(player.returns), len(player.samples))
+    scenarios = len(player.samples)
+    if checks.listed and not player.is_one_episode:
+        scenarios = min(scenarios, count_distinct(player.episodes))
+    return _object_to_count(len(player.returns), scenarios)
 
 
 def find_horizon(checks: Checks, *players: Estimate) -> int:
@@ -146,6 +151,8 @@ def is_decisive(comparison: Comparison, evidence: Evidence) -> bool:
     """Tell whether a test has had the time that it needs, whatever its outcome."""
     if comparison.is_won or comparison.outcome == "worse":
         return True
+    if any(_list_early_cuts(player, evidence.checks.horizon) for player in (evidence.ours, evidence.theirs)):
+        return False
     reasons = {comparison.withheld, evidence.checks.objection}
     if evidence.checks.listed:
         is_whole = min(evidence.ours.played, evidence.theirs.played) >= evidence.checks.listed
@@ -194,7 +201,8 @@ def _find_objection(evidence: Evidence, outcome: Outcome, difference: Difference
     if cuts or _list_early_cuts(winner, checks.horizon):
         return CUT
     if winner.failures.fraction - loser.failures.fraction > TOLERATED_FAILURES:
-        return f"the environment fails more often under {winner_name}"
+        is_to_blame = _count_shared_failures(winner, loser) > _count_shared_failures(loser, winner)
+        return f"the environment fails more often under {winner_name}" if is_to_blame else FAILED
     if needs_proof and max(winner.failures.fraction, loser.failures.fraction) > TOLERATED_FAILURES:
         return FAILED
     if (evidence.ours.interval.mean - difference.other_mean) * difference.interval.mean <= 0:
@@ -202,6 +210,11 @@ def _find_objection(evidence: Evidence, outcome: Outcome, difference: Difference
     if outcome == "better":
         return _object_to_count(min(difference.episodes, len(winner.episodes)), difference.samples)
     return ""
+
+
+def _count_shared_failures(player: Estimate, other: Estimate) -> int:
+    keys = {episode.key for episode in other.episodes}
+    return sum(bool(episode.error) for episode in player.episodes if episode.key in keys)
 
 
 def _object_to_count(episodes: int, scenarios: int) -> str:
@@ -217,6 +230,8 @@ def _doubt_win(evidence: Evidence, difference: Difference) -> str:
     is_constant = len(set(ours.samples)) == len(set(theirs.samples)) == 1
     if is_constant and not _passes_sign_test(difference.samples, evidence.tail):
         return TOO_FEW
+    if evidence.checks.listed and not _wins_without_duplicates(evidence):
+        return FEW_SCENARIOS
     if not _is_sound_win(difference, TAIL):
         return SKEWED
     if evidence.tail == TAIL and not theirs.failures.count:
@@ -225,6 +240,18 @@ def _doubt_win(evidence: Evidence, difference: Difference) -> str:
     if _is_sound_win(strict, evidence.tail):
         return ""
     return FAILED if evidence.tail == TAIL else REPEATED
+
+
+def _wins_without_duplicates(evidence: Evidence) -> bool:
+    """Entries of a list may differ in what the simulator ignores, such as an id. Equal episodes show that."""
+    pairs = find_pairs(evidence.ours.episodes, evidence.theirs.episodes, evidence.checks.order)
+    distinct = {(first.checksum, second.checksum): (first, second) for first, second in pairs}.values()
+    if len(distinct) == len(pairs):
+        return True
+    ours = replace(evidence.ours, episodes=[first for first, _ in distinct])
+    theirs = replace(evidence.theirs, episodes=[second for _, second in distinct])
+    difference = measure_difference(ours, theirs, evidence.checks.order, evidence.training_pairs, evidence.tail)
+    return difference.samples >= MIN_EPISODES and _is_sound_win(difference, evidence.tail)
 
 
 def _is_sound_win(difference: Difference, tail: float) -> bool:

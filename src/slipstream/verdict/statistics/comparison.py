@@ -322,13 +322,15 @@ def compare_infos(ours: Estimate, theirs: Estimate, paired: bool) -> dict[str, d
         other = _reduce_info(theirs.episodes, name, is_sum)
         if not (own and other):
             continue
-        difference = subtract_means(estimate_mean(list(own.values())), estimate_mean(list(other.values())))
+        own_mean = estimate_mean(average_repeats(list_completed(ours.episodes), own.values()))
+        other_mean = estimate_mean(average_repeats(list_completed(theirs.episodes), other.values()))
+        difference = subtract_means(own_mean, other_mean)
         if paired and own.keys() == other.keys():
             gaps = [own[key] - other[key] for key in own]
             difference = estimate_mean(average_repeats(list_completed(ours.episodes), gaps))
         compared[name] = {
-            "mean": float(np.mean(list(own.values()))),
-            "other_mean": float(np.mean(list(other.values()))),
+            "mean": own_mean.mean,
+            "other_mean": other_mean.mean,
             "difference": difference.mean,
             "low": keep_finite(difference.low),
             "high": keep_finite(difference.high),
