@@ -49,7 +49,7 @@ lint: $(VENV)/.dev
 	$(BIN)/mypy --platform darwin --follow-imports skip --cache-dir /dev/null src/slipstream/system
 	$(BIN)/lint-imports
 
-# One process more than there are cores, as tests wait, too. Tests that measure time follow.
+# One process more than there are cores, as tests wait, too. Tests that measure time follow, one at a time.
 PYTEST := $(BIN)/python -m pytest
 PROCESSES := $(shell n=$$(getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1); echo $$((n < 8 ? n + 1 : 8)))
 test test-all guarantees: export OPENBLAS_NUM_THREADS := 1
@@ -67,8 +67,7 @@ LATER := not first_tier and (guarantee or not slow)
 guarantees: LATER := guarantee
 test-all guarantees: extras
 	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "$(LATER) and not quiet" --durations 10
-	$(PYTEST) -n 2 --dist worksteal -m "$(LATER) and quiet and not alone" $$(grep -rl --include='test_*.py' mark.quiet tests)
-	$(PYTEST) -m "$(LATER) and alone" $$(grep -rl --include='test_*.py' mark.alone tests)
+	$(PYTEST) -m "$(LATER) and quiet" $$(grep -rl --include='test_*.py' mark.quiet tests)
 
 test-quick: $(VENV)/.dev
 	$(BIN)/ruff check .

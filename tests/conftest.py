@@ -83,8 +83,9 @@ def mark_rotating_cases(items: list[pytest.Item], rotation: int) -> None:
     seen: Counter[tuple[str, object]] = Counter()
     for item in items:
         if marker := item.get_closest_marker("rotating"):
-            argument, costly = marker.args
-            value = item.callspec.params[argument]  # type: ignore[attr-defined]
+            assert not item.get_closest_marker("guarantee"), f"{item.nodeid} is a guarantee, and must not rotate"
+            argument, costly = marker.args or (None, [None])  # without arguments, all cases are costly
+            value = item.callspec.params[argument] if argument else None  # type: ignore[attr-defined]
             key = item.nodeid.partition("[")[0], value
             if value in costly and (rotation + seen[key] + costly.index(value)) % marker.kwargs["every"]:
                 item.add_marker("slow")

@@ -101,7 +101,6 @@ def test_neither_learning_nor_a_checkpoint_nor_the_end_waits_for_a_slow_simulato
 
 @pytest.mark.trains
 @pytest.mark.quiet
-@pytest.mark.alone
 def test_fast_simulators_are_not_overweighted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def chance_of_the_better_action(name: str) -> float:
         options = {"workers": 8, "total_steps": 6000, "backend": "thread", "algo.gamma": 0.0, "algorithm": "ppo"}

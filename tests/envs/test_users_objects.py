@@ -172,6 +172,7 @@ class Subclassed(Valve):
 
 @pytest.mark.trains
 @pytest.mark.parametrize("form", ["input", "output"])
+@pytest.mark.rotating(every=2)
 def test_subclasses_of_spaces_count_as_those_spaces(form: str) -> None:
     run = ss.train(Subclassed, base=lambda obs: open_valve(obs["readings"]), residual={"form": form}, **SHORT)
     assert run.verdict.fresh
@@ -221,6 +222,7 @@ def test_a_waiting_simulator_that_walks_through_its_data_replays() -> None:
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("algorithm", ["ppo", "a3c", "impala", "appo", "sac", "td3", "xqc", "cmaes", "lqr"])
+@pytest.mark.rotating(every=3)
 def test_max_envs_accepts_the_plan_that_it_has_made(algorithm: str, monkeypatch: pytest.MonkeyPatch) -> None:
     plain = Facts("gaussian", dimensions=1)
     kinds: list[Facts | None] = [plain, replace(plain, waits=True), replace(plain, goals=True)]

@@ -305,6 +305,7 @@ def test_a_target_that_luck_has_met_is_not_reached(tmp_path: Path) -> None:
 
 @pytest.mark.trains
 @pytest.mark.parametrize(("workers", "copies"), [(1, 2), (2, 3), (2, 16)])
+@pytest.mark.rotating(every=3)
 def test_a_verdict_has_the_episodes_of_eval(
     workers: int, copies: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

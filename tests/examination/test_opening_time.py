@@ -57,7 +57,6 @@ def crowded_core() -> Iterator[None]:
 @pytest.mark.usefixtures("crowded_core")
 @pytest.mark.parametrize(("env", "is_slow"), [(Computes, False), (Connects, True)])
 @pytest.mark.quiet
-@pytest.mark.alone
 def test_a_wait_for_a_core_is_no_part_of_the_opening(env: type, is_slow: bool) -> None:
     request, objects = planning.make_request(env, None, {"total_steps": 500, "backend": "thread"})
     facts = planning.make_plan(request, objects).facts

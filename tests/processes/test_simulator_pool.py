@@ -116,6 +116,7 @@ def test_a_copy_that_remembers_its_use_is_not_lent_again() -> None:
 
 
 @pytest.mark.parametrize("options", [{}, {"time_budget": "10m", "algo": {"gamma": 0.9}, "algorithm": "ppo"}])
+@pytest.mark.rotating(every=2)
 def test_a_run_goes_on_with_the_copies_that_can_be_opened(options: dict[str, Any]) -> None:
     with pytest.warns(UserWarning, match=r"goes on with at most \d+ environments \(max_envs\).*licences"):
         run = ss.train(Licensed, total_steps=2_000, run="run", show="none", **options)

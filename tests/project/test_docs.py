@@ -55,6 +55,7 @@ WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "modify-an-algorithm.
 WORKED_EXAMPLES += ("published-simulator.md", "yardstick.md")  # benchmarks train these, in another environment
 STEPS = 1200
 LATER = {
+    "choice.json",
     "controller.json",
     "demonstrations.npz",
     "init.safetensors",

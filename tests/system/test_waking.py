@@ -14,7 +14,6 @@ PAUSE = 0.1
 
 
 @pytest.mark.quiet
-@pytest.mark.alone
 def test_a_thread_that_has_waited_long_sleeps_and_wakes_at_once() -> None:
     kernels = library.get_library()
     if kernels is None:

@@ -116,6 +116,7 @@ def test_the_pair_is_distilled_into_a_network_that_stands_alone(corrected: ss.Re
 
 @pytest.mark.trains
 @pytest.mark.parametrize("algorithm", ["ppo", "sac", "cmaes", "lqr"])
+@pytest.mark.rotating(every=3)
 def test_a_controller_that_cannot_be_beaten_is_delivered_unchanged(algorithm: str, tmp_path: Path) -> None:
     steps = 400 if algorithm == "sac" else 3_000
     run = ss.train(Valve, base=open_valve, algorithm=algorithm, total_steps=steps, run=tmp_path / "run", **QUIET)
@@ -168,6 +169,7 @@ def take_last_allowed(obs: np.ndarray, action_mask: np.ndarray) -> int:
     ("env", "controller", "algorithm"),
     [(Match, name_sign_late, "ppo"), (Match, name_sign_late, "dqn"), (Masked, take_last_allowed, "ppo")],
 )
+@pytest.mark.rotating(every=3)
 def test_choices_are_overruled_where_that_pays(env: Any, controller: Any, algorithm: str, tmp_path: Path) -> None:
     run = ss.train(env, base=controller, algorithm=algorithm, total_steps=12_000, run=tmp_path, **QUIET)
     assert run.verdict.beats_base

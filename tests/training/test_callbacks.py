@@ -111,7 +111,6 @@ def test_a_callback_changes_options_and_stops(tmp_path: Path) -> None:
 
 @pytest.mark.trains
 @pytest.mark.quiet
-@pytest.mark.alone
 def test_a_change_of_options_gives_a_run_no_more_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("slipstream.training.segments.START_SECONDS", 60)  # a slow start would shorten the training
     changed: list[float] = []

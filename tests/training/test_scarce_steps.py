@@ -113,7 +113,6 @@ def test_the_trial_from_scratch_learns_from_the_executed_actions_of_corrections(
 @pytest.mark.guarantee
 @pytest.mark.slow
 @pytest.mark.quiet
-@pytest.mark.alone
 def test_a_schedule_that_would_miss_the_deadline_is_corrected_and_replayed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

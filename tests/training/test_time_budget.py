@@ -87,7 +87,6 @@ def started_launcher(tmp_path: Path) -> None:
 @pytest.mark.trains
 @pytest.mark.quiet
 @pytest.mark.usefixtures("started_launcher")
-@pytest.mark.alone
 def test_the_best_trial_is_continued_for_the_rest_of_the_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(timetable, "MIN_SLICE_SECONDS", 1.0)
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"frozen": {"algo.learning_rate": 1e-12}, "default": {}})
@@ -108,7 +107,6 @@ def test_the_best_trial_is_continued_for_the_rest_of_the_time(tmp_path: Path, mo
 @pytest.mark.quiet
 @pytest.mark.usefixtures("started_launcher")
 @pytest.mark.parametrize("limit", [{"time_budget": "8s"}, {"limits": {"max_seconds": 8}}])
-@pytest.mark.alone
 def test_a_slow_simulator_keeps_its_steps_and_its_deadline(
     tmp_path: Path, limit: dict, monkeypatch: pytest.MonkeyPatch
 ) -> None:

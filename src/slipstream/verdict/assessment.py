@@ -24,6 +24,7 @@ from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.statistics.repeats import drop_repeats
 
 COMPARED_TRAINING_EPISODES = 20  # earlier ones are of an older policy
+LATE_TEST = 10  # a win that even this test of the same data would grant needs no further episodes
 HARDER_DATA = 0.5  # of the policy's loss on the test data; if the controller loses as much, that is not overfitting
 
 
@@ -139,14 +140,16 @@ class Assessment:
         )
 
     def needs_training_episodes(self, policies: Sequence[PlayerId]) -> bool:
-        """Tell whether a policy leads an opponent, but has met catastrophes that hard scenarios may explain."""
+        """Tell whether catastrophes of training, which hard scenarios may explain, could cost a policy its win."""
         for player, other in itertools.product(policies, self.record.opponents):
-            if {player, other} <= self.estimates.keys() and get_worst(
-                self.estimates[player].catastrophes[1:]
-            ) is not None:
-                comparison = decide_comparison(self.gather_evidence(player, other))
-                if comparison.difference > 0 and not comparison.withheld:
-                    return True
+            if not {player, other} <= self.estimates.keys():
+                continue
+            _, *of_training = self.estimates[player].catastrophes
+            if get_worst(of_training) is None:
+                continue
+            comparison = decide_comparison(self.gather_evidence(player, other, allot_tail(LATE_TEST)))
+            if comparison.difference > 0 and not comparison.is_won and comparison.withheld in ("", claims.REPEATED):
+                return True
         return False
 
     @cached_property

@@ -29,7 +29,7 @@ def render_answer(run: RunFiles) -> str:
     step = verdict.next_step
     notes = describe_cautions(verdict), step and f"Next: {step}."
     details = _render_lines(notes) + _link_evaluation(run)
-    banner = f'<div class="outcome {verdict.outcome}"><strong>{e(state_outcome(verdict))}</strong>{details}</div>'
+    banner = f'<div class="outcome {e(verdict.outcome)}"><strong>{e(state_outcome(verdict))}</strong>{details}</div>'
     lines = [line for line in run.summary["verdict"].get("lines", []) if line != state_outcome(verdict)]
     whole = f'<div class="verdict">{_render_lines(lines)}</div>'
     if not verdict.fresh:

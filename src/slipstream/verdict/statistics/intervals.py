@@ -7,10 +7,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from statistics import fmean, pvariance
+from typing import TYPE_CHECKING
 
 import numpy as np
 
-from slipstream.verdict.episode import Array
+if TYPE_CHECKING:  # the scheduler of a race loads only this module of the package
+    from slipstream.verdict.episode import Array
 
 ROUNDING = 1e-6  # of a return: rewards are float32, so sums of the same rewards differ in their last digits
 TAIL = 0.025  # the probability on each side of an interval
