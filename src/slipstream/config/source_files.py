@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.config.values import KWARGS, Json, flatten_options
+from slipstream.system.ray_job import find_cached_folder
 
 FILE = "sources.json"  # each absolute path that the run has named, and the way to it from the run's directory
 ABSOLUTE = re.compile(r"^(?:[A-Za-z]:)?[/\\].*\.py(?=:|$)")
@@ -31,14 +32,21 @@ def list_sources(options: Json, directory: Path) -> dict[str, str]:
     sources = _read_sources(directory)
     for match in filter(None, named):
         with suppress(ValueError):  # no way leads to another drive
-            sources[match[0]] = Path(os.path.relpath(match[0], directory.resolve())).as_posix()
+            sources[match[0]] = Path(os.path.relpath(_find_lasting_file(match[0]), directory.resolve())).as_posix()
     return sources
+
+
+def _find_lasting_file(path: str) -> str | Path:
+    """Ray deletes the files of a job, of which a run has left a copy."""
+    folder = find_cached_folder(path)
+    return folder.translate(path) if folder and folder.translate(path).is_file() else path
 
 
 def relocate_sources(stored: Json, directory: Path) -> Json:
     """Replace each stored path by the file that is now in its place beside the run, if there is one."""
     beside = {path: os.path.realpath(directory / way) for path, way in _read_sources(directory).items()}
-    moved = {old: new for old, new in beside.items() if new != old and os.path.isfile(new)}
+    in_use = {old for old in beside if find_cached_folder(old) and os.path.isfile(old)}  # a job ships these
+    moved = {old: new for old, new in beside.items() if new != old and old not in in_use and os.path.isfile(new)}
 
     def relocate(value: Any) -> Any:
         if isinstance(value, dict):

@@ -143,7 +143,7 @@ def finalize_plan(plan: Plan, objects: UserObjects, launcher: Launcher | None) -
         ConfigError: the options are invalid.
     """
     if plan.run.cluster:
-        plan = resolve_again(plan, cores=join_cluster(plan.run))
+        plan = resolve_again(plan, cores=join_cluster(plan.run, plan.request.fixed.get("workers")))
         plan = replace(plan, run=replace(plan.run, workers=plan.run.workers or plan.machine.cores))
     plan = decide_precision(plan, objects, launcher)
     run = complete_run(plan.run)
@@ -408,7 +408,7 @@ def _reopen_budget(
         )
     plan = resolve(request, find_access(request, objects), facts, describe_machine())
     if plan.run.cluster:
-        plan = resolve_again(plan, cores=join_cluster(plan.run))
+        plan = resolve_again(plan, cores=join_cluster(plan.run, plan.request.fixed.get("workers")))
     override_env_kwargs(plan.run, objects, directory)
     _open_pool(plan.run, objects, segments)
     _open_cluster(complete_run(plan.run) if plan.run.cluster else plan.run, objects, segments)

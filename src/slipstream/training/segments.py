@@ -26,12 +26,13 @@ from slipstream.planning.checks import check_resumed, check_run
 from slipstream.planning.completion import complete_run
 from slipstream.planning.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.planning.plan import Plan
-from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
+from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE, get_time_limit
 from slipstream.processes.launcher import Launcher
 from slipstream.processes.simulator_pool import close_pool, find_open_pool, find_other_nodes, open_pool
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
-from slipstream.training.cluster.connection import connect, count_required_gpus
+from slipstream.training.cluster.autoscaler import explain_shortage, grow_cluster
+from slipstream.training.cluster.connection import connect, count_node_cores, count_required_gpus
 from slipstream.training.session.conclusion import add_verdict, allot_overtime, allot_seconds
 from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result
@@ -158,21 +159,26 @@ def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: P
         new = dataclasses.replace(new, split=Split(schedule="independent", batch=old.worker_count))
     # Only the limits follow the workers: the batch of a stored run keeps its options.
     new = raise_limits_for_workers(new, frozenset(asked)) if new.workers != old.workers else new
-    cores = join_cluster(new) if new.cluster and not (new.workers and find_other_nodes(objects)) else 0
+    cores = join_cluster(new, new.workers) if new.cluster and not (new.workers and find_other_nodes(objects)) else 0
     return complete_run(dataclasses.replace(new, workers=new.workers or cores))
 
 
-def join_cluster(run: Run) -> int:
+def join_cluster(run: Run, workers: object = None) -> int:
     """Join the run's cluster, and return its free cores. Without any, a single run begins on this machine.
+
+    An autoscaler is first asked for the CPUs of the `workers` that the user has chosen, or else for one node.
 
     Raises:
         ConfigError: there is no cluster.
         RunFailed: a time budget would have no core.
     """
     check_run(run)  # before anybody waits for a network
-    cores = connect(run.cluster, count_required_gpus(run))
+    connect(run.cluster)
+    gpus = count_required_gpus(run)
+    grow_cluster(workers if isinstance(workers, int) and not run.waits else 0, gpus, get_time_limit(run))
+    cores = sum(count_node_cores(gpus).values())
     if run.time_budget and not cores:
-        raise RunFailed("the cluster is busy: other jobs have reserved all its CPUs, as `ray status` shows")
+        raise RunFailed(explain_shortage(gpus))
     return cores or count_usable_cores()
 
 

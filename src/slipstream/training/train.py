@@ -24,6 +24,7 @@ from slipstream.training.opening import Pending, open_run, reopen_run, repeat_re
 from slipstream.training.population import Population
 from slipstream.training.race.budget import TimeBudget
 from slipstream.training.segments import Segments
+from slipstream.training.session.lasting_directory import make_lasting
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard
 from slipstream.watch import notify as notifying
@@ -87,6 +88,7 @@ def train(
     if resume and not run:
         raise ConfigError("resume: needs the directory of the run, as run= or --run")
     segments = Segments(show, launcher, called)  # a limit of time counts from here
+    run = run and make_lasting(run)
     if run and (resume or requeue.is_requeued()) and requeue.can_continue(Path(run)):
         request, objects = make_request(env, torso, settings, options)
         outcome = repeat_request(Path(run), request, objects, env, segments)
@@ -129,6 +131,7 @@ def resume(
         on_evaluation=on_evaluation,
         on_checkpoint=on_checkpoint,
     )
+    run = make_lasting(run)
     pending = reopen_run(run, env, torso, read_request(None, settings).stated, Segments(show, launcher, called))
     return finish(pending, notify)
 

@@ -37,6 +37,7 @@ from slipstream.tools.compare import report
 from slipstream.tools.compare.one_run import collect, describe_machine
 from slipstream.tools.compare.statistics import GridResult, Measured
 from slipstream.tools.compare.target import choose_common_target
+from slipstream.training.session.lasting_directory import make_lasting
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.watch.reader import read_json
 
@@ -410,7 +411,7 @@ def compare(options: CompareOptions, say: Callable[[str], None], resolve: Resolv
     """
     options = read_stored_options(options)
     registry.find(options.env)
-    out = choose_directory(options)
+    out = make_lasting(choose_directory(options))
     jobs = plan_jobs(options, out)
     runs = [check(job, resolve) for job in jobs if job.seed == 0]
     try:

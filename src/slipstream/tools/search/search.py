@@ -20,6 +20,7 @@ from slipstream.planning.search_ranges import get_search_space
 from slipstream.tools.search import results
 from slipstream.tools.search.metrics import parse_metric
 from slipstream.tools.search.study import Study, open_study
+from slipstream.training.session.lasting_directory import make_lasting
 from slipstream.training.trials.on_cluster import measure_capacity
 from slipstream.training.trials.runner import TrialRunner
 
@@ -105,7 +106,7 @@ def search(
     complete_run(template)
     ranges = get_search_space(template, options.ranges)
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", f"search-{template.env.split(':')[-1]}-{shorten_name(template.algorithm)}")
-    directory = Path(options.out) if options.out else Path("runs") / name
+    directory = make_lasting(Path(options.out) if options.out else Path("runs") / name)
     same = {
         "env": template.env,
         "algorithm": template.algorithm,

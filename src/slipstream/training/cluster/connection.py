@@ -4,63 +4,107 @@ from __future__ import annotations
 
 import importlib
 import os
+import signal
 import socket
 import warnings
-from dataclasses import dataclass
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
+from unittest.mock import patch
 from urllib.parse import urlsplit
 
 from slipstream.config import telemetry
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.system.extras import check_extra
+from slipstream.system.ray_job import find_ray_job
+from slipstream.training.cluster.grant import Grant, Resources, read_grant
 from slipstream.training.cluster.placement import HERE
 
 TIMEOUT = 5  # seconds for an address to answer
+HIDES_GPUS = "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO"  # from a task or an actor that has reserved none
+FOLLOWS_UV = "RAY_ENABLE_UV_RUN_RUNTIME_ENV"
+T = TypeVar("T")
+_grant = Grant()  # as Ray's connection, it belongs to the process
 
 
 @dataclass(frozen=True)
 class NodeInfo:
-    """A living node with the resources that Ray was told it has, and the CPUs that nobody has reserved."""
+    """A living node with the resources that Ray was told it has.
+
+    Attributes:
+        free, free_gpus: those that a call may use.
+        granted, granted_gpus: those of them that need no reservation; see `Grant`.
+        gpu_bundle: the index of the placement group's bundle that has the free GPUs, or -1.
+    """
 
     id: str
     address: str
     cores: int
     gpus: int
     free: int
+    free_gpus: int = 0
+    granted: int = 0
+    granted_gpus: int = 0
+    gpu_bundle: int = -1
 
     def __str__(self) -> str:
         return f"node {self.address} ({self.id[:8]})"
 
 
-def connect(address: str, gpus: int = 0) -> int:
-    """Join a Ray cluster; return its free CPUs, as in `count_node_cores`.
+def connect(address: str) -> None:
+    """Join a Ray cluster. No cluster is ever started.
 
     Raises:
         ConfigError: Ray is not installed, or there is no cluster that this machine can join.
     """
+    global _grant
     check_extra("cluster")
     telemetry.opt_out()
-    os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
+    os.environ.setdefault(HIDES_GPUS, "0")
     try:
         import ray
     except ImportError as e:
         raise ConfigError(f"cluster: {e}. Install it with: pip install 'slipstream-rl[cluster]'") from None
     warnings.filterwarnings("ignore", "More than 10MB of messages", module="ray")  # the weights, through Ray Client
     if not ray.is_initialized():
+        if address == "auto" and os.environ.get("RAY_ADDRESS") == "local":
+            raise ConfigError("cluster: RAY_ADDRESS=local names no running cluster; unset it, or give HOST:PORT")
         if address != "auto":
             _check_reachable(address)
         if address != "auto" and "://" not in address:
             _check_membership(address)
         try:
-            ray.init(address=address, logging_level="ERROR", log_to_driver=False)
+            _start_driver(address)
         except (ConnectionError, RuntimeError, ValueError, TimeoutError) as e:
             hint = "; `ray start --head` starts one" if address == "auto" else ""
             reason = str(e).strip().partition("\n")[0]
             raise ConfigError(f"cluster: no Ray cluster at {address!r}{hint} ({reason})") from None
-    return sum(count_node_cores(gpus).values())
+    _grant = read_grant()
+
+
+def get_grant() -> Grant:
+    """Return what this process held when it last joined."""
+    return _grant
+
+
+def _start_driver(address: str) -> None:
+    """Under `uv run`, Ray would upload the working directory with its secrets, and install packages on the nodes."""
+    import ray
+
+    job = find_ray_job()
+    has_uploaded = job is not None and job.has_working_dir
+    on_sigterm = signal.getsignal(signal.SIGTERM)
+    with ExitStack() as patches:
+        if not (has_uploaded or FOLLOWS_UV in os.environ):  # Ray has read the variable on import
+            patches.enter_context(patch(f"ray._private.ray_constants.{FOLLOWS_UV}", False, create=True))
+        ray.init(address=address, logging_level="ERROR", log_to_driver=False)
+    with suppress(ValueError, TypeError):  # outside the main thread, Ray has not replaced the program's handler either
+        signal.signal(signal.SIGTERM, on_sigterm)
 
 
 def _check_reachable(address: str) -> None:
@@ -90,38 +134,67 @@ def _check_membership(address: str) -> None:
         )
 
 
+def call_on_cluster(function: Callable[[], T]) -> T:
+    """Call a function that needs a node: here, or in a task for a client. A nested one needs no Slipstream there."""
+    import ray
+
+    if not ray.util.client.ray.is_connected():
+        return function()
+    result: T = ray.get(ray.remote(function).options(num_cpus=0).remote())
+    return result
+
+
 def list_nodes() -> list[NodeInfo]:
     """The living nodes of the cluster that this process has joined."""
     import ray
 
-    def read_free_resources() -> Any:  # Ray's dictionaries
+    def read_available_resources() -> Any:  # Ray's dictionaries
         return importlib.import_module("ray._private.state").available_resources_per_node()
 
-    if ray.util.client.ray.is_connected():
-        free = ray.get(ray.remote(read_free_resources).options(num_cpus=0).remote())
-    else:
-        free = read_free_resources()
-    return [
-        NodeInfo(
-            node["NodeID"],
-            node["NodeManagerAddress"],
-            cores=int(node["Resources"].get("CPU", 0)),
-            gpus=int(node["Resources"].get("GPU", 0)),
-            free=int(free.get(node["NodeID"], {}).get("CPU", 0)),
-        )
-        for node in ray.nodes()
-        if node["Alive"]
-    ]
+    available = call_on_cluster(read_available_resources)
+    return [_describe_node(node, available.get(node["NodeID"], {})) for node in ray.nodes() if node["Alive"]]
 
 
-def start_actor(kind: type, node: NodeInfo, **options: object) -> Any:  # Ray's handle
-    """Start an actor on a node, which holds its resources until it is killed."""
+def _describe_node(node: Json, available: Resources) -> NodeInfo:
+    name = node["NodeID"]
+    cores = int(node["Resources"].get("CPU", 0))
+    unreserved = {} if _grant.is_confined else available
+    granted = _grant.count("CPU", name, available)
+    in_bundle, bundle = _grant.find_gpu_bundle(available)
+    free_gpus = int(unreserved.get("GPU", 0))
+    return NodeInfo(
+        name,
+        node["NodeManagerAddress"],
+        cores=cores,
+        gpus=int(node["Resources"].get("GPU", 0)),
+        free=min(cores, granted + int(unreserved.get("CPU", 0))),  # a task that waits lends its CPUs to the cluster
+        free_gpus=max(free_gpus, in_bundle),
+        granted=granted,
+        granted_gpus=_grant.count("GPU", name, available),
+        gpu_bundle=bundle if in_bundle and in_bundle >= free_gpus else -1,
+    )
+
+
+def describe_runtime_env(gpus: float) -> Json:
+    """Return the `runtime_env` of a task or an actor. A simulator may render on a GPU that no worker has reserved."""
+    variables = {HIDES_GPUS: os.environ.get(HIDES_GPUS, "0")}
+    if not gpus and variables[HIDES_GPUS] == "0":
+        variables["RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"] = "1"  # for older versions of Ray
+    return {"env_vars": variables}
+
+
+def start_actor(kind: type, node: NodeInfo, cores: int, gpus: int, **options: object) -> Any:  # Ray's handle
+    """Start an actor on a node. Until it is killed, it holds those of the resources that are not granted already."""
     import ray
-    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy, PlacementGroupSchedulingStrategy
 
-    place = NodeAffinitySchedulingStrategy(node.id, soft=False)
+    options |= {"num_cpus": max(0, cores - node.granted), "num_gpus": gpus, "runtime_env": describe_runtime_env(gpus)}
+    options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(node.id, soft=False)
+    if gpus and node.gpu_bundle >= 0:  # Ray shows a GPU only to the actor that holds it
+        options["scheduling_strategy"] = PlacementGroupSchedulingStrategy(_grant.group, node.gpu_bundle)
+        options["num_cpus"] = 0
     remote: Any = ray.remote(kind)
-    return remote.options(scheduling_strategy=place, max_restarts=0, enable_task_events=False, **options).remote()
+    return remote.options(max_restarts=0, enable_task_events=False, **options).remote()
 
 
 def count_required_gpus(run: Run) -> int:
@@ -130,14 +203,17 @@ def count_required_gpus(run: Run) -> int:
 
 
 def list_usable_nodes(gpus: int = 0) -> dict[str, NodeInfo]:
-    """List this machine as `HERE`, and the other nodes with at least `gpus` GPUs by their ids."""
+    """List this machine as `HERE`, and the other nodes with at least `gpus` free GPUs by their ids."""
     import ray
 
     here = None if ray.util.client.ray.is_connected() else ray.get_runtime_context().get_node_id()
     alive = list_nodes()
-    client = NodeInfo("", "", count_usable_cores(), 0, count_usable_cores())
+    cores = count_usable_cores()
+    client = NodeInfo("", "", cores, gpus=0, free=cores, granted=cores)
     own = next((node for node in alive if node.id == here), client)
-    return {HERE: own} | {node.id: node for node in alive if node.id != here and node.cores and node.gpus >= gpus}
+    if own.gpus >= gpus > own.free_gpus + own.granted_gpus:  # other jobs have them
+        own = replace(own, free=0, granted=0)
+    return {HERE: own} | {node.id: node for node in alive if node.id != here and node.cores and node.free_gpus >= gpus}
 
 
 def count_node_cores(gpus: int = 0) -> dict[str, int]:

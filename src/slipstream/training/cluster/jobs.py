@@ -120,7 +120,8 @@ class ClusterJobs(ProcessPool):
         with suppress(OSError, ValueError):
             file = self.get_error_path(index)
             error = json.loads(file.read_bytes())
-            error["message"] = f"on {link.node}: {error['message']}"
+            message = link.shipment.project.manifest.explain_ignored(error["message"])
+            error["message"] = f"on {link.node}: {message}"
             file.write_text(json.dumps(error), encoding="utf-8")
 
     def _forward_stop(self) -> None:

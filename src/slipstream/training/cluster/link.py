@@ -142,14 +142,16 @@ class Link(threading.Thread):
         import ray
 
         shipment = self.shipment
-        options = {"num_cpus": self.cores, "num_gpus": self.gpus, "runtime_env": shipment.project.upload()}
-        self.actor = start_actor(ClusterNode, self.node, max_concurrency=2, **options)
-        manifest = shipment.project.manifest
-        opened = self.actor.open.remote(str(self.node), manifest, shipment.installation, shipment.objects)
+        project = shipment.project
+        self.actor = start_actor(ClusterNode, self.node, self.cores, self.gpus, max_concurrency=2)
+        # As a `working_dir`, the archive would replace that of a Ray Job, in which `uv run` finds its project.
+        parts = project.manifest, project.archive, shipment.installation, shipment.objects
+        opened = self.actor.open.remote(str(self.node), *parts)
         deadline = time.monotonic() + START_SECONDS
+        needed = "CPUs or GPUs" if self.gpus else "CPUs"
         while not ray.wait([opened], timeout=POLL_SECONDS)[0]:
             if self.is_closing or time.monotonic() > deadline:
-                raise TimeoutError(f"its CPUs were not free within {START_SECONDS:g} s")
+                raise TimeoutError(f"Ray has not started it within {START_SECONDS:g} s; its {needed} may be taken")
         self.warnings.extend(ray.get(opened))
         self.has_opened = True
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import io
 import math
 import tempfile
 import time
+import zipfile
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -52,7 +54,9 @@ class Reply:
 class ClusterNode:
     """Only `ping` is called while another method runs."""
 
-    def open(self, name: str, manifest: Manifest, installation: Installation, objects: bytes) -> list[str]:
+    def open(
+        self, name: str, manifest: Manifest, archive: bytes, installation: Installation, objects: bytes
+    ) -> list[str]:
         """Take the user's project and packed objects, and return warnings.
 
         Raises:
@@ -61,7 +65,9 @@ class ClusterNode:
         self.room = tempfile.TemporaryDirectory(prefix="slipstream-", ignore_cleanup_errors=True)
         self.directory = Path(self.room.name)
         try:
-            relocation = unpack_project(manifest, Path.cwd(), self.directory / "project", name)
+            with tempfile.TemporaryDirectory(dir=self.directory) as extracted:
+                zipfile.ZipFile(io.BytesIO(archive)).extractall(extracted)
+                relocation = unpack_project(manifest, Path(extracted), self.directory / "project", name)
             enter_project(manifest, relocation)
             warnings = installation.confirm(name)
         except BaseException:

@@ -10,6 +10,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.processes.launcher import Launcher
 from slipstream.processes.loan import Loan
 from slipstream.processes.simulator_pool import SimulatorPool, open_pool
+from slipstream.training.cluster.autoscaler import explain_shortage
 from slipstream.training.cluster.connection import connect
 from slipstream.training.cluster.installation import Installation
 from slipstream.training.cluster.jobs import ClusterJobs
@@ -34,7 +35,9 @@ class ClusterPool:
         self.seating = Seating(self.reservation, local)
         self.numbers = itertools.count()
         if not any(self.reservation.count_node_cores().values()):
-            self.reservation.warnings.append("the cluster is busy, so the workers run here until a node has free CPUs")
+            self.reservation.warnings.append(
+                f"{explain_shortage(self.reservation.gpus)}; the workers run here meanwhile"
+            )
 
     def lend(self, directory: Path, run: Run, loan: Loan) -> ClusterJobs:
         """See `OtherNodes.lend`."""

@@ -1,32 +1,29 @@
-"""Packs the user's code and small data as the `working_dir` of Ray's `runtime_env`."""
+"""Packs the user's code and small data into an archive for the nodes."""
 
 from __future__ import annotations
 
-import hashlib
-import importlib
 import io
 import os
+import re
 import sys
 import tempfile
 import time
 import zipfile
 from collections import deque
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 from zlib import crc32
 
-from slipstream.config.values import Json
+from slipstream.training.cluster.ignore_rules import SWITCH, IgnoreRules
 from slipstream.training.cluster.user_code import OWN_FOLDER, list_package_folders
 
 MAX_FILE_BYTES, MAX_BYTES, MAX_ENTRIES = 2**24, 2**26, 10_000
-IGNORE_FILES = (".gitignore", ".rayignore")  # as in Ray
 NO_PROJECT = ("pyvenv.cfg", "conda-meta", "parts.json", "attempts", "population.json")  # environments and runs
 SAMPLE_BYTES = 2**20
 PREFIX = "files"  # in the archive, before each absolute path
-Ignore = Callable[[Path], bool]
+MODULE_SUFFIXES = (".py", ".so")
 
 
 class Shipped(NamedTuple):
@@ -43,6 +40,7 @@ class Manifest:
     Attributes:
         roots: the packed folders, of which none contains another.
         left_out: their other files and folders.
+        ignored: the file with the rule, for those that a rule has left out.
         too_large: the `sample_file` of those that only their size has left out.
         inodes: of the files, by which a node knows a shared file system.
         listings: the names in each folder.
@@ -55,9 +53,22 @@ class Manifest:
     roots: list[str] = field(default_factory=list)
     files: dict[str, Shipped] = field(default_factory=dict)
     left_out: list[str] = field(default_factory=list)
+    ignored: dict[str, str] = field(default_factory=dict)
     too_large: dict[str, int] = field(default_factory=dict)
     inodes: dict[str, int] = field(default_factory=dict)
     listings: dict[str, set[str]] = field(default_factory=dict)
+
+    def explain_ignored(self, error: str) -> str:
+        """Return a node's error with a remedy, if it names a file or a module that a rule has left out."""
+        entry = next((entry for entry in self.ignored if _is_named(Path(entry), error)), None)
+        if entry is None:
+            return error
+        source = self.ignored[entry]
+        remedy = "remove that rule"
+        if not source.endswith(".rayignore"):
+            remedy = f"set {SWITCH}=1, which ships all that .rayignore does not list (list your secrets there)"
+        cause = f"{entry} was not shipped, as {source} lists it"
+        return f"{error.rstrip('.')}. {cause}: copy it to the same path on every node, or {remedy}"
 
 
 class Project:
@@ -69,34 +80,42 @@ class Project:
         self.manifest.roots = [str(each) for each in folders if not set(each.parents) & set(folders)]
         self.folders = folders
         self.size = 0
+        self.rules = IgnoreRules([Path(root) for root in self.manifest.roots])
+        self.waiting = deque(folder for folder in folders if not self._leave_out_ignored(folder))
         buffer = io.BytesIO()
         with zipfile.ZipFile(buffer, "w") as self.writer:
-            self.writer.writestr(zipfile.ZipInfo("slipstream.txt"), "")  # Ray may unwrap a single folder
-            self.waiting: deque[tuple[Path, list[Ignore]]] = deque((folder, []) for folder in folders)
             while self.waiting:
-                self._add_folder(*self.waiting.popleft())
+                self._add_folder(self.waiting.popleft())
         self.archive = buffer.getvalue()
 
-    def _add_folder(self, folder: Path, ignores: list[Ignore]) -> None:
+    def _leave_out_ignored(self, entry: Path) -> bool:
+        """Leave out an entry if a rule ignores it, and tell whether one does."""
+        if source := self.rules.find_source(entry):
+            self.manifest.left_out.append(str(entry))
+            self.manifest.ignored[str(entry)] = str(source)
+        return source is not None
+
+    def _add_folder(self, folder: Path) -> None:
         entries = []
         with suppress(OSError):
             entries = sorted(folder.iterdir())
         self.manifest.listings[str(folder)] = {entry.name for entry in entries}
-        ignores = ignores + [_read_ignore_file(each) for each in entries if each.name in IGNORE_FILES]
+        self.writer.mkdir(f"{PREFIX}{folder}")  # a simulator may write into an empty one
         is_general = folder in (Path.home().resolve(), Path(tempfile.gettempdir()).resolve(), Path(folder.anchor))
         for entry in entries:
             if entry in self.folders or entry.name == "__pycache__":
                 continue
             with suppress(OSError):  # it has vanished, or is not the user's
                 is_code = entry.suffix == ".py" or (entry / "__init__.py").is_file()
-                is_ignored = entry.name.startswith(".") or any(ignore(entry) for ignore in ignores)
                 is_full = len(self.manifest.files) + len(self.manifest.left_out) + len(self.waiting) > MAX_ENTRIES
-                if is_ignored or ((is_general or is_full) and not is_code):
+                if entry.name.startswith(".") or ((is_general or is_full) and not is_code):
                     self.manifest.left_out.append(str(entry))
+                elif self._leave_out_ignored(entry):
+                    continue
                 elif entry.is_file():
                     self._add_file(entry, is_code)
                 elif _may_hold_project(entry):
-                    self.waiting.append((entry, ignores))
+                    self.waiting.append(entry)
                 else:
                     self.manifest.left_out.append(str(entry))
 
@@ -111,27 +130,6 @@ class Project:
         self.size += len(data)
         self.manifest.files[str(file)] = Shipped(crc32(data), status.st_mode & 0o777)
         self.writer.writestr(zipfile.ZipInfo(f"{PREFIX}{file}"), data)
-
-    def upload(self) -> Json:
-        """Return the `runtime_env` of an actor. Ray forgets an archive some minutes after its last use."""
-        if not self.manifest.files:
-            return {}
-        import ray
-
-        uri = f"gcs://_ray_pkg_{hashlib.sha256(self.archive).hexdigest()[:32]}.zip"
-
-        def store(archive: bytes) -> None:
-            # The public API uploads only in `ray.init`, which the user or an earlier run may have called.
-            packaging = importlib.import_module("ray._private.runtime_env.packaging")
-            packaging.pin_runtime_env_uri(uri)
-            if not packaging.package_exists(uri):
-                packaging.upload_package_to_gcs(uri, archive)
-
-        if ray.util.client.ray.is_connected():  # a client can pin nothing after `ray.init`
-            ray.get(ray.remote(store).options(num_cpus=0).remote(self.archive))
-        else:
-            store(self.archive)
-        return {"working_dir": uri}
 
 
 def sample_file(file: Path) -> int:
@@ -150,7 +148,12 @@ def _may_hold_project(folder: Path) -> bool:
     return not (is_loop or any((folder / name).exists() for name in NO_PROJECT))
 
 
-def _read_ignore_file(file: Path) -> Ignore:
-    spec = importlib.import_module("ray._private.thirdparty.pathspec").PathSpec
-    patterns = spec.from_lines("gitwildmatch", file.read_text("utf-8-sig", "replace").splitlines())
-    return lambda path: bool(patterns.match_file(path.relative_to(file.parent).as_posix() + "/" * path.is_dir()))
+def _is_named(entry: Path, error: str) -> bool:
+    """A name without a suffix, such as `data`, counts only in a path or in quotes."""
+    before = r"(?<![\w.-])" if entry.suffix else r"""(?<=[/'"])"""
+    if re.search(rf"{before}{re.escape(entry.name)}(?![\w-]|\.\w)", error):
+        return True
+    if not (missing := re.search(r"(?:No module named|cannot import name) '(?:\w+\.)*(\w+)", error)):
+        return False
+    modules = [entry, *entry.glob(f"{missing[1]}*")]
+    return any(each.name.partition(".")[0] == missing[1] and each.suffix in ("", *MODULE_SUFFIXES) for each in modules)

@@ -13,6 +13,7 @@ from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 from slipstream.planning.time_limits import get_time_limit
 from slipstream.processes.simulator_pool import CLOSING_SECONDS
+from slipstream.training.cluster.autoscaler import Demand, may_grow
 from slipstream.training.cluster.connection import NodeInfo, count_required_gpus, list_usable_nodes, start_actor
 from slipstream.training.cluster.link import Link, Shipment
 from slipstream.training.cluster.placement import HERE, assign_workers_to_nodes
@@ -35,6 +36,7 @@ class Reservation:
 
     Attributes:
         links: by the ids of their nodes. The dictionary is replaced, and never changed.
+        planned: the CPUs for which the call was planned. An autoscaler is asked for those that it lacks.
         warnings: that the user has yet to see.
     """
 
@@ -44,6 +46,8 @@ class Reservation:
         self.wanted = count_wanted_cores(run)
         self.hubs = len(run.processes.hubs)
         self.gpus = count_required_gpus(run)
+        self.planned = 1 if run.waits else run.worker_count
+        self.demand = Demand(self.gpus)
         self.links: dict[str, Link] = {}
         self.own_cores = 0
         self.holder: Any = None  # Ray's handle of the actor that reserves them
@@ -54,6 +58,7 @@ class Reservation:
         self.watcher = threading.Thread(target=self._watch_nodes, name="slipstream-nodes", daemon=True)
         try:
             self._reserve_cores()
+            self.planned = max(self.planned, self._count_held_cores())
             self._await_nodes(min(MAX_START_SECONDS, START_FRACTION * get_time_limit(run)))
         except BaseException:
             self.close()
@@ -64,8 +69,11 @@ class Reservation:
         """Count the cores of each node that takes jobs."""
         return {HERE: self.own_cores} | {name: link.cores for name, link in self.links.items() if link.is_ready}
 
+    def _count_held_cores(self) -> int:
+        return self.own_cores + sum(link.cores for link in self.links.values())
+
     def _reserve_cores(self) -> None:
-        missing = self.wanted - self.own_cores - sum(link.cores for link in self.links.values())
+        missing = self.wanted - self._count_held_cores()
         if missing <= 0:
             return
         nodes = list_usable_nodes(self.gpus)
@@ -89,7 +97,8 @@ class Reservation:
 
         self.own_cores = cores
         if node.id:  # a client is no node
-            self.holder = start_actor(SlipstreamReservation, node, num_cpus=min(node.free, cores + self.hubs))
+            gpus = min(node.free_gpus, max(0, self.gpus - node.granted_gpus))
+            self.holder = start_actor(SlipstreamReservation, node, min(node.free, cores + self.hubs), gpus)
 
     def _await_nodes(self, seconds: float) -> None:
         deadline = time.monotonic() + seconds
@@ -107,8 +116,18 @@ class Reservation:
             self._drop_failed_links()
             if time.monotonic() > due:
                 with suppress(Exception):  # the nodes work on while Ray's head does not answer
-                    self._reserve_cores()
+                    self._take_new_nodes()
                 due = time.monotonic() + SURVEY_SECONDS
+        with suppress(Exception):  # the cluster may be gone
+            self.demand.ask(0)
+
+    def _take_new_nodes(self) -> None:
+        if self.demand.list_met():
+            self.demand.close()
+        self._reserve_cores()
+        missing = self.planned - self._count_held_cores()
+        is_starting = not all(link.has_opened for link in self.links.values())  # the demand would take their CPUs
+        self.demand.ask(missing if missing > 0 and not is_starting and may_grow() else 0)
 
     def _drop_failed_links(self) -> None:
         for name, link in self.links.items():

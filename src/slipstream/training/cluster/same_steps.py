@@ -84,7 +84,8 @@ def confirm_same_steps(run: Run, objects: UserObjects, seating: Seating) -> None
     node = nodes[suspect.worker]
     problem = f"the same seed gives other observations or rewards on {node} than on {nodes[0]}"
     if suspect.error:
-        problem = f"the environment works on {nodes[0]}, but fails on {node}: {suspect.error.rstrip('.')}"
+        error = seating.reservation.shipment.project.manifest.explain_ignored(suspect.error)
+        problem = f"the environment works on {nodes[0]}, but fails on {node}: {error.rstrip('.')}"
     raise ConfigError(f"cluster: {problem}. {ADVICE}")
 
 

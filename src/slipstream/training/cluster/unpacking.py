@@ -19,7 +19,7 @@ CLOCK_SECONDS = 2.0  # by which the time of a file may lag
 
 
 def unpack_project(manifest: Manifest, archive: Path, target: Path, node: str) -> Relocation:
-    """Copy the folders that this node lacks from Ray's `archive`, which other runs may share, into `target`.
+    """Copy the folders that this node lacks from the extracted `archive` into `target`.
 
     Raises:
         ConfigError: a file that is too large to be shipped differs here.
@@ -28,7 +28,8 @@ def unpack_project(manifest: Manifest, archive: Path, target: Path, node: str) -
         with suppress(OSError):
             if sample_file(Path(file)) != checksum and not _is_being_written(manifest, file):
                 raise ConfigError(f"cluster: {file} differs on {node}, and is too large to be shipped; copy it there")
-    differing = list_differing_files(manifest) + _list_further_entries(manifest)
+    absent = [folder for folder in manifest.listings if not os.path.isdir(folder)]
+    differing = absent + list_differing_files(manifest) + _list_further_entries(manifest)
     roots = [root for root in manifest.roots if any(Path(file).is_relative_to(root) for file in differing)]
     roots = [root for root in roots if os.path.isdir(f"{archive / PREFIX}{root}")]
     for root in roots:
@@ -36,7 +37,7 @@ def unpack_project(manifest: Manifest, archive: Path, target: Path, node: str) -
     for file, shipped in manifest.files.items():
         with suppress(FileNotFoundError):
             os.chmod(f"{target}{file}", shipped.mode)
-    for entry in filter(os.path.exists, manifest.left_out):
+    for entry in filter(os.path.exists, sorted(manifest.left_out)):
         with suppress(OSError):
             Path(f"{target}{entry}").parent.mkdir(parents=True, exist_ok=True)
             os.symlink(entry, f"{target}{entry}")

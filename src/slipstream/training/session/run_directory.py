@@ -16,6 +16,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
 from slipstream.errors import ConfigError, quote_shell_word
 from slipstream.store import delivery
+from slipstream.training.session.lasting_directory import make_lasting
 
 OURS = (
     ".lock", "config.yaml", "given.json", "environments.json", "parts.json", "log.jsonl", "metrics.jsonl",
@@ -48,7 +49,7 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
         else Path("runs") / f"{name}-{shorten_name(run.algorithm)}-{time.strftime('%Y%m%d-%H%M%S')}"
     )
     for n in range(1, 1000):
-        path = stem if n == 1 else stem.with_name(f"{stem.name}-{n}")
+        path = make_lasting(stem if n == 1 else stem.with_name(f"{stem.name}-{n}"))
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.mkdir()

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import math
 import shutil
 import tempfile
+import threading
 import time
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -18,6 +22,7 @@ from slipstream.envs.core.module_state import find_user_modules
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.store.checkpoint import list_checkpoints
 from slipstream.training.cluster import connection
+from slipstream.training.cluster.autoscaler import grow_cluster
 from slipstream.training.cluster.installation import Checksums, Installation, hash_package
 from slipstream.training.cluster.user_code import list_named_files, list_user_modules
 from slipstream.training.session.result import Result
@@ -26,6 +31,8 @@ from slipstream.training.trials.trial import Trial
 
 START_SECONDS = 3.0  # after its deadline, for which a trial may still wait for its process on a free node
 REPORT_SECONDS = 0.5  # seconds between a trial's progress reports
+_seated: Counter[str] = Counter()  # the granted CPUs that trials use, by their node
+_seating = threading.Lock()
 
 
 class TrialMailbox:
@@ -127,12 +134,44 @@ def measure_capacity(address: str, device: str) -> tuple[int, int, int]:
         ConfigError: there is no cluster, or no such node.
     """
     connection.connect(address)
-    suitable = [node for node in connection.list_nodes() if node.cores and (node.gpus or device == "cpu")]
+    gpus = int(device != "cpu")
+    if not _list_suitable_cores(gpus):  # further nodes come as trials wait for them
+        grow_cluster(1, gpus, math.inf)
+    suitable = _list_suitable_cores(gpus)
     if not suitable:
-        lacking = "cores" if device == "cpu" else f"a GPU, which device: {device} needs"
+        lacking = f"a GPU, which device: {device} needs" if gpus else "cores"
         raise ConfigError(f"cluster: no node of {address!r} has {lacking}")
-    cores = [node.cores for node in suitable]
-    return sum(cores), max(cores), 0 if device == "cpu" else sum(node.gpus for node in suitable)
+    return sum(suitable.values()), max(suitable.values()), gpus * sum(node.gpus for node in suitable)
+
+
+def _list_suitable_cores(gpus: int) -> dict[connection.NodeInfo, int]:
+    is_confined = connection.get_grant().is_confined
+    cores = {node: node.granted if is_confined else node.cores for node in connection.list_nodes()}
+    return {node: count for node, count in cores.items() if count and node.gpus >= gpus}
+
+
+@contextmanager
+def _place_trial(cores: int, gpus: float) -> Iterator[dict[str, object]]:
+    """Yield the options of a trial's task. It takes CPUs that are granted to this process before it waits for any."""
+    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+    options: dict[str, object] = {"runtime_env": connection.describe_runtime_env(gpus), "max_retries": 0}
+    nodes = _list_suitable_cores(0)
+    has_other_room = any(count - node.granted >= cores for node, count in nodes.items())
+    with _seating:
+        room = {node.id: node.granted - _seated[node.id] for node in nodes if node.granted and not gpus}
+        seat = max(room, key=room.__getitem__, default="")
+        if seat and room[seat] < cores and has_other_room:
+            seat = ""
+        _seated[seat] += cores
+    try:
+        if seat:
+            yield options | {"num_cpus": 0, "scheduling_strategy": NodeAffinitySchedulingStrategy(seat, soft=False)}
+        else:
+            yield options | {"num_cpus": cores, "num_gpus": gpus}
+    finally:
+        with _seating:
+            _seated[seat] -= cores
 
 
 def train_on_node(trial: Trial, gpus: float = 0.0) -> Result:
@@ -143,6 +182,11 @@ def train_on_node(trial: Trial, gpus: float = 0.0) -> Result:
     Raises:
         SlipstreamError: what the run has raised, or that its node is gone.
     """
+    with _place_trial(max(1, trial.run.worker_count), gpus) as placement:
+        return _train_as_task(trial, gpus, placement)
+
+
+def _train_as_task(trial: Trial, gpus: float, placement: dict[str, object]) -> Result:
     import ray
 
     desk = ray.remote(TrialMailbox).options(num_cpus=0).remote()
@@ -150,14 +194,14 @@ def train_on_node(trial: Trial, gpus: float = 0.0) -> Result:
     earlier = _read_files(trial.directory) if list_checkpoints(trial.directory) else {}
     bare = Trial(trial.name, options, trial.directory, trial.objects, changes=trial.changes)
     sent = bare, trial.deadline - time.monotonic(), earlier, _describe_code(trial)
-    resources = {"num_cpus": max(1, options.worker_count), "num_gpus": gpus}
-    work = ray.remote(_train_for_desk).options(**resources, max_retries=0).remote(*sent, desk)
+    work = ray.remote(_train_for_desk).options(**placement).remote(*sent, desk)
     why = ""
     try:
         while not ray.wait([work], timeout=REPORT_SECONDS)[0]:
             if (why or time.monotonic() > trial.deadline + START_SECONDS) and ray.get(desk.withdraw.remote()):
                 ray.cancel(work)
-                raise RunFailed(f"no node had {resources['num_cpus']} free CPUs in time; the cluster is busy")
+                needed = f"{max(1, options.worker_count)} free CPUs{' and a free GPU' if gpus else ''}"
+                raise RunFailed(f"no node had {needed} in time; the cluster is busy")
             said = ray.get(desk.poll.remote(why))
             why = why or (should_stop(*said) if said is not None else should_stop(0, float("nan")))
         result: Result
