@@ -11,13 +11,15 @@ from typing import NamedTuple
 
 CACHE = re.compile(r".*?/runtime_resources/working_dir_files/(?:_ray_pkg_)?([^/]+)")
 KEPT = "slipstream-jobs"  # in the home folder
+STOP_SECONDS = 3.0  # Ray's default
 
 
 class RayJob(NamedTuple):
-    """A submitted job. One with a `working_dir` has uploaded its project."""
+    """A submitted job. `ray job stop` kills its processes `stop_seconds` after it has sent them SIGTERM."""
 
     id: str
     has_working_dir: bool
+    stop_seconds: float
 
 
 class CachedFolder(NamedTuple):
@@ -35,7 +37,8 @@ def find_ray_job() -> RayJob | None:
     """Return the job whose entry point has started this process, if there is one."""
     with suppress(KeyError, ValueError):
         job = json.loads(os.environ["RAY_JOB_CONFIG_JSON_ENV_VAR"])
-        return RayJob(job["metadata"]["job_submission_id"], bool(job["runtime_env"].get("working_dir")))
+        stop_seconds = float(os.environ.get("RAY_JOB_STOP_WAIT_TIME_S", STOP_SECONDS))
+        return RayJob(job["metadata"]["job_submission_id"], bool(job["runtime_env"].get("working_dir")), stop_seconds)
     return None
 
 

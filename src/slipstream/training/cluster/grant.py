@@ -49,18 +49,19 @@ def read_grant() -> Grant:
         return Grant()
     context = ray.get_runtime_context()
     if context.worker.mode != ray.WORKER_MODE:
-        return Grant(context.get_node_id(), _read_entry_point())
+        return _read_entry_point()
     group = ray.util.get_current_placement_group()
     is_confined = group is not None and context.should_capture_child_tasks_in_placement_group
     return Grant(context.get_node_id(), context.get_assigned_resources(), group, is_confined)
 
 
-def _read_entry_point() -> Resources:
+def _read_entry_point() -> Grant:
     """Read the job's record from Ray's head. The public API for it needs the dashboard's address."""
     if (job := find_ray_job()) is None:
-        return {}
-    with suppress(ImportError, TypeError, ValueError):  # another version of Ray
+        return Grant()
+    with suppress(ImportError, KeyError, TypeError, ValueError):  # another version of Ray
         store = importlib.import_module("ray.experimental.internal_kv")
         record = json.loads(store._internal_kv_get(f"_ray_internal_job_info_{job.id}", namespace="job"))
-        return {"CPU": record.get("entrypoint_num_cpus") or 0, "GPU": record.get("entrypoint_num_gpus") or 0}
-    return {}
+        own = {"CPU": record["entrypoint_num_cpus"] or 0, "GPU": record["entrypoint_num_gpus"] or 0}
+        return Grant(record["driver_node_id"], own)
+    return Grant()

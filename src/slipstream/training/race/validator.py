@@ -24,6 +24,7 @@ from slipstream.training.race.reserve import reserve_verdict_seconds
 from slipstream.training.race.scheduling.messages import BEST_CHECKPOINT, Validate, Validated
 from slipstream.training.race.sharing import add_step_log
 from slipstream.training.race.state import BudgetState
+from slipstream.training.session.stop_signals import is_kill_near
 from slipstream.verdict.episode import PlayedEpisode, list_returns
 from slipstream.verdict.staging import Staging
 from slipstream.verdict.statistics.feasibility import measure_violation
@@ -123,7 +124,8 @@ class Validator:
             nonlocal running_at
             if not state.runner.stopping.is_set():
                 running_at = state.now
-            return len(state.runner.signals) > 1 or state.now > min(end, running_at + MAX_INTERRUPTED_SECONDS)
+            must_hurry = len(state.runner.signals) > 1 or is_kill_near()
+            return must_hurry or state.now > min(end, running_at + MAX_INTERRUPTED_SECONDS)
 
         return should_stop
 

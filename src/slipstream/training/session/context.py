@@ -20,6 +20,7 @@ from slipstream.store.checkpoint import Loaded, SavedPolicy
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
+from slipstream.training.session.stop_signals import is_kill_near
 from slipstream.watch.log import Log
 from slipstream.watch.metrics import Meter
 from slipstream.watch.python_advice import translate_advice
@@ -157,8 +158,8 @@ class Context:
 
     @property
     def hurry(self) -> bool:
-        """Whether a second signal has arrived, after which nothing is waited for."""
-        return len(self.signals) > 1
+        """Whether nothing is waited for, as a second signal has arrived or a kill is near."""
+        return len(self.signals) > 1 or is_kill_near()
 
     def copy_current_policy(self) -> SavedPolicy:
         """A copy of the newest weights and statistics."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import socket
+import sys
 import tempfile
 import warnings
 from contextlib import suppress
@@ -37,7 +38,7 @@ def make_lasting(directory: Place) -> Place | Path:
         warnings.warn(f"{cause}, and {kept} cannot be made ({error}); to keep the run, {SHARED}", stacklevel=2)
         return directory
     place = f"{kept} on {socket.gethostname()}"
-    warnings.warn(f"{cause}, so the run is kept in {place}. If that node may be removed, {SHARED}", stacklevel=2)
+    print(f"{cause}, so the run is kept in {place}. If that node may be removed, {SHARED}", file=sys.stderr, flush=True)
     return kept
 
 

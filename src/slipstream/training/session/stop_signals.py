@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
+import math
 import os
 import signal
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from slipstream.system import signals
+from slipstream.system.ray_job import find_ray_job
+
+WAITING_FRACTION = 0.25  # of the time between a signal and the kill; the rest is for the checkpoint
+_hurry_at: list[float] = []  # for the runs of all threads; one for each signal
+
+
+def is_kill_near() -> bool:
+    """Tell whether a stopped run must wait no longer for its workers, as Ray is about to kill its job."""
+    return time.monotonic() > min(_hurry_at, default=math.inf)
 
 
 @contextmanager
@@ -38,6 +49,8 @@ def catch_stop_signals(
             if came:  # both the shell and the kernel send it
                 return
         came.append(signal.Signals(number).name)
+        if job := find_ray_job():
+            _hurry_at.append(time.monotonic() + WAITING_FRACTION * job.stop_seconds)
         if again is not None and len(came) > 1:
             again(came)
 
@@ -50,3 +63,4 @@ def catch_stop_signals(
     finally:
         for number, old in before.items():
             signal.signal(number, old)
+        _hurry_at.clear()
