@@ -6,10 +6,13 @@ import csv
 import io
 import json
 import random
+import re
+import warnings
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 import yaml
 
@@ -60,6 +63,7 @@ def test_random_tables_are_read_as_they_were_written(tmp_path: Path) -> None:
         assert [each["options"] for each in normalize_scenarios(file)["train"]] == rows
 
 
+@pytest.mark.filterwarnings("ignore:scenarios")
 def test_a_damaged_file_is_read_or_refused(tmp_path: Path) -> None:
     rng = random.Random(0)
     read = 0
@@ -80,6 +84,9 @@ def test_a_damaged_file_is_read_or_refused(tmp_path: Path) -> None:
         ("1,2\n3,4\n", "no header"),
         ("name,week\na,1,5\n", "line 2 has 3 cells"),
         ('name,load\na,"1,500"\n', "thousands separator"),
+        ("name;load;share\na;1.250;0,5\n", "line 2: '1.250' in load may have a thousands separator"),
+        ("name;load\na;1.250\nb;950\n", "thousands separator"),
+        ("week,options.week\n1,2\n", "mean the same"),
         ("name,load\na,1\nb,(7)\n", "in load is no plain number"),
         ("name,split\na,train\nb,\n", "has no split"),
         ("name,split\na,tset\n", "Did you mean 'test'"),
@@ -111,3 +118,126 @@ def test_a_table_that_is_unclear_is_refused(text: str, message: str, tmp_path: P
 def test_a_bad_value_is_named(normalize: Any, given: object, message: str) -> None:
     with pytest.raises(ss.ConfigError, match=message):
         normalize(given)
+
+
+def describe_types(value: object) -> Any:
+    """1 and 1.0 and True are equal, so the comparison needs their types."""
+    if isinstance(value, dict):
+        return {key: describe_types(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [describe_types(item) for item in value]
+    return type(value), value
+
+
+def read_with_messages(given: object) -> tuple[Any, str]:
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        try:
+            lists = normalize_scenarios(given)
+        except ss.ConfigError as error:
+            return None, str(error)
+    return describe_types(lists), "\n".join(str(each.message) for each in caught)
+
+
+COLUMNS: dict[str, list[Any]] = {
+    "week": [0, 7, -12, 1250, 2**60 + 1],
+    "load": [0.5, 1.25, 2.0, -1e-05, 1.125, 1e16, float("inf")],
+    "heated": [True, False],
+    "start": ["17:30", "06:30", "1:02:03"],
+    "day": ["2024-01-05", "2024-12-31"],
+    "site": ["north", "Köln", 'a, "b"; c', "total", "1.2.3", "#4"],
+    "mode": ["no", "on", "NO", "auto"],
+    "meter": ["010", "007", "12E4", "2024_01", "null"],
+    "profile": [[1, 2.5], ["a", True]],
+}
+AMBIGUOUS = {"mode", "meter"}
+
+
+def write_every_form(rows: list[dict[str, Any]], rng: random.Random, folder: Path) -> dict[str, object]:
+    """Write a table as a person types it and as programs save it. No text gets quotes that its format does not need."""
+    pandas = pytest.importorskip("pandas")
+    columns = list(dict.fromkeys(column for row in rows for column in row))
+    scenarios = [{"name": row["name"], "options": {k: v for k, v in row.items() if k != "name"}} for row in rows]
+    typed = ""
+    for scenario in scenarios:
+        typed += f"- name: {scenario['name']}\n  options:\n"
+        for key, value in scenario["options"].items():
+            typed += f"    {key}: {json.dumps(value) if value in ('#4', 'null') else value}\n"
+    (folder / "typed.yaml").write_text(typed, encoding="utf-8")
+    (folder / "dumped.yaml").write_text(yaml.safe_dump(scenarios))
+    (folder / "dumped.json").write_text(json.dumps(scenarios))
+    for name, delimiter, mark in [("plain.csv", ",", "."), ("german.csv", ";", ",")]:
+        with (folder / name).open("w", newline="", encoding="utf-8") as stream:
+            writer = csv.DictWriter(stream, columns, delimiter=delimiter)
+            writer.writeheader()
+            for row in rows:
+                writer.writerow({k: str(v).replace(".", mark) if k == "load" else v for k, v in row.items()})
+    frame = pandas.DataFrame(rows)
+    if "day" in frame:
+        frame["day"] = pandas.to_datetime(frame["day"])
+    levels = [column for column in rng.sample(columns, rng.randint(0, 2)) if column != "profile"]
+    return {"frame": frame.set_index(levels) if levels else frame} | {file.name: file for file in folder.iterdir()}
+
+
+def test_every_form_of_a_table_gives_the_same_scenarios_or_names_the_cell(tmp_path: Path) -> None:
+    rng = random.Random(0)
+    silent = dict[str, int]()
+    for _ in range(120):
+        first, *others = rng.sample(list(COLUMNS), rng.randint(1, 4))
+        rows = [
+            {"name": name}
+            | {key: rng.choice(COLUMNS[key]) for key in [first, *others] if key == first or rng.random() < 0.8}
+            for name in rng.sample(["a", "1.10", "007", "no", "17:30", "total outage"], rng.randint(1, 5))
+        ]
+        scenarios = [{"name": row["name"], "options": {k: v for k, v in row.items() if k != "name"}} for row in rows]
+        for form, given in write_every_form(rows, rng, tmp_path).items():
+            found, message = read_with_messages(given)
+            if found is None:
+                assert re.search(rf"(line|row) \d+.* ({'|'.join([first, *others])})\b", message), (form, rows)
+                continue
+            for got, meant in zip(found["train"], describe_types(scenarios), strict=True):
+                assert (got["name"], got["options"].keys()) == (meant["name"], meant["options"].keys()), (form, rows)
+                for key in (key for key in meant["options"] if got["options"][key] != meant["options"][key]):
+                    assert re.search(rf"(line|row) \d+.* {key}\b", message), (form, rows, got)
+            if not AMBIGUOUS & {first, *others} and not message:
+                silent[form] = silent.get(form, 0) + 1
+    assert len(silent) == 6
+    assert min(silent.values()) > 40, silent  # a message for every table would also pass the test above
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "message"),
+    [
+        ("name,hours\nshort,1\npartial,4\ntotal,24\n", [1, 4, 24], r"line 4 \(total\) is played"),
+        ("name,hours\nshort,1\npartial,4\nTotal:,5\n", [1, 4], r"line 4 \(Total:\) is left out"),
+        ("name,hours\na,1\n# 2,4\n# a note\n", [1], r"line 3 .* as a comment"),
+        ("name,hours\na,1\nname,hours\nb,4\n", [1, 4], "line 3 .* repeats the header"),
+        ("name,hours\na,1\n,\nb,4\n,\n", [1, 4], "line 3 .* is empty; [^(]*$"),
+        ("b,4\nname,hours\na,1\n", [1], "line 1 .* the header is line 2"),
+        (",hours\nnorth,1\n", [1], "'north' in line 2 reaches no scenario"),
+        (",hours\n0,1\n1,4\n", [1, 4], "^$"),
+        ("name;hours\na;1,250\nb;0,5\n", [1.25, 0.5], "^$"),
+        ('"name","hours","seed"\n"a","12E4",1\n', ["12E4"], "^$"),
+        ('"name","hours"\n"a","12"\n', [12], "^$"),
+        ("name,hours\na,'010'\nb,12\n", ["010", 12], "^$"),
+    ],
+)
+def test_no_row_or_cell_of_a_file_is_lost_in_silence(text: str, options: list, message: str, tmp_path: Path) -> None:
+    (tmp_path / "table.csv").write_text(text)
+    found, said = read_with_messages(tmp_path / "table.csv")
+    assert [each["options"] for each in found["train"]] == describe_types([{"hours": each} for each in options])
+    assert re.search(message, said), said
+
+
+def test_the_index_and_the_dtypes_of_a_data_frame() -> None:
+    pandas = pytest.importorskip("pandas")
+    frame = pandas.DataFrame({"week": [3, 4], "price": np.float32([0.1, 2])})
+    expected = [{"week": 3, "price": 0.1}, {"week": 4, "price": 2.0}]
+    nullable = frame.astype({"week": "Int64", "price": "Float32"})
+    for same in (frame.set_index("week", drop=False), frame.astype({"week": "category"}), nullable):
+        found, said = read_with_messages(same)
+        assert ([each["options"] for each in found["train"]], said) == (describe_types(expected), "")
+    assert "'x' in row 0 reaches no scenario" in read_with_messages(frame.set_axis(["x", "y"]))[1]
+    assert "'week' and 'week' mean the same" in read_with_messages(frame.rename_axis("week"))[1]
+    assert "'3' in week is passed as a text" in read_with_messages(frame.astype({"week": str}))[1]
+    assert "several levels" in read_with_messages(frame.groupby("week").agg(["min", "max"]))[1]

@@ -8,7 +8,7 @@ import tyro
 from slipstream.config.arguments import to_stored_form
 from slipstream.config.scenario_lists import normalize_scenarios
 from slipstream.config.yaml_files import parse_yaml
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, abbreviate_value
 
 RunPath = Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="RUN")]
 EnvName = Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="ENV")]
@@ -20,9 +20,9 @@ def parse_yaml_option(kind: type, asked: str) -> Any:
 
     def parse(texts: list[str]) -> Any:
         try:
-            value = parse_yaml(texts[0], asked)
+            value = parse_yaml(texts[0], f"the argument {abbreviate_value(texts[0])}")
         except ConfigError as e:
-            raise ValueError(str(e)) from None
+            raise ValueError(f"{asked}: {e}") from None
         if not isinstance(value, kind):
             raise ValueError(asked)
         return value
@@ -41,7 +41,7 @@ Mapping = Annotated[dict[str, Any], parse_yaml_option(dict, "a YAML mapping is n
 
 def parse_scenarios(text: str) -> object:
     """Return the YAML of an argument that begins with a bracket; any other argument names a file or a split."""
-    return parse_yaml(text, "scenarios") if text.lstrip().startswith(("[", "{")) else text
+    return parse_yaml(text, "scenarios", option="scenarios") if text.lstrip().startswith(("[", "{")) else text
 
 
 ScenarioLists = Annotated[

@@ -16,10 +16,10 @@ from slipstream.config.registry import expand_a2c, get_hyperparameter_class, get
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import normalize_scenarios
 from slipstream.config.values import KWARGS, Json, coerce, flatten_options, nest_options, replace_aliases
+from slipstream.config.yaml_files import SEARCH_HEADING
 from slipstream.errors import ConfigError, abbreviate_value
 
 START_FILE = "init.safetensors"  # in a run's directory
-SEARCH_HEADING = "# Found by `slipstream search"  # the first line of a file that a search has written
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,9 @@ import numpy as np
 
 from slipstream.config import arguments
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.scenario_files import convert_rows, read_scenario_file
+from slipstream.config.scenario_files import read_scenario_file
+from slipstream.config.scenario_frames import read_frame
+from slipstream.config.scenario_tables import convert_table
 from slipstream.config.values import Json, coerce
 from slipstream.errors import ConfigError, abbreviate_value, unknown
 
@@ -70,10 +72,7 @@ def _load_scenarios(given: object, folder: Path) -> object:
         return read_scenario_file(folder / Path(given).expanduser())
     pandas = sys.modules.get("pandas")
     if pandas is not None and isinstance(given, pandas.DataFrame):
-        rows = given.to_dict("records")
-        return convert_rows(
-            {key: value for key, value in row.items() if pandas.isna(value) is not True} for row in rows
-        )
+        return convert_table(read_frame(given))
     return arguments.decode(given)
 
 

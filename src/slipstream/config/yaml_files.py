@@ -1,4 +1,4 @@
-"""YAML in and out: encodings, duplicate keys, and limits of size, nesting and aliases."""
+"""YAML in and out: encodings, and limits of size, nesting and aliases."""
 
 from __future__ import annotations
 
@@ -6,13 +6,16 @@ import codecs
 import math
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import yaml
 
+from slipstream.config.scalars import may_be_label_or_number, spells_value
 from slipstream.config.values import Json
+from slipstream.config.yaml_values import SWITCHES, UNQUOTED, YAML_TAG, ScalarReader
 from slipstream.errors import ConfigError
 
+SEARCH_HEADING = "# Found by `slipstream search"  # the first line of a file that a search has written
 MAX_BYTES = 2**20
 MAX_DEPTH = 50
 MAX_ALIASED_CHARACTERS = 200_000  # characters that all aliases together stand for
@@ -21,40 +24,39 @@ MAX_REPARSED_CHARACTERS = (
 )
 
 
-class _Once(yaml.constructor.SafeConstructor):
-    """Rejects duplicate keys, of which YAML would silently keep the last."""
+class _MarksUnquoted(yaml.resolver.BaseResolver):
+    """Leaves the type of an unquoted scalar to `ScalarReader`, which knows where in the document it stands."""
 
-    def flatten_mapping(self, node: yaml.MappingNode) -> None:
-        """Merge the mappings that `<<` names under the node's own keys; raise ConstructorError for a duplicate key."""
-        if getattr(node, "flattened", False):  # its own keys and those taken in are one list by now
-            return
-        seen: dict[Any, int] = {}
-        for key_node, _ in node.value:
-            if not isinstance(key_node, yaml.ScalarNode) or key_node.tag == "tag:yaml.org,2002:merge":
-                continue
-            key = self.construct_object(key_node, deep=True)  # type: ignore[no-untyped-call]
-            if isinstance(key, str):
-                key = key.replace("-", "_").lower()
-            if key in seen:
-                problem = f"{key_node.value!r} appears twice, first in line {seen[key]}"
-                raise yaml.constructor.ConstructorError(None, None, problem, key_node.start_mark)
-            seen[key] = key_node.start_mark.line + 1
-        vars(node)["flattened"] = True
-        super().flatten_mapping(node)  # type: ignore[no-untyped-call]
+    def resolve(self, kind: Any, value: Any, implicit: Any) -> str:  # their types differ with the kind of node
+        """Return the tag of a node that has none."""
+        if kind is yaml.ScalarNode and implicit[0]:
+            return UNQUOTED
+        return str(super().resolve(kind, value, implicit))
 
 
-class _Loader(_Once, yaml.SafeLoader):
+class _Loader(_MarksUnquoted, yaml.SafeLoader):
     """PyYAML's Python loader, which has the clearer error messages."""
 
 
-class _FastLoader(_Once, getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
+class _FastLoader(_MarksUnquoted, getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
     """PyYAML's C loader if it is available, which is ten times as fast."""
+
+
+class _Dumper(getattr(yaml, "CSafeDumper", yaml.SafeDumper)):  # type: ignore[misc]
+    """Also quotes the texts that only YAML 1.1 takes for texts, so that any part of a file can be copied."""
+
+    def represent_text(self, text: str) -> yaml.Node:
+        """Represent a text, in quotes if it could be read as anything else."""
+        is_plain = not (may_be_label_or_number(text) or spells_value(text) or text.lower() in SWITCHES)
+        return cast(yaml.Node, self.represent_scalar(YAML_TAG + "str", text, None if is_plain else "'"))
+
+
+_Dumper.add_representer(str, _Dumper.represent_text)
 
 
 def to_yaml(values: Json) -> str:
     """Values as the text of a YAML file, in their order."""
-    dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
-    return str(yaml.dump(values, Dumper=dumper, sort_keys=False))
+    return str(yaml.dump(values, Dumper=_Dumper, sort_keys=False))
 
 
 def read_yaml(path: str | Path, limit_size: bool = True) -> Json:
@@ -73,25 +75,25 @@ def read_yaml(path: str | Path, limit_size: bool = True) -> Json:
             f"{path}: is larger than {MAX_BYTES >> 20} MiB, the limit of a configuration file; give the environment "
             "the path of its data instead"
         )
-    values = parse_yaml(decode_text(data, path), path)
+    values = parse_yaml(decode_text(data, path), path, option="")
     if not isinstance(values, dict):
         raise ConfigError(f"{path}: holds no options")
     return values
 
 
-def parse_yaml(text: str, where: str | Path) -> Any:
-    """The value of a YAML text; `where` names it in messages.
+def parse_yaml(text: str, where: str | Path, option: str = "env_kwargs") -> Any:
+    """The value of `option` in a YAML text, or without one a mapping of options; `where` names it in messages.
 
     Raises:
         ConfigError: it is past a limit, or is not YAML; names the line.
     """
     try:
         try:
-            return _load(text, _FastLoader, where)
+            return _load(text, _FastLoader, where, option)
         except yaml.YAMLError:
             if len(text) > MAX_REPARSED_CHARACTERS:
                 raise
-            return _load(text, _Loader, where)
+            return _load(text, _Loader, where, option)
     except yaml.YAMLError as e:
         mark = getattr(e, "problem_mark", None)
         place = f", line {mark.line + 1}, column {mark.column + 1}" if mark is not None else ""
@@ -102,9 +104,27 @@ def parse_yaml(text: str, where: str | Path) -> Any:
         raise ConfigError(f"{where}: a value is not what it looks like ({e}); put text in quotes") from None
 
 
-def _load(text: str, loader: Any, where: str | Path) -> Any:
-    _check_limits(yaml.parse(text, loader), where)
-    return yaml.load(text, loader)
+def _load(text: str, loader_class: Any, where: str | Path, option: str) -> Any:
+    _check_limits(yaml.parse(text, loader_class), where)
+    loader = loader_class(text)
+    try:
+        root = loader.get_single_node()
+        if root is None:
+            return None
+        reader = ScalarReader(str(where), is_stored=not option and _is_stored(text, root))
+        reader.read_document(root, option)
+        loader.yaml_constructors = {**loader.yaml_constructors, UNQUOTED: lambda _, node: reader.values[node]}
+        return loader.construct_document(root)
+    finally:
+        loader.dispose()
+
+
+def _is_stored(text: str, root: yaml.Node) -> bool:
+    """Tell whether a run or a search has written a configuration. The first release wrote no `format`."""
+    if not isinstance(root, yaml.MappingNode):
+        return False
+    keys = {key.value for key, _ in root.value if isinstance(key, yaml.ScalarNode)}
+    return text.startswith(SEARCH_HEADING) or "format" in keys or {"algorithm", "limits", "check_reads"} <= keys
 
 
 def _check_limits(events: Iterable[yaml.Event], where: str | Path) -> None:
@@ -155,7 +175,7 @@ def decode_text(data: bytes, path: str | Path) -> str:
     if encoding == "utf-8" and b"\0" in data[:200]:
         encoding = "utf-16-le" if data[1:2] == b"\0" else "utf-16-be"
     try:
-        return data.decode(encoding).replace("\u00a0", " ")  # spaces as word CPUs write them
+        return data.decode(encoding).replace("\u00a0", " ")  # spaces as word processors write them
     except UnicodeDecodeError as e:
         line = data[: e.start].count(b"\n") + 1
         raise ConfigError(

@@ -10,10 +10,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.request import SEARCH_HEADING
 from slipstream.config.run import Run
 from slipstream.config.values import Json, flatten_options, nest_options
-from slipstream.config.yaml_files import to_yaml
+from slipstream.config.yaml_files import SEARCH_HEADING, to_yaml
 from slipstream.digits import format_figure
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.planning.search_ranges import Choice, SearchRange

@@ -1,0 +1,172 @@
+"""Turns a table with a row for each scenario into lists, by the same rules for a CSV file and a DataFrame."""
+
+from __future__ import annotations
+
+import math
+import re
+import warnings
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import cast
+
+from slipstream.config.scalars import is_number
+from slipstream.config.values import Json
+from slipstream.errors import ConfigError, abbreviate_value
+
+OWN_COLUMNS = ("name", "seed", "split")
+GROUPS = ("options", "env_kwargs")
+TEXT_COLUMNS = ("name", "split")
+TOTALS = ("total", "totals", "grand total", "subtotal", "sum", "summe", "gesamt")
+UNNAMED = re.compile(r"|Unnamed: \d+")  # as pandas names a column without a header
+SUM_TOLERANCE = 1e-3  # a spreadsheet saves rounded numbers
+
+
+@dataclass(frozen=True)
+class Row:
+    """A row's place for messages, such as `line 3`, and a value for each column; None stands for an empty cell."""
+
+    place: str
+    cells: Sequence[object]
+
+
+@dataclass
+class Table:
+    """A table as its reader has found it.
+
+    Attributes:
+        source: names it in messages.
+        remedy: how to name a column that has no name.
+        marked_texts: by the index of its column, each text that is surely one, and so may stand among numbers.
+    """
+
+    source: str
+    columns: list[str]
+    remedy: str
+    rows: list[Row] = field(default_factory=list)
+    marked_texts: set[tuple[int, str]] = field(default_factory=set)
+    doubts: dict[object, list[str]] = field(default_factory=dict)
+
+    def note_doubt(self, kind: object, message: str) -> None:
+        """Keep a message for the user, who gets the first of each kind."""
+        self.doubts.setdefault(kind, []).append(message)
+
+    def make_error(self, message: str) -> ConfigError:
+        """Make an error that names the table."""
+        return ConfigError(f"scenarios: {self.source}: {message}")
+
+
+def convert_table(table: Table) -> object:
+    """Return a list of scenarios, or such lists by their splits. Warns of all that it leaves out."""
+    rows = _select_scenario_rows(table)
+    places = _assign_columns(table, rows)
+    for index in places:
+        _refuse_text_among_numbers(table, rows, index)
+    by_split: dict[str, list[Json]] = {}
+    for row in rows:
+        scenario = _convert_row(table, row, places)
+        by_split.setdefault(str(scenario.pop("split", "")).strip().lower(), []).append(scenario)
+    if "" in by_split and len(by_split) > 1:
+        raise table.make_error(f"the row {by_split[''][0]} has no split, though others have one")
+    for first, *others in table.doubts.values():
+        more = f" (and {len(others):,} more like it)" if others else ""
+        warnings.warn(f"scenarios: {table.source}: {first}{more}", stacklevel=1)
+    return by_split.get("", by_split or [])
+
+
+def _select_scenario_rows(table: Table) -> list[Row]:
+    kept: list[Row] = []
+    since_total = 0
+    for row in table.rows:
+        label = next((cell for cell in row.cells if cell is not None), None)
+        if label is None:
+            table.note_doubt("empty", f"{row.place} is left out, as it is empty; give a scenario of defaults a name")
+        elif total := _find_total_label(row):
+            if _is_sum(table, row, kept) or _is_sum(table, row, kept[since_total:]):
+                table.note_doubt("sum", f"{row.place} ({total}) is left out, as it is the sum of the rows above it")
+                since_total = len(kept)
+            else:
+                table.note_doubt("total", f"{row.place} ({total}) is played as a scenario; delete it if it is none")
+                kept.append(row)
+        else:
+            kept.append(row)
+    return kept
+
+
+def _find_total_label(row: Row) -> str:
+    label = next((cell for cell in row.cells if isinstance(cell, str)), "")
+    return label if label.lower().rstrip(":") in TOTALS else ""
+
+
+def _is_sum(table: Table, row: Row, above: Sequence[Row]) -> bool:
+    """Tell whether a row has nothing but its label and the sums of its columns."""
+    named = [index for index, column in enumerate(table.columns) if not UNNAMED.fullmatch(column)]
+    sums = [index for index in named if is_number(row.cells[index])]
+    filled = sum(row.cells[index] is not None for index in named)
+    if not sums or filled > len(sums) + 1 or len(above) < 2:
+        return False
+    return all(
+        math.isclose(sum(_list_numbers([row], index)), sum(_list_numbers(above, index)), rel_tol=SUM_TOLERANCE)
+        for index in sums
+    )
+
+
+def _list_numbers(rows: Sequence[Row], index: int) -> list[float]:
+    return [cast(float, row.cells[index]) for row in rows if is_number(row.cells[index])]
+
+
+def _assign_columns(table: Table, rows: Sequence[Row]) -> dict[int, tuple[str, str]]:
+    """Return the group and the key of each named column, by its index. A scenario's own keys have no group."""
+    indices: dict[tuple[str, str], int] = {}
+    for index, column in enumerate(table.columns):
+        if UNNAMED.fullmatch(column):
+            _note_unnamed_column(table, rows, index)
+            continue
+        group, dot, key = column.partition(".")
+        if not dot and group.lower() in OWN_COLUMNS:
+            place = "", group.lower()
+        elif group.lower() in GROUPS:
+            place = group.lower(), key
+        else:
+            place = "options", column
+        if place in indices:
+            raise table.make_error(f"the columns {table.columns[indices[place]]!r} and {column!r} mean the same")
+        indices[place] = index
+    return {index: place for place, index in indices.items()}
+
+
+def _note_unnamed_column(table: Table, rows: Sequence[Row], index: int) -> None:
+    filled = [row for row in rows if row.cells[index] is not None]
+    values = [row.cells[index] for row in filled]
+    counts_rows = all(map(is_number, values)) and values in ([*range(len(rows))], [*range(1, len(rows) + 1)])
+    if filled and not counts_rows:
+        example = f"{abbreviate_value(values[0])} in {filled[0].place}"
+        table.note_doubt(index, f"{example} reaches no scenario, as its column has no name; {table.remedy}")
+
+
+def _refuse_text_among_numbers(table: Table, rows: Sequence[Row], index: int) -> None:
+    if not _list_numbers(rows, index):
+        return
+    for row in rows:
+        if isinstance(text := row.cells[index], str) and (index, text) not in table.marked_texts:
+            raise table.make_error(
+                f"{row.place}: {text!r} in {table.columns[index]} is no plain number, as others there are; write a "
+                "number, or put the column's texts in single quotes"
+            )
+
+
+def _convert_row(table: Table, row: Row, places: dict[int, tuple[str, str]]) -> Json:
+    scenario: Json = {}
+    for index, (group, key) in places.items():
+        value = row.cells[index]
+        if value is None:
+            continue
+        if not group:
+            scenario[key] = value
+            continue
+        entries = {key: value} if key else value
+        if not isinstance(entries, dict):
+            raise table.make_error(f"the column {group} needs a name after it, as in {group}.week")
+        if twice := entries.keys() & scenario.setdefault(group, {}).keys():
+            raise table.make_error(f"{row.place} gives {group}.{twice.pop()} twice")
+        scenario[group].update(entries)
+    return scenario
