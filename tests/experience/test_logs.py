@@ -45,6 +45,7 @@ def save_somehow(columns: dict[str, list], rng: random.Random) -> bytes:
     return lines.encode(rng.choice(["utf-8", "utf-8-sig", "utf-16", "cp1252"]))
 
 
+@pytest.mark.filterwarnings("ignore:.*log.csv")
 @pytest.mark.parametrize("seed", range(40))
 def test_every_way_of_saving_gives_the_same_steps(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
@@ -107,9 +108,34 @@ def test_next_observations_show_where_an_episode_of_arrays_ends(tmp_path: Path) 
 
 def test_rows_are_ordered_and_a_gap_ends_an_episode(tmp_path: Path) -> None:
     rows = [f"{episode},{step},{step},0,0,0" for episode, step in ("a1", "b0", "a0", "a2", "b1", "a7")]
-    steps = read(tmp_path, "\n".join([f"episode,step,{HEADER}", *rows, "# the end", "Total,11,11,0,0,0"]).encode())
+    with pytest.warns(UserWarning, match="1 row is left out.*line 9"):
+        steps = read(tmp_path, "\n".join([f"episode,step,{HEADER}", *rows, "# the end", "Total,11,11,0,0,0"]).encode())
     assert steps.obs[:, 0].tolist() == [0, 1, 2, 7, 0, 1]
     assert np.flatnonzero(steps.ends).tolist() == [2, 3, 5]
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_label_arrives_as_written_from_a_file_and_a_data_frame(tmp_path: Path) -> None:
+    pandas = pytest.importorskip("pandas")
+    labels = ["total", "total", "1.1", None, "1.10", "010", "10", "average", "average"]
+    for episodes, ends in [(labels, [1, 3, 4, 5, 6, 8]), (labels[2:7], [1, 2, 3, 4]), ([2**60, 2**60 + 1], [0, 1])]:
+        frame = pandas.DataFrame({"episode": episodes, "obs_0": 1, "obs_1": 2, "action": 0, "reward": 0.5})
+        spaces_of_log = make_observation_encoder(spaces.Box(0, 9, (2,))), make_action_decoder(spaces.Discrete(3))
+        from_frame = read_steps(store_data_frame(frame), *spaces_of_log, "init", True)
+        from_file = read(tmp_path, frame.to_csv(index=False).encode())
+        assert np.flatnonzero(from_frame.ends).tolist() == np.flatnonzero(from_file.ends).tolist() == ends
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        (f"{HEADER}\n1,2,0,0\noffline\n3,4,0,0\nTotal,6,0,0", r"2 rows are left out.*line 3 \('offline'\)"),
+        (HEADER.replace(",", ";") + "\n1.250;2;0;0\n950;4;0;0", "the point of '1.250' in obs_0"),
+    ],
+)
+def test_a_guess_is_named(tmp_path: Path, text: str, message: str) -> None:
+    with pytest.warns(UserWarning, match=message):
+        assert read(tmp_path, text.encode()).obs[:, 1].tolist() == [2, 4]
 
 
 def test_a_file_past_the_limit_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

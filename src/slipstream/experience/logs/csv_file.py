@@ -6,6 +6,7 @@ import csv
 import io
 import itertools
 import re
+import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +16,7 @@ import numpy as np
 from slipstream.config.csv_text import decode_csv
 from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.experience.logs.column_names import ExpectedColumns
+from slipstream.experience.logs.row_selection import RowSelection
 from slipstream.rollout import Array
 
 MAX_BYTES = 512 * 2**20
@@ -22,7 +24,6 @@ MAX_TITLE_ROWS, MAX_HEADER_CHARACTERS = 100, 2**20
 DELIMITERS = (",", ";", "\t", "|", " ")
 CHUNK_ROWS = 2_000
 SEPARATOR = "\0"  # between the cells of a column, which is kept as one text to save memory
-SUMMARIES = {"total", "totals", "grand total", "subtotal", "sum", "mean", "average"}
 TRUE, FALSE = ("true", "yes", "y", "t", "wahr", "vrai"), ("false", "no", "n", "f", "falsch", "faux")
 WORDS = dict.fromkeys(TRUE, "1") | dict.fromkeys(FALSE, "0")
 NUMBER = re.compile(r"""[-+\u2212\[\]='"\s.,]*(\d[-+\d\s.,'\u2019eE\]"]*|nan|inf)""", re.IGNORECASE)
@@ -41,8 +42,9 @@ def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array
     text = decode_csv(file.read_bytes())
     delimiter, titles, header = _find_header(text, expected)
     places = expected.locate(header)
-    rows = _read_rows(text, delimiter, titles, header, set(places.values()))
-    rows = _skip_units(rows, [index for name, index in places.items() if name not in expected.texts])
+    numeric = [index for name, index in places.items() if name not in expected.texts]
+    selection = RowSelection(header, numeric, places.get("episode"))
+    rows = _skip_units(_read_rows(text, delimiter, titles, header, selection), numeric)
     chunks = []
     lines: list[int] = []
     while chunk := list(itertools.islice(rows, CHUNK_ROWS)):
@@ -51,11 +53,16 @@ def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array
     if not chunks:
         raise ConfigError("it has no rows below its header")
     cells = dict(zip(places, map(SEPARATOR.join, zip(*chunks, strict=True)), strict=True))
-    mark = _find_decimal_mark({name: column for name, column in cells.items() if name not in expected.texts})
+    numbers = {name: column for name, column in cells.items() if name not in expected.texts}
+    mark = _find_decimal_mark(numbers)
+    if mark == "." and delimiter == ";":
+        _warn_of_doubtful_point(file, numbers)
     columns = {
         name: _parse_texts(column) if name in expected.texts else _parse_numbers(name, column, mark, lines)
         for name, column in cells.items()
     }
+    if selection.left_out:
+        warnings.warn(f"{file}: {selection.describe_left_out()}", stacklevel=1)
     return columns, np.array(lines)
 
 
@@ -74,34 +81,21 @@ def _find_header(text: str, expected: ExpectedColumns) -> tuple[str, int, list[s
 
 
 def _read_rows(
-    text: str, delimiter: str, titles: int, header: list[str], used: set[int]
+    text: str, delimiter: str, titles: int, header: list[str], selection: RowSelection
 ) -> Iterator[tuple[int, list[str]]]:
-    """Yield the rows of data with their lines, without empty rows, notes, totals and repeated headers."""
+    """Yield the rows of data with their lines, each with as many cells as the header."""
     source = itertools.islice(io.StringIO(text, newline=None), titles, None)
     reader, width = csv.reader(source, delimiter=delimiter, skipinitialspace=True, strict=True), len(header)
-    doubtful: list[tuple[int, list[str]]] = []  # "total" in an extra column is a value like any other if data follow
     try:
-        for row in reader:
-            if len(row) != width or not row[0][-1:].isdigit() or row[0][0] not in "-0123456789":
-                filled = {index: cell.strip() for index, cell in enumerate(row) if cell.strip()}
-                if not filled or list(filled.values()) == list(filter(None, header)):
-                    continue
-                first, complete = filled[min(filled)], used <= set(filled)
-                if (first[0] == "#" and not complete) or (len(filled) == 1 and first[0].isalpha()):
-                    continue
-                if first.casefold().rstrip(":") in SUMMARIES:
-                    if complete and min(filled) not in used:
-                        doubtful.append((titles + reader.line_num, row))
-                    continue
+        for line, row in selection.select_steps((titles + reader.line_num, row) for row in reader):
+            if len(row) != width:
                 if any(cell.strip() for cell in row[width:]):
                     raise ConfigError(
-                        f"line {titles + reader.line_num:,} has {len(row)} cells, the header {width}; a number with "
-                        "a decimal comma needs quotes, or another delimiter"
+                        f"line {line:,} has {len(row)} cells, the header {width}; a number with a decimal comma needs "
+                        "quotes, or another delimiter"
                     )
-                row += [""] * (width - len(row))
-            while doubtful:
-                yield doubtful.pop(0)
-            yield titles + reader.line_num, row
+                row.extend([""] * (width - len(row)))
+            yield line, row
     except csv.Error as error:
         raise ConfigError(f"line {titles + reader.line_num:,} is not valid CSV ({error})") from None
 
@@ -137,6 +131,20 @@ def _find_decimal_mark(cells: dict[str, str]) -> str:
             "numbers with one decimal mark and without separators"
         )
     return marks[0]
+
+
+def _warn_of_doubtful_point(file: Path, cells: dict[str, str]) -> None:
+    """Spreadsheets use semicolons where they use decimal commas, and there 1.250 is 1250."""
+    with_point = {name: column for name, column in cells.items() if "." in column}
+    if not with_point or any(re.search(DECIMAL.format(".", ","), column) for column in with_point.values()):
+        return
+    name, column = next(iter(with_point.items()))
+    example = next(cell for cell in column.split(SEPARATOR) if "." in cell)
+    warnings.warn(
+        f"{file}: the point of {abbreviate_value(example)} in {name} is read as a decimal mark; if it separates "
+        "thousands, save the file without separators",
+        stacklevel=1,
+    )
 
 
 def _parse_texts(column: str) -> Array:

@@ -33,17 +33,25 @@ def store_data_frame(frame: Any) -> Path:  # pandas is optional, and has no type
         frame = frame.set_axis(frame.columns.get_level_values(0), axis=1)
     if len(frame) > 1 and _begins_with_units(frame):
         frame = frame.iloc[1:]
-    columns = []
-    for _, column in frame.items():  # noqa: PERF102 - a DataFrame's values are its rows
-        try:
-            columns.append(column.to_numpy(np.float64, na_value=np.nan))
-        except (ValueError, TypeError):
-            columns.append(np.array(column.astype(str).tolist(), str))
+    numbers, texts = {}, {}
+    for index, (_, column) in enumerate(frame.items()):
+        with suppress(ValueError, TypeError):
+            numbers[f"numbers_{index}"] = column.to_numpy(np.float64, na_value=np.nan)
+        # Only the environment tells which columns are labels, such as 010, or integers that a float would round.
+        if column.dtype.kind not in "fbMm":
+            texts[f"texts_{index}"] = _convert_to_texts(column)
     room = tempfile.TemporaryDirectory(prefix="slipstream-")
     atexit.register(room.cleanup)
     with (file := Path(room.name) / FILE).open("wb") as stream:
-        np.savez(stream, *columns, names=np.array([str(name) for name in frame.columns], str))
+        np.savez(stream, names=np.array([str(name) for name in frame.columns], str), **numbers, **texts)
     return file
+
+
+def _convert_to_texts(column: Any) -> Array:
+    """Return the cells as texts, with "" for an empty one. Integers stay as they are, which takes less room."""
+    if isinstance(column.dtype, np.dtype) and column.dtype.kind in "iu":
+        return np.asarray(column)
+    return np.array([str(cell) for cell in column.astype(object).where(column.notna(), "")], str)
 
 
 def _begins_with_units(frame: Any) -> bool:
@@ -58,9 +66,13 @@ def _begins_with_units(frame: Any) -> bool:
 
 def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array], Array]:
     """Return the expected columns of a stored DataFrame, and the number of each row."""
+    columns = {}
     with np.load(file) as stored:
-        columns = {name: stored[f"arr_{index}"] for name, index in expected.locate(stored["names"].tolist()).items()}
-    for name, column in columns.items():
-        if not len(column) or (column.dtype.kind != "f" and name not in expected.texts):
-            raise ConfigError(f"{name} does not hold numbers")
+        for name, index in expected.locate(stored["names"].tolist()).items():
+            if name in expected.texts and f"texts_{index}" in stored:
+                columns[name] = stored[f"texts_{index}"].astype(str)
+            elif f"numbers_{index}" in stored:
+                columns[name] = stored[f"numbers_{index}"]
+            if not len(columns.get(name, ())):
+                raise ConfigError(f"{name} does not hold numbers")
     return columns, np.arange(len(columns[expected.required[0]]))
