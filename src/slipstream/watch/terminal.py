@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import sys
 import time
 from collections import deque
@@ -78,9 +77,14 @@ class Plain:
 
     def show(self, m: Json, last: bool = False) -> None:
         """Print the metrics of a look, if it is time."""
+        if line := self.format_progress(m, last):
+            print(line, file=self.stream, flush=True)
+
+    def format_progress(self, m: Json, last: bool) -> str:
+        """Return the metrics of a look as a line, or "" if the last line is too recent."""
         now, rate = time.monotonic(), self.steps.after(m)
         if now - self.last < self.every and not last:
-            return
+            return ""
         self.last = now
         mean = (
             f"{format_figure(m['return'])} (last {m['return_episodes']})"
@@ -93,12 +97,10 @@ class Plain:
             mean += f"  {fit_to_stream(name, self.stream)} {format_figure(value)}"
         if "success_rate" in m:
             mean += f"  success {100 * m['success_rate']:.0f} %"
-        print(
+        return (
             f"steps {format_number(m['steps'])}/{format_number(self.total)}  {format_number(rate)}/s  return {mean}  "
             f"updates {format_number(m['updates'])}  {format_staleness(m)}  "
-            f"wait {100 * m['wait_share']:.1f} %",
-            file=self.stream,
-            flush=True,
+            f"wait {100 * m['wait_share']:.1f} %"
         )
 
     def say(self, text: str) -> None:
@@ -237,50 +239,36 @@ class Silent:
 
 
 class Notebook(Plain):
-    """Redraws the newest figures under a notebook's cell, with messages above them."""
+    """Prints lines under a notebook's cell, and redraws the newest figures in a display.
+
+    Only what is soon outdated goes into the display, since consoles such as Qt's ignore its updates.
+    """
 
     def __init__(self, handle: Any, title: str = "", total_steps: int = 0) -> None:
-        super().__init__(io.StringIO(), total_steps, every=0.5)
-        self.handle, self.title = handle, title
-        self.said: list[str] = []
-        self.line = ""
+        super().__init__(sys.stdout, total_steps, every=0.5)
+        self.handle = handle
+        self.title = title
 
     def show(self, m: Json, last: bool = False) -> None:
         """Draw the metrics of a look, if it is time."""
-        super().show(m, last)
-        if line := self.stream.getvalue():  # type: ignore[attr-defined]
-            self.stream = io.StringIO()
-            self.line = line
-            self._draw()
-
-    def say(self, text: str) -> None:
-        """Add a line."""
-        self.said.append(text)
-        self._draw()
-
-    def _draw(self) -> None:
-        text = "\n".join([self.title, *self.said, self.line])
-        self.handle.update({"text/plain": text}, raw=True)
+        if line := self.format_progress(m, last):
+            self.handle.update({"text/plain": f"{self.title}\n{line}"}, raw=True)
 
 
 class NotebookBoard(Plain):
-    """As `Board`, under a notebook's cell."""
+    """As `Board`, under a notebook's cell. Its lines are printed, as those of `Notebook` are."""
 
     def __init__(self) -> None:
-        super().__init__(io.StringIO(), 0)
+        super().__init__(sys.stdout, 0)
         self.handle = open_notebook_display()
-        self.said: list[str] = []
-        self.text = ""
 
     def draw(self, text: str) -> None:
         """Replace the text."""
-        self.text = text
-        self.handle.update({"text/plain": "\n".join([*self.said, text]).rstrip()}, raw=True)
+        self.handle.update({"text/plain": text.rstrip()}, raw=True)
 
     def say(self, text: str) -> None:
-        """Add a line above the text."""
-        self.said.append(translate_advice(text))
-        self.draw(self.text)
+        """Print a line."""
+        super().say(translate_advice(text))
 
     def close(self) -> None:
         """Erase the text."""

@@ -32,6 +32,8 @@ def plot_run(directory: Path, names: Sequence[str]) -> Figure:
     """See `Result.plot`."""
     try:
         from matplotlib import pyplot
+
+        from slipstream.tools.notebook.cell_figure import CellFigure
     except ImportError:
         raise ConfigError("plot: needs matplotlib: pip install 'slipstream-rl[notebook]'") from None
     drawn = [chart for chart in _choose_charts(read_run(directory), names) if chart is not None]
@@ -40,12 +42,10 @@ def plot_run(directory: Path, names: Sequence[str]) -> Figure:
     columns = min(COLUMNS, len(drawn))
     rows = math.ceil(len(drawn) / columns)
     size = columns * PANEL_INCHES[0], rows * PANEL_INCHES[1]
-    figure: Figure = pyplot.figure(figsize=size, layout="constrained")
+    figure: Figure = pyplot.figure(figsize=size, layout="constrained", FigureClass=CellFigure)
     with pyplot.rc_context({"text.parse_math": False}):  # the user's names may have dollar signs
         for number, chart in enumerate(drawn, 1):
             _draw_chart(figure.add_subplot(rows, columns, number), chart)
-    if is_in_notebook():  # or the cell would show it twice
-        pyplot.close(figure)
     return figure
 
 
