@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -32,6 +33,16 @@ def test_an_id_that_is_not_there_is_answered_with_the_nearest(package: str, give
     pytest.importorskip(package)
     with pytest.raises(ConfigError, match=f"no environment '{given}'.* Did you mean {meant}"):
         find(given)
+
+
+@pytest.mark.parametrize("given", ["Room.fmu", "Room.fmu:Room", "C:\\models\\Room.FMU", "gone/plant.slx", "plant.idf"])
+def test_a_model_file_is_answered_with_the_guide(given: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("Room.fmu").touch()
+    Path("plant.idf").touch()
+    with pytest.raises(ConfigError, match=r"docs/guides/external-simulators\.md") as caught:
+        registry.find(given)
+    assert "Did you mean" not in str(caught.value)
 
 
 def test_what_is_installed_is_listed() -> None:

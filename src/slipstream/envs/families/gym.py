@@ -24,6 +24,7 @@ from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies, explain_old_api
 from slipstream.envs.families import packages as families
+from slipstream.envs.model_files import explain_model_file
 from slipstream.envs.wrappers import ant_falls, minigrid_views, pybullet_output, robot_joints
 from slipstream.errors import ConfigError, EnvArgumentError, abbreviate_value, nearest
 
@@ -45,6 +46,8 @@ def find(env_id: str) -> Any:
     Raises:
         ConfigError: no such module or id; names near ones.
     """
+    if env_id not in gym.registry and (problem := explain_model_file(env_id)):
+        raise ConfigError(problem)
     module, _, name = env_id.rpartition(":")
     if not module and name not in gym.registry:
         family = "ale_py" if "NoFrameskip-v" in name else families.find_package(name)
