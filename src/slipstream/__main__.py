@@ -9,6 +9,7 @@ import sys
 from contextlib import suppress
 
 from slipstream.cli.json_output import keep_apart
+from slipstream.system.process_state import inherit_process_state
 
 
 def _leave(number: int, frame: object) -> None:
@@ -27,6 +28,8 @@ def main() -> None:
         signal.signal(number, _leave)
     gc.set_threshold(50_000, 20, 100)  # garbage collection during the imports would take 0.3 s
     arguments = sys.argv[1:]
+    del sys.argv[1:]  # a simulator that parses them would find other values in each command
+    inherit_process_state()
     with suppress(OSError):  # the working directory may have been deleted
         sys.path.append(os.getcwd())  # finds `mypackage:MyEnv-v0` in the working directory, as `python -m` does
     if "--json" in arguments:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 from weakref import WeakSet
 
+import gymnasium as gym
 import numpy as np
 import pytest
 from weeks import Plant, list_weeks, read_carbon, run_fully, run_half
@@ -111,13 +112,48 @@ def test_a_policy_just_above_its_limit_is_rarely_called_feasible(cost: str) -> N
         ({"env": KeepsOptions, "scenarios": [{"options": {"wek": 1}}]}, "reset asks for 'week'"),
         ({"scenarios": [*WEEKS, {"env_kwargs": {"sise": 2}}]}, "env_kwargs of '4' do not fit"),
         ({"episodes": 9}, "each of which is played once"),
-        ({"metrics": {"bill": "sum"}}, "not one number"),
-        ({"metrics": {"soot": lambda env: env.soot}}, "metrics.soot: its function has raised AttributeError"),
+        ({"metrics": {"bill": "sum"}, "constraints": {"bill": 1}}, "not one number"),
+        (
+            {"metrics": {"soot": lambda env: env.soot}, "constraints": {"soot": 1}},
+            "metrics.soot: its function has raised AttributeError",
+        ),
     ],
 )
 def test_what_cannot_be_measured_is_refused(options: dict[str, Any], message: str) -> None:
     with pytest.raises(ss.ConfigError, match=message):
         ss.evaluate(run_half, **{"env": Plant, "scenarios": WEEKS} | options)
+
+
+class Shop(gym.Env):
+    """Sells nothing in a quarter of its episodes."""
+
+    observation_space = action_space = gym.spaces.Box(0, 1, (1,))
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        self.sold = int(self.np_random.random() < 0.75)
+        return np.float32([0]), {}
+
+    def step(self, action: Any) -> Any:
+        return np.float32([0]), float(self.sold), True, False, {"price": 5 if self.sold else "none"}
+
+
+SHOP_METRICS = {"unit_cost": lambda env: 3 / env.sold, "price": "last"}
+
+
+def test_a_metric_that_limits_nothing_and_fails_is_a_missing_value() -> None:
+    found = ss.evaluate(lambda obs: obs, 40, env=Shop, metrics=SHOP_METRICS)
+    assert (found.metrics["unit_cost"].mean, found.metrics["price"].mean) == (3, 5)
+    assert found.metrics["price"].note == f"{found.returns.count(0)} of 40 episodes have no finite value"
+    assert found.warning.count("ZeroDivisionError") == found.warning.count("'none', not one number") == 1
+
+
+@pytest.mark.trains
+@pytest.mark.parametrize("algorithm", ["ppo", "cmaes"])
+def test_training_goes_on_without_such_a_value(algorithm: str, tmp_path: Path, capsys: Any) -> None:
+    options = {"total_steps": 1_000, "workers": 2, "show": "plain", "run": tmp_path / "run"}
+    assert ss.train(Shop, algorithm=algorithm, metrics=SHOP_METRICS, **options).verdict.metrics["unit_cost"].mean == 3
+    assert "".join(capsys.readouterr()).count("ZeroDivisionError") == 1
 
 
 def test_a_key_that_only_some_steps_have_is_summed_without_being_named() -> None:

@@ -239,7 +239,11 @@ def values(hyper: Hyperparameters, policy: Policy, obs: Tensor) -> Tensor:
 
     n = len(obs)
     return _unroll_q_values(
-        hyper, policy, obs[None], torch.zeros(n, 0, device=obs.device), torch.zeros(1, n, dtype=torch.bool)
+        hyper,
+        policy,
+        obs[None],
+        torch.zeros(n, 0, dtype=torch.float32, device=obs.device),
+        torch.zeros(1, n, dtype=torch.bool),
     )[0]
 
 

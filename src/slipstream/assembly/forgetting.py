@@ -28,14 +28,15 @@ def plan_forgetting(run: Run, objects: UserObjects, env: Description, pieces: li
         return None
     normalizer = make_normalizer(run, env)
     readers: list[Reader] = []
-    if normalizer.obs and objects.torso is None:
+    if normalizer.obs and objects.torso is None and not run.net.frozen:
         readers = _locate_readers(run, env, by_name)
+    value = [by_name[name] for name in ("v.weight", "v.bias") if not run.net.freezes(name)]
     return Forgetting(
         horizon=run.normalize_horizon,
         observations=normalizer.obs_size,
         returns=normalizer.size - normalizer.obs_size,
         readers=tuple(readers),
-        value=tuple((by_name[name].offset, by_name[name].end) for name in ("v.weight", "v.bias")),
+        value=tuple((piece.offset, piece.end) for piece in value),
     )
 
 

@@ -26,7 +26,7 @@ def make_meter(run: Run, objects: UserObjects, training: bool) -> EpisodeMeter |
     if not metrics:
         return None
     constraints = list_constraints(run) if training else []
-    return EpisodeMeter(metrics, constraints)
+    return EpisodeMeter(metrics, constraints, run.constraints)
 
 
 def list_missing_metrics(run: Run, objects: UserObjects) -> list[str]:

@@ -19,6 +19,7 @@ from slipstream.errors import format_one_line
 from slipstream.nets.kernels.definitions import find_edited_update_path
 from slipstream.nets.kernels.library import Library
 from slipstream.rollout import Environment
+from slipstream.system.process_state import has_read_arguments
 
 
 def add_module_messages(run: Run, setup: Setup) -> None:
@@ -28,6 +29,8 @@ def add_module_messages(run: Run, setup: Setup) -> None:
     if taken:
         names = format_one_line(", ".join(taken))
         setup.messages.append(f"the workers take {names} from this program; only env_kwargs are stored with the run")
+    if has_read_arguments():
+        setup.messages.append("the workers read this program's command line; only env_kwargs are stored with the run")
     if left:
         setup.warnings.append(
             f"{format_one_line(', '.join(left))}: this program has another value than the workers, where the module's "

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable
 from typing import cast
 
@@ -26,16 +25,17 @@ from slipstream.nets import compiled_lstm
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.cores import LSTM, Accelerator
 from slipstream.nets.distributions import Head
+from slipstream.nets.frozen import freeze_parameters
 from slipstream.nets.kernels.definitions import find_edited_file
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.policy import Policy, initialize
 from slipstream.nets.tables import Tables
+from slipstream.nets.torch_defaults import use_float32
 from slipstream.nets.torsos.joined import remember_background
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.nets.torsos.module import TorsoModule
 from slipstream.rollout import Array
 
-GENERATOR = threading.RLock()  # torch has one for all threads
 Subclass = Callable[[tuple[int, ...], Head, Net, object, Tables | None], Policy]
 
 
@@ -46,8 +46,10 @@ def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
 
 def build_module(run: Run, objects: UserObjects, env: Description, subclass: Subclass | None = None) -> Network:
     """Build the network that `net` describes, or a subclass that extends it."""
-    with GENERATOR, torch.random.fork_rng(devices=[]):  # a torso of the user's draws from it
-        return _build_seeded_network(run, objects, env, subclass)
+    with use_float32(), torch.random.fork_rng(devices=[]):  # a torso of the user's draws from the generator
+        network = _build_seeded_network(run, objects, env, subclass)
+    freeze_parameters(network, run.net.frozen)
+    return network
 
 
 def _build_seeded_network(run: Run, objects: UserObjects, env: Description, subclass: Subclass | None) -> Network:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import json
 import os
+import warnings
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -19,6 +20,7 @@ from slipstream.config.user_objects import ControllerSample
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
 from slipstream.envs.core import instances, module_state, registrations
+from slipstream.envs.signatures import list_keywords
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.store import checkpoint
 
@@ -191,6 +193,28 @@ def read_base_sample(directory: Path) -> ControllerSample | None:
         return None
     with explain_read_errors(f"{file}: damaged"):
         return ControllerSample(**json.loads(file.read_bytes()))
+
+
+def drop_foreign_arguments(run: Run, objects: UserObjects) -> Run:
+    """Leave out those of a run's arguments that the environment in its place has no parameter for, with a warning."""
+    env = objects.env
+    if env is None or isinstance(env, instances.Instance) or not (run.env_kwargs or run.evaluate_env_kwargs):
+        return run
+    if registry.find_family(env).name not in ("python", "gymnasium") or env == run.env:
+        return run
+    name = env if isinstance(env, str) else registry.get_env_name(env)
+    taken = list_keywords(registry.find_factory(env))
+    if taken is None:
+        return run
+    foreign = (run.env_kwargs | run.evaluate_env_kwargs).keys() - taken
+    if foreign:
+        text = f"env: {name} does not get the run's {', '.join(sorted(foreign))}, for which it has no parameter"
+        warnings.warn(text, stacklevel=4)
+    return replace(
+        run,
+        env_kwargs={key: value for key, value in run.env_kwargs.items() if key in taken},
+        evaluate_env_kwargs={key: value for key, value in run.evaluate_env_kwargs.items() if key in taken},
+    )
 
 
 def override_env_kwargs(run: Run, objects: UserObjects, directory: Path, kwargs: dict[str, Any] | None = None) -> Run:

@@ -154,6 +154,7 @@ class Facts:
         uses_global_generators: a single-agent environment has drawn from `random` or `numpy.random`.
         divergence_limit: `Run.divergence_limit`.
         action_scale: the size of unbounded actions that the plant responds to.
+        differs_in_workers: the same seed and actions give other steps there than in the user's process.
     """
 
     actions: str
@@ -206,6 +207,7 @@ class Facts:
     action_scale: float = 1.0
     base: BaseFacts | None = None
     conflict_is_local: bool = False
+    differs_in_workers: bool = False
 
     @staticmethod
     def from_dict(values: dict[str, Any]) -> Facts:

@@ -106,6 +106,15 @@ class Net:
     """The number of further discrete actions, such as waiting, that come before the one that chooses the first row."""
     orthogonal: bool = option(True, kw_only=True)
     """Initialize built-in layers orthogonally, rather than uniformly within 1 / sqrt(inputs) as torch does."""
+    frozen: tuple[str, ...] = option(
+        (),
+        needs=(requires("run.traits.has_loss", "is for a network that is trained by the gradient of a loss"),),
+        in_policy=False,
+        kw_only=True,
+    )
+    """Modules or parameters that training leaves as they are, by their names in `policy.network`, such as `torso`."""
+    fixed_modules: bool | None = on_in_new_runs()
+    """Frozen modules of a custom torso stay in `eval()` mode; see `nets/frozen.py`."""
     activation: Literal["tanh", "relu", "silu"] = option("tanh", acts_if=(HAS_MLP,))
     """Activation function of the MLP."""
     sparse: bool | None = on_in_new_runs(
@@ -167,6 +176,10 @@ class Net:
     Default: up to 64."""
     base: bool = option(False, needs=(HAS_SMALL_POLICY,), documented=False, kw_only=True)
     """The small policy corrects a frozen network of the other options, which `init` fills."""
+
+    def freezes(self, parameter: str) -> bool:
+        """Tell whether `frozen` names a parameter, or a module that it belongs to."""
+        return any(f"{parameter}.".startswith(f"{name}.") for name in self.frozen)
 
     @property
     def has_tables(self) -> bool:

@@ -24,9 +24,11 @@ from typing import Any
 from slipstream import plugins
 from slipstream.config.contracts import Algorithm, Compression, Contract, ReplaySampler, UpdateRule
 from slipstream.config.declarations import read_declarations
+from slipstream.config.other_algorithms import explain_missing_algorithm
 from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, unknown
+from slipstream.system.exits import USER_ERRORS, convert_exit
 
 
 @dataclass(frozen=True)
@@ -206,6 +208,8 @@ def _import(option: str, name: str, dotted: str) -> ModuleType:
     except (ImportError, ValueError) as e:  # an empty name is a ValueError
         missing = getattr(e, "name", None) or ""
         if dotted.startswith(missing):
+            if option == "algorithm" and (relative := explain_missing_algorithm(name)):
+                raise ConfigError(f"algorithm: {relative}") from None
             near = unknown(option, name, [*list_built_in_names(option), *list_entry_points(option)])
             own = f" No module of yours is called {name!r} either." if "." in name else ""
             raise ConfigError(f"{near}{own} Name a custom one by its file, as in ./{KINDS[option].example}") from None
@@ -231,7 +235,8 @@ def import_file(option: str, path: str) -> ModuleType:
     try:
         # Cached bytecode would hide an edit that keeps the size and comes within a second, as a tuning script's does.
         exec(compile(Path(path).read_bytes(), path, "exec", dont_inherit=True), vars(module))
-    except Exception as e:
+    except USER_ERRORS as raised:
         del sys.modules[name]
-        raise ConfigError(f"{option}: {path} cannot be imported: {type(e).__name__}: {e}") from e
+        error = convert_exit(raised)
+        raise ConfigError(f"{option}: {path} cannot be imported: {type(error).__name__}: {error}") from raised
     return module

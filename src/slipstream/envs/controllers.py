@@ -26,6 +26,7 @@ from slipstream.envs.core.spaces import Actions, is_integer_box, nest_values
 from slipstream.envs.episode_context import CONTROLLED, bind_to_episodes
 from slipstream.errors import ConfigError, abbreviate_value, format_one_line, nearest
 from slipstream.rollout import Array
+from slipstream.system.exits import USER_ERRORS, convert_exit
 
 Controller = Callable[..., Any] | str  # or its name: `file.py:NAME` or `module:NAME`
 BOUND_TOLERANCE = 1e-6  # the fraction of a bound by which an action may exceed it without a warning
@@ -163,7 +164,7 @@ def make_episode_controller(
             instance = _call_with(Call(controller, is_action=False), values, name)
         except ConfigError:
             raise
-        except Exception as error:
+        except USER_ERRORS as error:
             raise ConfigError(f"controller: {name}() {_describe_error(error)}") from error
         owners = [instance]
     else:
@@ -207,7 +208,7 @@ def _reset_owner(owner: Any, name: str, values: Mapping[str, object], must_reset
         return
     try:
         call(values)
-    except Exception as error:
+    except USER_ERRORS as error:
         raise ConfigError(f"controller: the reset of {name} {_describe_error(error)}") from error
 
 
@@ -265,7 +266,7 @@ class ControlledEpisode:
         token = CONTROLLED.set(env)
         try:
             answer = _call_with(self.call, values, self.name) if is_first else self.call(values)
-        except Exception as error:
+        except USER_ERRORS as error:
             if is_first and isinstance(error, ConfigError):
                 raise
             raise self._refuse(_describe_error(error), obs) from error
@@ -318,7 +319,8 @@ class ControlledEpisode:
         return ConfigError(f"controller: {self.name} {problem} for the observation {format_one_line(obs)}")
 
 
-def _describe_error(error: Exception) -> str:
+def _describe_error(raised: Exception | SystemExit) -> str:
+    error = convert_exit(raised)
     frames = traceback.extract_tb(error.__traceback__)
     frames = traceback.StackSummary.from_list([each for each in frames if Path(each.filename).parent != OWN_FOLDER])
     place = f" ({frames[-1].filename}, line {frames[-1].lineno})" if frames else ""

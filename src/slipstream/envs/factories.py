@@ -20,6 +20,7 @@ from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.old_gym import convert_old_gym
 from slipstream.envs.core.open_envs import OPEN, ROW
 from slipstream.errors import ConfigError, nearest
+from slipstream.system.exits import USER_ERRORS, convert_exit
 
 INDEX = "env_index"
 FILE_MODULES: dict[str, ModuleType] = {}  # imported by their paths, so no other process knows their names
@@ -104,8 +105,9 @@ def import_env_module(place: str, name: str) -> ModuleType:
         return importlib.import_module(place)
     except (ImportError, TypeError, ValueError) as e:  # a relative or an empty name
         raise ConfigError(f"env: cannot import module {place!r} of {name!r}: {e}") from None
-    except Exception as e:
-        raise ConfigError(f"env: importing {place!r} of {name!r} raised {type(e).__name__}: {e}") from e
+    except USER_ERRORS as raised:
+        error = convert_exit(raised)
+        raise ConfigError(f"env: importing {place!r} of {name!r} raised {type(error).__name__}: {error}") from raised
 
 
 def list_environment_classes(module: ModuleType) -> list[str]:

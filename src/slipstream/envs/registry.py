@@ -17,7 +17,6 @@ from slipstream.envs import external, factories
 from slipstream.envs.core import instances
 from slipstream.envs.core.instances import is_pettingzoo_env
 from slipstream.envs.core.native_vector import FirstOfBatch, Native
-from slipstream.envs.core.sequences import PaddedAgents, PaddedEnv
 from slipstream.envs.core.sync_vector import Copies, close
 from slipstream.envs.factories import Distinct, Named
 from slipstream.envs.families import atari, envpool, gym, jax_envs, traffic
@@ -29,6 +28,7 @@ from slipstream.envs.families.turn_based import aec, spiel
 from slipstream.envs.families.turn_based.alternating import Alternating, DeclaredGame
 from slipstream.envs.families.turn_based.game import TurnGame
 from slipstream.envs.families.turn_based.rows import Turns
+from slipstream.envs.wrappers.padding import PaddedAgents, PaddedEnv
 from slipstream.envs.wrappers.scenarios import ScenarioEnv
 from slipstream.envs.wrappers.time_limit import Shortened
 from slipstream.errors import ConfigError, EnvArgumentError

@@ -17,6 +17,7 @@ import cloudpickle
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.system.files import wait_for_pipe
+from slipstream.system.process_state import export_process_state, inherit_process_state, list_interpreter_flags
 from slipstream.system.resources import is_asleep
 
 STARTING_SECONDS, CLOSING_SECONDS = 60.0, 20.0
@@ -53,10 +54,10 @@ class Remote(Generic[Held]):
 
     def __init__(self, make: Callable[[], Held]) -> None:
         self.process = subprocess.Popen(
-            [sys.executable, "-c", f"from {__name__} import serve; serve()"],
+            [sys.executable, *list_interpreter_flags(), "-c", f"from {__name__} import serve; serve()"],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
+            env={**os.environ, **export_process_state(), "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
         )
         self.hold(make)
 
@@ -109,6 +110,7 @@ def _make_nothing(make: object) -> None:
 
 def serve() -> None:
     """Execute the calls of a `Remote` until its pipe closes."""
+    inherit_process_state()
     calls, answers = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(2, 1)  # the environment may print

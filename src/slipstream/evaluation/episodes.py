@@ -22,6 +22,7 @@ from slipstream.evaluation.player import Player
 from slipstream.rollout import Array, Environment, Step
 from slipstream.system.clock import read_callers_clock
 from slipstream.verdict.episode import NOT_FINITE, PlayedEpisode, list_completed
+from slipstream.verdict.metrics import METRIC_ERRORS_KEY
 
 ENDLESS = 2**62  # a number of episodes or steps that is never reached
 
@@ -203,13 +204,15 @@ class EpisodeLoop:
         if "seeds" in vars(self.env):
             episode.seed = int(self.env.seeds[copy])
         self._name_scenario(episode)
+        episode.last_info = (step.last_infos or {}).get(copy, {})
         if vars(self.env).get("meter"):
             episode.metrics = self.env.envs[copy].measure_episode()
+            if errors := self.env.envs[copy].metric_errors:  # the info of an episode that is cut here lacks them
+                episode.last_info = episode.last_info | {METRIC_ERRORS_KEY: dict(errors)}
         if not math.isfinite(episode.total):
             episode.error = NOT_FINITE
         episode.corrections = self.player.get_corrections(copy)
         episode.was_clipped = self.player.has_clipped
-        episode.last_info = (step.last_infos or {}).get(copy, {})
         episode.checksum = crc32(episode.total.hex().encode(), episode.checksum)
 
 

@@ -16,6 +16,7 @@ from typing import Any, ParamSpec
 
 from slipstream.assembly.user_objects import (
     collect_user_objects,
+    drop_foreign_arguments,
     override_env_kwargs,
     resolve_environment,
     separate_large_arguments,
@@ -123,7 +124,8 @@ def evaluate(
             controller.
         seed: the seed of the episodes; default: the one that the run was given.
         max_episode_steps: truncates an episode; by default where the run's verdict did.
-        env: replaces the run's environment; anything that `train` takes.
+        env: replaces the run's environment; anything that `train` takes. It gets those of the run's arguments for
+            which it has parameters.
         torso: the torso's factory, for a run trained with a callable.
         save: a .csv or .npz file for every step of the episodes; `init` and `replay.demonstrations` read both.
         env_kwargs: arguments that override the run's.
@@ -220,6 +222,7 @@ def evaluate(
     evaluation = replace(evaluation, baselines=figures, curves=curves, data=data, split=split)
     evaluation = add_findings(evaluation, assessment, "policy" if policy else ours.name, find_test_number(ours, home))
     warnings += warn_of_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(ours.run, ours.objects))
+    warnings += yardstick.list_metric_errors(episode for episodes in played.values() for episode in episodes)
     warnings += [schedule.control.objection, *list_caveats(evaluation)]
     if any(episode.was_clipped for episodes in played.values() for episode in episodes):
         warnings.append("the controller's actions have exceeded the bounds of the action space, and were clipped")
@@ -277,9 +280,11 @@ def _enter_subject(
         policy = load(subject, env=env, torso=torso, env_kwargs=env_kwargs)
         return _enter_policy(policy, policy.run, policy.objects, deterministic)
     objects = replace(subject.objects, arguments=dict(subject.objects.arguments))
+    run = subject.run
     if env is not None:
-        objects = replace(objects, env=resolve_environment(env, borrow=bool(subject.run.exclusive)))
-    run = override_env_kwargs(subject.run, objects, checkpoint.find_run_directory(subject.checkpoint), env_kwargs)
+        objects = replace(objects, env=resolve_environment(env, borrow=bool(run.exclusive)))
+        run = drop_foreign_arguments(run, objects)
+    run = override_env_kwargs(run, objects, checkpoint.find_run_directory(subject.checkpoint), env_kwargs)
     return _enter_policy(subject, run, objects, deterministic)
 
 

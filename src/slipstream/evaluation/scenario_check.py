@@ -16,6 +16,7 @@ from slipstream.envs.core.failures import Stopped
 from slipstream.errors import ConfigError, SlipstreamError, format_one_line, nearest
 from slipstream.evaluation.scheduler import Scheduler
 from slipstream.policies.policy import exists_once
+from slipstream.system.exits import USER_ERRORS, convert_exit
 
 MISSPELLING = 0.8  # the similarity of an unread option to one that is missed
 SECONDS = 0.3  # for the scenarios of a list, beyond its first and its last
@@ -78,7 +79,8 @@ def _try_scenarios(scheduler: Scheduler) -> Generator[str, None, None]:
                 read |= _list_read_options(vars(batch)["envs"][0], index)
     except (SlipstreamError, Stopped):
         raise
-    except Exception as error:
+    except USER_ERRORS as raised:
+        error = convert_exit(raised)
         cause = f"{type(error).__name__}: {format_one_line(error)}"
         raise ConfigError(f"scenarios: the environment cannot begin {scenarios[index].name!r}: {cause}") from error
     unread = ", ".join(sorted(map(repr, given - read)))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -26,6 +26,8 @@ from slipstream.errors import ConfigError
 from slipstream.evaluation.opponents import Opponents
 from slipstream.policies.policy import Policy
 from slipstream.store.checkpoint import find_run_directory
+from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.metrics import METRIC_ERRORS_KEY, explain_metric_error
 
 
 def apply_scenarios(run: Run, objects: UserObjects, scenarios: object, default: Split) -> tuple[Run, str]:
@@ -48,6 +50,14 @@ def apply_metrics(run: Run, objects: UserObjects, metrics: object, constraints: 
     run = replace(run, metrics=run.metrics | normalize_metrics(metrics))
     run = replace(run, constraints=run.constraints | normalize_constraints(constraints))
     return separate_large_arguments(run, objects) if metrics else run
+
+
+def list_metric_errors(episodes: Iterable[PlayedEpisode]) -> list[str]:
+    """Return one warning for each metric that has failed."""
+    errors: dict[str, str] = {}
+    for episode in episodes:
+        errors = episode.last_info.get(METRIC_ERRORS_KEY, {}) | errors
+    return [explain_metric_error(name, error) for name, error in errors.items()]
 
 
 def count_episodes(run: Run, objects: UserObjects, episodes: int | None, is_given: bool) -> int | None:

@@ -28,6 +28,7 @@ from slipstream.display import show_briefly
 from slipstream.envs import registry
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.wrappers.delegate import strip_wrappers
 from slipstream.errors import ConfigError, SlipstreamError, abbreviate_value
 from slipstream.examination import probe, random_play, shared_state
 from slipstream.examination.copy_comparison import UNOPENED
@@ -40,6 +41,7 @@ from slipstream.planning.decisions.steps import needs_global_seeds
 from slipstream.planning.env_limits import MemoryShortage
 from slipstream.planning.plan import OptionSource
 from slipstream.policies.policy import announce_steps
+from slipstream.system.exits import USER_ERRORS, convert_exit
 from slipstream.watch.episode_metrics import EpisodeMetrics
 
 RANDOM_PLAY_SECONDS = 2.0  # of the random play that the figures are of
@@ -389,14 +391,14 @@ def _run_gymnasium_checker(run: Run, objects: UserObjects) -> Iterator[Problem]:
     asked = build_request(run, objects, 1, derive_seeds(run, Role.EVALUATION, 7))
     rows = registry.make_single(asked)
     assert isinstance(rows, Copies)
-    env = rows.envs[0]
+    env = strip_wrappers(rows.envs[0])
     with closing(rows), warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         try:
             gymnasium_check(env, skip_render_check=True, skip_close_check=True)
             said = []
-        except Exception as e:
-            said = [str(e) or type(e).__name__]
+        except USER_ERRORS as e:
+            said = [str(convert_exit(e)) or type(e).__name__]
     said += [str(w.message) for w in caught if issubclass(w.category, UserWarning)]
     texts = dict.fromkeys(re.sub(r"\x1b\[\d+m|WARN: ", "", text) for text in said)
     for text in (text for text in texts if not any(known in text for known in CONVENTIONS)):

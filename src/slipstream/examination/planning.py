@@ -5,6 +5,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from gymnasium.vector import VectorEnv
@@ -43,6 +44,11 @@ from slipstream.processes.launcher import Launcher
 from slipstream.system.resources import count_threads_per_core
 
 UNUSED_NOISE = 0.01  # a given level is not calibrated
+DIFFERS = "the same seed gives other observations or rewards in a worker process than in this program"
+DIFFERENCE_REMEDY = (
+    "A worker imports the simulator's modules afresh, so make this program's changes to them, such as a patched method "
+    "or a private setting, in env_kwargs or in a function that constructs the environment"
+)
 Examine = Callable[[Run, UserObjects], Facts]
 
 
@@ -104,16 +110,25 @@ def plan_run(
     access, facts = find_access(request, objects), None
     has_base = request.stated.get("base", request.config and request.config.base)
     if is_derived(request, access) or is_auto or has_base:
-        run = _make_probe_run(request, access)
-        facts = (
-            examine(run, objects)
-            if examine
-            else probe.measure_facts(run, objects, launcher, request.stated.get("algorithm"))
-        )
+        examine = examine or partial(probe.measure_facts, launcher=launcher, algorithm=request.stated.get("algorithm"))
+        facts = examine(_make_probe_run(request, access), objects)
+        if facts.differs_in_workers:
+            request = _move_workers_to_threads(request)
+            facts = examine(_make_probe_run(request, access), objects)
         if facts.base is not None and facts.base.sample:
             objects = replace(objects, base_sample=ControllerSample(*facts.base.sample))
     plan = resolve(request, access, facts, describe_machine())
     return _place_learner(plan, facts) if is_auto and facts else plan, objects
+
+
+def _move_workers_to_threads(request: Request) -> Request:
+    """Only the user's own process has the simulator that the user means."""
+    if request.stated.get("backend") or request.stated.get("cluster") or request.stated.get("keep_open"):
+        raise ConfigError(f"env: {DIFFERS}. {DIFFERENCE_REMEDY}, or train with backend='thread' on this machine")
+    warnings.warn(
+        f"{DIFFERS}. So the workers are threads of this process, which is slower. {DIFFERENCE_REMEDY}", stacklevel=5
+    )
+    return request.with_arguments({"backend": "thread"})
 
 
 def _place_learner(plan: Plan, facts: Facts) -> Plan:

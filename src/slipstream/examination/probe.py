@@ -34,14 +34,14 @@ from slipstream.envs.description import describe
 from slipstream.envs.families.turn_based.game import MAX_MOVES
 from slipstream.envs.remote import Remote
 from slipstream.envs.seeding import get_global_generators
-from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed
-from slipstream.examination import copy_comparison, history, random_play
+from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed, SlipstreamError
+from slipstream.examination import copy_comparison, history, random_play, same_steps
 from slipstream.examination.action_order import is_action_ordered
 from slipstream.examination.concurrent_copy import ConcurrentCopy
 from slipstream.examination.divergence import add_plant_scales
 from slipstream.examination.probe_actions import make_act
 from slipstream.examination.random_play import RandomPlay
-from slipstream.examination.reuse import add_reuse
+from slipstream.examination.reuse import add_reuse, has_cheap_copies
 from slipstream.examination.shared_state import SeededCopy
 from slipstream.examination.step_cost import MIN_TIMED_STEPS
 from slipstream.examination.tables.evidence import AMPLE_STEPS, find_tables, needs_evidence
@@ -437,8 +437,8 @@ class Examination:
 def examine(run: Run, objects: UserObjects, file: Path, algorithm: str | None = None) -> None:
     """Write the facts from a worker process, at first those of the spaces alone. `algorithm` is the user's."""
 
-    def write_facts(facts: Facts) -> None:
-        write_file(file, json.dumps(dataclasses.asdict(facts)).encode())
+    def write_facts(facts: Facts, **more: object) -> None:
+        write_file(file, json.dumps(dataclasses.asdict(facts) | more).encode())
 
     use_heartbeat_file(file.parent / "workers")
     seed_worker(run, objects, derive_seeds(run, Role.EVALUATION, 3))
@@ -448,6 +448,10 @@ def examine(run: Run, objects: UserObjects, file: Path, algorithm: str | None = 
         examination.note(examination.find_facts())
         if run.max_envs or examination.facts.takes_index or examination.facts.conflict:
             KEPT.close()  # the second copy
+        facts = examination.facts
+        is_cheap = has_cheap_copies(examination.played, facts)
+    if is_cheap and same_steps.may_compare(run, objects, facts):
+        write_facts(facts, sample=same_steps.play_sample(run, objects, same_steps.count_steps(facts)))
 
 
 def _make_pool(room: Path, run: Run, objects: UserObjects, launcher: Launcher | None) -> ProcessPool | ThreadPool:
@@ -462,13 +466,20 @@ def _make_pool(room: Path, run: Run, objects: UserObjects, launcher: Launcher | 
 
 
 def run_in_worker(
-    job: Callable[[Run, UserObjects, Path], None], run: Run, objects: UserObjects, launcher: Launcher | None
+    job: Callable[[Run, UserObjects, Path], None],
+    run: Run,
+    objects: UserObjects,
+    launcher: Launcher | None,
+    solo: bool = False,
 ) -> tuple[Json, list[str]]:
-    """Run a job in a worker process; return its last written result, and a warning if it failed afterwards."""
+    """Run a job in a worker process; return its last written result, and a warning if it failed afterwards.
+
+    With `solo` that process is a new interpreter.
+    """
     with tempfile.TemporaryDirectory(prefix="slipstream-", ignore_cleanup_errors=True) as place:
         room = Path(place)
         file, failed = room / "facts.json", []
-        pool = _make_pool(room, run, objects, launcher)
+        pool = ProcessPool(room, None, solo=True) if solo else _make_pool(room, run, objects, launcher)
         try:
             pool.start(0, job, run, objects, file)
             wait_for(pool, run.limits.hang_seconds, lambda: None)
@@ -492,4 +503,24 @@ def measure_facts(
     """
     values, failed = run_in_worker(partial(examine, algorithm=algorithm), run, objects, launcher)
     values["warnings"] += failed
-    return Facts.from_dict(values)
+    sample = values.pop("sample", [])
+    facts = Facts.from_dict(values)
+    if sample and _differs_in_workers(replace(run, policies=facts.policies), objects, sample):
+        return replace(facts, differs_in_workers=True)
+    return facts
+
+
+def _differs_in_workers(run: Run, objects: UserObjects, sample: same_steps.Sample) -> bool:
+    """Tell whether this process and the workers each agree with themselves, and not with each other."""
+    steps = len(sample)
+    own = same_steps.play_own_sample(run, objects, steps)
+    if not same_steps.do_samples_differ(own, sample):
+        return False
+    again = same_steps.play_own_sample(run, objects, steps, same_steps.ROUNDS)
+    if not again or same_steps.do_samples_differ(own, again):
+        return False
+    with suppress(SlipstreamError):
+        # A new interpreter has another order in its sets too, which is no setting of the program's.
+        again = run_in_worker(partial(same_steps.write_sample, steps), run, objects, None, solo=True)[0]["sample"]
+        return bool(again) and not same_steps.do_samples_differ(sample, again)
+    return False

@@ -44,6 +44,13 @@ def add_reuse(run: Run, objects: UserObjects, env: Environment, played: RandomPl
     return facts
 
 
+def has_cheap_copies(played: RandomPlay, facts: Facts) -> bool:
+    """Tell whether a new copy costs little in a process that has imported its code."""
+    if max(facts.copy_seconds, played.reset_seconds) >= CHEAP_COPY_SECONDS:
+        return False
+    return facts.open_seconds < SLOW_OPENING_SECONDS or _has_only_slow_imports(played, facts)
+
+
 def _has_only_slow_imports(played: RandomPlay, facts: Facts) -> bool:
     """Tell whether a new copy costs little in a process that has had one. A first step may compile for each copy."""
     if played.cost.samples and sum(played.cost.samples[0]) > SLOW_OPENING_SECONDS:

@@ -1,4 +1,4 @@
-"""The buffers of a user's torso: constants are kept with the weights, and running statistics are refused."""
+"""The buffers of a user's torso: constants are kept with the weights, and statistics that change are refused."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import torch
 from torch import nn
 
 from slipstream.errors import ConfigError
+from slipstream.nets.frozen import has_running_statistics, set_module_mode
 
 TRIAL_BATCH = 4
 
@@ -24,7 +25,8 @@ def freeze_buffers(torso: nn.Module, shape: tuple[int, ...], name: str) -> None:
     if changing := _find_changing_buffer(torso, shape):
         raise ConfigError(
             f"net.torso: {name} changes its buffer {changing} (running statistics, as in BatchNorm), which workers "
-            "do not share; use LayerNorm or none"
+            "do not share; use LayerNorm, or keep the statistics of a pretrained layer by calling its eval() or "
+            "requires_grad_(False) in the constructor"
         )
     for module in torso.modules():
         for key, buffer in list(module.named_buffers(recurse=False)):
@@ -34,10 +36,11 @@ def freeze_buffers(torso: nn.Module, shape: tuple[int, ...], name: str) -> None:
 
 def _find_changing_buffer(torso: nn.Module, shape: tuple[int, ...]) -> str:
     """Return the name of a buffer that a forward pass in training mode changes, or an empty text."""
-    for name, module in torso.named_modules():
-        if vars(module).get("track_running_stats"):
+    trial = deepcopy(torso)
+    set_module_mode(trial, is_training=True)
+    for name, module in trial.named_modules():
+        if has_running_statistics(module) and module.training:
             return f"{name}.running_mean"
-    trial = deepcopy(torso).train()
     with torch.random.fork_rng(devices=[]), torch.no_grad():
         for dtype in (torch.float32, torch.uint8):
             with suppress(Exception):  # the torso may take only one of the two

@@ -16,6 +16,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from slipstream.nets.torch_defaults import use_float32
 from slipstream.nets.transfers import move, upload
 from slipstream.twins import compiled_twin
 
@@ -26,7 +27,7 @@ Accelerator = Callable[[nn.LSTM, Tensor, Tensor, Tensor, bool], tuple[Tensor, Te
 @functools.cache
 def _has_bfloat16_lstm() -> bool:
     """Whether an LSTM can be trained under CPU autocast: not in torch 2.4 on a CPU without bfloat16."""
-    with torch.random.fork_rng([]), torch.enable_grad(), torch.autocast("cpu", torch.bfloat16):
+    with use_float32(), torch.random.fork_rng([]), torch.enable_grad(), torch.autocast("cpu", torch.bfloat16):
         try:
             nn.LSTM(1, 1)(torch.zeros(1, 1, 1, dtype=torch.bfloat16), (torch.zeros(1, 1, 1),) * 2)
         except RuntimeError:

@@ -107,7 +107,7 @@ class DeviceCopy:
         """`home` has been flattened."""
         first = next(home.parameters())
         assert first.grad is not None
-        self.home, self.home_gradient = (torch.empty(0).set_(p.untyped_storage()) for p in (first.data, first.grad))
+        self.home, self.home_gradient = (p.new_empty(0).set_(p.untyped_storage()) for p in (first.data, first.grad))
         self.network, self.version = deepcopy(home).to(device), -1
         _keep_recurrent_weights_in_place(self.network)
         self.weights, self.gradient = flatten_on_device(self.network, device)

@@ -58,7 +58,7 @@ class ExtractorTorso(nn.Module):
         orthogonal: bool,
         raw: Callable[[spaces.Space[Any]], bool] = lambda _: False,
     ) -> None:
-        """`extractor(space)` makes a module with `features_dim`; `orthogonal`: initialize all layers so.
+        """`extractor(space)` makes a module with `features_dim`; `orthogonal` initializes all but frozen layers.
 
         `activation` may name a class of torch.nn. `raw` says which spaces of bytes keep their range of 0 to 255.
         """
@@ -71,9 +71,9 @@ class ExtractorTorso(nn.Module):
         widths = [self.extractor.features_dim, *hidden]
         self.layers, self.out_features = nn.ModuleList(nn.Linear(*pair) for pair in pairwise(widths)), widths[-1]
         for module in self.modules() if orthogonal else ():
-            if isinstance(module, nn.Linear | nn.Conv2d):
+            if isinstance(module, nn.Linear | nn.Conv2d) and module.weight.requires_grad:
                 nn.init.orthogonal_(module.weight, math.sqrt(2))
-                if module.bias is not None:
+                if module.bias is not None and module.bias.requires_grad:
                     nn.init.zeros_(module.bias)
 
     def forward(self, x: Tensor) -> Tensor:

@@ -40,7 +40,8 @@ def log_prob_and_entropy(
         return first[0] + second[0], first[1] + second[1]
     if action.shape != (*params.shape[:-1], len(head.sizes)):
         raise ValueError(f"actions {tuple(action.shape)} do not fit {len(head.sizes)} choices of {tuple(params.shape)}")
-    log_prob, entropy, at = torch.zeros(()), torch.zeros(()), 0
+    log_prob = entropy = torch.zeros((), dtype=torch.float32)
+    at = 0
     for i, n in enumerate(head.sizes):
         part = mask[..., at : at + n] if mask is not None else None
         one, h = _evaluate_categorical(params[..., at : at + n], action[..., i], part)
@@ -108,9 +109,8 @@ def quantile_loss(found: Tensor, target: Tensor, huber: bool = True) -> Tensor:
     loss, and gradients do not grow with N. Without `huber` 2/N times that of their eq. 8, where errors count linearly.
     """
     n = found.shape[-1]
-    level = ((torch.arange(n, device=found.device) + 0.5) / n).unsqueeze(
-        -1
-    )  # the middles of N equal parts: their lemma 2
+    # The middles of N equal parts: their lemma 2.
+    level = ((torch.arange(n, dtype=torch.float32, device=found.device) + 0.5) / n).unsqueeze(-1)
     error = target.unsqueeze(-2) - found.unsqueeze(-1)
     size = F.huber_loss(error, error.new_zeros(()).expand_as(error), reduction="none") if huber else error.abs()
     return 2 * ((level - (error < 0).float()).abs() * size).mean((-2, -1))

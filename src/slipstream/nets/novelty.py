@@ -45,6 +45,7 @@ class Novelty(nn.Module):
             error, value = download(self(upload(seen, self.fixed.weight.device)))
         return error, value
 
+    @torch.enable_grad()
     def learn(self, seen: Array, target: Array, weight: Array) -> float:
         """Add the gradient of the mean error, and of the values' distance from `target [N]`; returns the former."""
         at, wanted, counts = (upload(a, self.fixed.weight.device) for a in (seen, target, weight))

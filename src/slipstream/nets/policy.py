@@ -20,6 +20,7 @@ from slipstream.errors import ConfigError, nearest
 from slipstream.nets.buffers import freeze_buffers
 from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import Head
+from slipstream.nets.frozen import mark_fixed_modules, set_module_mode
 from slipstream.nets.images import Parts, is_large_image
 from slipstream.nets.novelty import Members, Novelty
 from slipstream.nets.pieces import GAINS, Piece, lay_out_parameters
@@ -132,7 +133,7 @@ class Policy(nn.Module):
         """Put the torsos in `train()` mode, or in `eval()` mode, in which they act and compute targets."""
         for name, module in self.named_children():
             if name in ("torso", "value_torso", "encoder"):
-                module.train(on)
+                set_module_mode(module, on)
 
     learning = set_training_mode  # the released name
 
@@ -261,6 +262,8 @@ def make_torso(
     torso = provided(shape)
     if not isinstance(torso, nn.Module) or not hasattr(torso, "out_features"):
         raise ConfigError(f"net.torso: {net.torso} must return an nn.Module with an attribute out_features")
+    if net.fixed_modules:
+        mark_fixed_modules(torso)
     freeze_buffers(torso, shape, net.torso)
     return torso
 
@@ -338,7 +341,7 @@ def adopt(policy: nn.Module, weights: NDArray[np.float32]) -> None:
 def flatten_on_device(policy: nn.Module, device: torch.device, locked: bool = False) -> tuple[Tensor, Tensor]:
     """Flatten a policy's parameters and gradients into vectors on a device."""
     places, size = locate_parameters(policy)
-    weights, gradient = (torch.zeros(size, device=device, pin_memory=locked) for _ in range(2))
+    weights, gradient = (torch.zeros(size, dtype=torch.float32, device=device, pin_memory=locked) for _ in range(2))
     for piece, p in zip(places, policy.parameters(), strict=True):
         span = slice(piece.offset, piece.offset + p.numel())
         weights[span] = p.detach().reshape(-1)

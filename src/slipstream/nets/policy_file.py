@@ -204,6 +204,6 @@ def _find_unsafe_option(options: Json) -> str:
         return f"net.torso is {torso!r}"
     for (section, name), default in LEFT_OUT.items():
         value = options.get(section, {}).get(name, default)
-        if value != default:
+        if (tuple(value) if isinstance(value, list) else value) != default:
             return f"{section}.{name} is {value!r}"
     return ""

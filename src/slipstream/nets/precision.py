@@ -59,7 +59,7 @@ def _rehearse(policy: Policy) -> None:
     kind = torch.uint8 if seen else torch.float32  # images as floats: compiled again when seen
     device = next(policy.parameters()).device
     obs = torch.zeros(ROWS, 1, *policy.shape, dtype=kind, device=device)
-    state = torch.zeros(1, policy.state_size, device=device)
+    state = torch.zeros(1, policy.state_size, dtype=torch.float32, device=device)
     starts = torch.zeros(ROWS, 1, dtype=torch.bool, device=device)
     with torch.enable_grad():
         (params, value), _ = policy(obs, state, starts, carry=False)

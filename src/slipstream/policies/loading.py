@@ -15,7 +15,7 @@ import numpy as np
 from slipstream.assembly import store_contents
 from slipstream.assembly.environment import find_spare_index
 from slipstream.assembly.policy_contents import restore_run
-from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
+from slipstream.assembly.user_objects import drop_foreign_arguments, load_user_objects, override_env_kwargs
 from slipstream.config.argument_values import are_same
 from slipstream.config.arguments import External
 from slipstream.config.env_indices import assign_env_indices
@@ -104,6 +104,8 @@ def _load_policy(
         )
     else:
         objects = replace(objects, spare_index=find_spare_index(options, checkpoint.find_run_directory(Path(run))))
+    if env is not None:
+        options = drop_foreign_arguments(options, objects)
     return Policy(override_env_kwargs(options, objects, Path(run), env_kwargs), objects, loaded)
 
 

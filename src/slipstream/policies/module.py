@@ -56,7 +56,7 @@ class PolicyModule(nn.Module):
             arrays.append(is_allowed.bool())
         if standalone.memory:
             arrays += [
-                torch.zeros(rows, self.state_size) if state is None else state,
+                torch.zeros(rows, self.state_size, dtype=torch.float32) if state is None else state,
                 torch.zeros(rows, dtype=torch.bool),
             ]
         parameters, value, action, *after = standalone(*arrays)

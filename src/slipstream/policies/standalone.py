@@ -217,7 +217,7 @@ class Standalone(nn.Module):
             if self.padding is not None:
                 obs = self.padding(raw, obs)
         mask = next(provided) if self.masks else None
-        state = next(provided) if self.memory else torch.zeros(1, 0)
+        state = next(provided) if self.memory else torch.zeros(1, 0, dtype=torch.float32)
         starts = next(provided) if self.memory else torch.zeros(1, dtype=torch.bool)
         (params, value), after = self.network(obs.unsqueeze(0), state, starts.unsqueeze(0))
         params, value = params[0], value[0]

@@ -98,7 +98,7 @@ def _make_team_subject(policy: TrainedPolicy, g: int) -> Subject:
         )
     if env.seen.central:
         network.own, network.value_torso = None, None
-        network.v = type(network.v)((network.core or network.torso).out_features, 1)
+        network.v = type(network.v)((network.core or network.torso).out_features, 1).float()
     network.shape, size, own = encoder.shape, math.prod(encoder.shape), policy.normalizer.each[g]
     mean, scale = (array.reshape(-1)[:size].reshape(encoder.shape) for array in (own.mean, own.scale))
     return Subject(

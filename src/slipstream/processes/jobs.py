@@ -15,6 +15,7 @@ from typing import Any
 from slipstream.system import orphans, signals
 from slipstream.system.allocator import keep_freed_memory
 from slipstream.system.files import open_descriptor
+from slipstream.system.process_state import apply_process_state
 from slipstream.system.resources import read_own_clock
 
 _loading_seconds: list[float] = []
@@ -41,6 +42,7 @@ def execute_job(job: dict[str, Any]) -> None:
         import cloudpickle
 
         begun = read_own_clock()
+        apply_process_state(job["state"])
         function, args = cloudpickle.loads(job["call"])
         _loading_seconds[:] = [read_own_clock() - begun]
         function(*args)

@@ -34,6 +34,7 @@ from slipstream.processes.jobs import execute_job, leave_error
 from slipstream.system import orphans, signals, standby
 from slipstream.system.launcher_channel import LENGTH, frame_message, receive, send_message
 from slipstream.system.pidfd import open_pidfd
+from slipstream.system.process_state import list_interpreter_flags
 from slipstream.system.processes import call_after_fork, die_with_parent, hold_stop_signals, kill_process
 from slipstream.system.resources import list_allowed_cores, list_limits
 
@@ -64,7 +65,13 @@ class Launcher:
     def _begin(self) -> tuple[socket.socket, subprocess.Popen[bytes]]:
         ours, theirs = socket.socketpair()
         os.set_inheritable(theirs.fileno(), True)
-        command = [sys.executable, "-m", "slipstream.processes.launcher", str(theirs.fileno())]
+        command = [
+            sys.executable,
+            *list_interpreter_flags(),
+            "-m",
+            "slipstream.processes.launcher",
+            str(theirs.fileno()),
+        ]
         command += [*([self.key, str(standby.read_standby_seconds())] if self.key else []), str(os.getpid())]
         try:
             with hold_stop_signals():

@@ -17,6 +17,7 @@ from slipstream.processes.launcher import Launcher, acquire
 from slipstream.processes.solo import SoloProcess
 from slipstream.system import orphans, signals
 from slipstream.system.files import remove_file
+from slipstream.system.process_state import capture_process_state
 from slipstream.system.processes import CAN_FORK, KILLED, kill_process
 
 
@@ -51,6 +52,7 @@ class ProcessPool:
             "id": self.next,
             "call": pickle_job((function, args)),
             "path": sys.path,
+            "state": capture_process_state(),
             "output": str(self.room / f"{index}.txt"),
             "error": str(self.get_error_path(index)),
         }

@@ -106,6 +106,9 @@ class Learning:
 
     def _conclude(self) -> None:
         model = self.model
+        frozen = tuple(sorted(model._frozen.names))
+        if model._list_frozen() != frozen:
+            warnings.warn("requires_grad takes effect at the next call of learn, not during this one", stacklevel=5)
         model._policy = None
         if not self.here:
             model.num_timesteps, self.env.copied = model.result.steps + model._offset, True
@@ -167,7 +170,8 @@ class Learning:
             changes = {key: value for key, value in settings.items() if key not in fixed}
             objects.arguments.update(model.result.given.arguments)
             return Pending(self.segments.resume(model.result.directory, objects, changes))
-        if model._pretrained or model._was_edited():
+        # A network with frozen parameters is built by torch, whose initial weights are not those that the script saw.
+        if model._pretrained or model._was_edited() or model._frozen.names:
             settings["init"] = os.fspath(model.trained.save(room / "model.safetensors", {}))
         settings["env_kwargs"] = self.env.env_kwargs if ours and name == self.env.name else {}
         plan, objects = plan_run(read_request(name, settings, Run()), objects)

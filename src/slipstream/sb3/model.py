@@ -34,6 +34,7 @@ from slipstream.planning.devices import list_working_gpus
 from slipstream.policies.loading import load, make_untrained_policy
 from slipstream.policies.policy import Policy
 from slipstream.sb3 import callbacks, original, saving
+from slipstream.sb3.frozen import FrozenParameters
 from slipstream.sb3.learning import Learning
 from slipstream.sb3.networks import get_policy_name
 from slipstream.sb3.policy_view import PolicyView
@@ -107,6 +108,7 @@ class Model:
         self._pretrained = False  # the next run starts from `trained`, if `result` is not continued
         self._offset = 0  # `num_timesteps` less the run's steps
         self._policy: Policy | None = None
+        self._frozen = FrozenParameters()
         self._checksum = 0  # of its weights, before the script could change them
         self._fixed: Json = {}  # the options that the run cannot change
         self._progress: Progress | None = None  # during `learn`
@@ -184,6 +186,8 @@ class Model:
         options |= {"algorithm": self.ALGORITHM, "total_steps": total, "seed": self.seed, "device": device}
         options |= {"target_window": self.stats_window_size, "watch.tensorboard": self.tensorboard_log is not None}
         options |= {"exclusive": False, "verdict": False, "workers": 1, "copies": self.n_envs}
+        if frozen := self._list_frozen():
+            options["net.frozen"] = frozen
         for name, schedule in (
             ("algo.learning_rate", "algo.learning_rate_schedule"),
             ("algo.clip_range", "algo.clip_schedule"),
@@ -191,6 +195,11 @@ class Model:
             if name in options:
                 options[name], options[schedule] = self._translate_schedule(options[name], total)
         return options | self._get_user_options(), torso
+
+    def _list_frozen(self) -> tuple[str, ...]:
+        """Name the parameters whose `requires_grad` the script has turned off."""
+        self.policy.read_flags(self._frozen, self._policy)
+        return tuple(sorted(self._frozen.names))
 
     def _translate_schedule(self, value: Schedule, total: int) -> tuple[float, Any]:
         """The value and shape over the run's steps, of a function of the progress that `num_timesteps` has left."""

@@ -12,6 +12,7 @@ from slipstream.config.machine import is_installed
 from slipstream.envs.core.spaces import is_image, list_leaves
 from slipstream.policies.policy import Policy
 from slipstream.sb3 import original
+from slipstream.sb3.frozen import FrozenParameters
 from slipstream.sb3.unsupported import Unsupported
 from slipstream.store.checkpoint import Arrays
 
@@ -54,6 +55,8 @@ class PolicyView(str):
         policy = self.model.trained
         mirrored = _is_plain(policy)
         module = self._get_module(policy) if mirrored else policy.network
+        if name == "features_extractor" and not mirrored and (extractor := _find_shared_extractor(policy)) is not None:
+            return extractor
         if (
             not hasattr(module, name)
             or name == "optimizer"
@@ -68,6 +71,8 @@ class PolicyView(str):
     def _get_module(self, policy: Policy) -> Any:
         import torch
 
+        from slipstream.nets.torch_defaults import use_float32
+
         run, env = policy.run, policy.description
         if self._mirror is None:
             package = importlib.import_module(PACKAGES.get(run.algorithm, f"{original.PACKAGE}.{run.algorithm}"))
@@ -79,7 +84,7 @@ class PolicyView(str):
                 "activation_fn": getattr(torch.nn, activation),
             }
             kwargs |= {f"n_{name}": value for name in ("critics", "quantiles") if (value := vars(run.algo).get(name))}
-            with torch.random.fork_rng(devices=[]):
+            with use_float32(), torch.random.fork_rng(devices=[]):
                 self._mirror = kind(env.observation_space, env.action_space, lambda _: 0.0, **kwargs)
         if self._mirrored is not policy:
             theirs = _as_theirs(policy)
@@ -88,6 +93,13 @@ class PolicyView(str):
             )
             self._mirrored, self._seen = policy, self._serialize_weights()
         return self._mirror
+
+    def read_flags(self, frozen: FrozenParameters, policy: Policy | None) -> None:
+        """Take note of the parameters that the script has frozen or unfrozen."""
+        if self._mirror is not None:
+            frozen.read_mirror(self._mirror)
+        if policy is not None and "network" in vars(policy):  # a cached property, which would import torch
+            frozen.read_network(policy.network)
 
     def _serialize_weights(self) -> bytes:
         return b"".join(parameter.detach().numpy().tobytes() for parameter in self._mirror.parameters())
@@ -115,6 +127,14 @@ def _is_plain(policy: Policy) -> bool:
         and not any(map(is_image, list_leaves(policy.description.observation_space)))
         and is_installed(package)
     )
+
+
+def _find_shared_extractor(policy: Policy) -> object | None:
+    """Return the script's extractor or the Nature CNN, if the network has only one."""
+    modules = dict(policy.network.named_modules())
+    if modules.keys() & {"value_torso", "encoder"}:
+        return None
+    return modules.get("torso" if policy.run.net.torso == "nature" else "torso.extractor")
 
 
 def _as_theirs(policy: Policy) -> Arrays:

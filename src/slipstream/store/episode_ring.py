@@ -9,6 +9,7 @@ from slipstream.config.values import METRICS_KEY, Json
 from slipstream.store.counters import EPISODE_RING_SIZE, Counter
 from slipstream.store.layout import EPISODE_FIELDS, INFO_BYTES
 from slipstream.store.parameters import Store
+from slipstream.verdict.metrics import METRIC_ERRORS_KEY
 
 NUMBERS = EPISODE_FIELDS - 2
 LARGEST = INFO_BYTES // 8  # bytes of one info
@@ -20,7 +21,8 @@ def encode(info: Json | None) -> bytes:
     """Encode an episode's `info` for `write`."""
     text = json.dumps(info).encode() if info else b""
     if len(text) > LARGEST and info and METRICS_KEY in info:
-        text = json.dumps(json.loads(TOO_LARGE) | {METRICS_KEY: info[METRICS_KEY]}).encode()
+        metrics = {key: info[key] for key in (METRICS_KEY, METRIC_ERRORS_KEY) if key in info}
+        text = json.dumps(json.loads(TOO_LARGE) | metrics).encode()
     return text if len(text) <= LARGEST else TOO_LARGE
 
 

@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from typing import IO
 
 from slipstream.system import signals
+from slipstream.system.process_state import list_interpreter_flags
 
 if sys.platform == "win32":
     from slipstream.system import windows
@@ -44,7 +45,7 @@ class PythonChild(subprocess.Popen[bytes]):
             # A virtual environment's python.exe only starts the real one, which would have another pid.
             program, environ = interpreter, {**environ, "__PYVENV_LAUNCHER__": program}
         super().__init__(
-            [program, *arguments],
+            [program, *list_interpreter_flags(), *arguments],
             env=environ,
             stdin=stdin,
             stdout=stdout,

@@ -28,6 +28,7 @@ from typing import Any
 
 from slipstream.system import pidfd
 from slipstream.system.launcher_channel import LENGTH, frame_message, receive_exactly
+from slipstream.system.process_state import list_interpreter_flags
 
 VARIABLE = "SLIPSTREAM_STANDBY"
 SHELLS_OWN = {"_", "PWD", "OLDPWD", "SHLVL", "COLUMNS", "LINES"}  # differ from command to command
@@ -78,6 +79,7 @@ def compute_launcher_key(inherited: dict[str, Any]) -> str:
         os.path.realpath(sys.executable),
         sys.prefix,
         sys.flags,
+        list_interpreter_flags(),
         sorted({**environ, "PYTHONPATH": path}.items()),
         sorted(inherited["cores"]),
         sorted(inherited["limits"].items()),

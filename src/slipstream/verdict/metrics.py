@@ -8,6 +8,7 @@ from dataclasses import dataclass
 USUAL_TEST_EPISODES = 100
 TRAINING_ERRORS, CHOICE_ERRORS = 4.0, 3.0  # standard errors of the test, by which each stays within a limit
 MAX_ERROR_FRACTION = 0.125  # of the limit
+METRIC_ERRORS_KEY = "episode_metric_errors"  # in the last `info` of an episode in which a metric has failed
 MetricValues = dict[str, float | None]  # of one episode; None if `info` never had the key
 
 
@@ -79,6 +80,11 @@ class Yardstick:
     constraints: tuple[Constraint, ...] = ()
     target: float | None = None
     test_scenarios: int = 0
+
+
+def explain_metric_error(name: str, error: str) -> str:
+    """Word the warning of a metric that has failed in an episode."""
+    return f"the metric {name} has no value in an episode, as {error}; its figures leave out all such episodes"
 
 
 def explain_missing_metrics(names: list[str]) -> str:

@@ -13,6 +13,7 @@ from slipstream.config.metrics import list_constraints, list_metrics
 from slipstream.config.run import Run
 from slipstream.config.values import METRICS_KEY, Json
 from slipstream.errors import nearest
+from slipstream.verdict.metrics import METRIC_ERRORS_KEY, explain_metric_error
 from slipstream.verdict.statistics.catastrophes import has_catastrophes
 
 PREFIX = "metric_"  # in metrics.jsonl
@@ -27,6 +28,7 @@ class EpisodeMetrics:
 
     Attributes:
         unseen: the keys that `info` has not had, by their metrics.
+        errors: the first of each metric that has failed.
     """
 
     def __init__(self, run: Run) -> None:
@@ -37,13 +39,16 @@ class EpisodeMetrics:
         self.unseen = {each.name: each.key for each in self.metrics if each.key}
         self.episodes = 0
         self.keys: list[str] = []
+        self.errors: dict[str, str] = {}
+        self.reported: set[str] = set()
 
     def add(self, info: Json) -> None:
         """Take an episode."""
         if METRICS_KEY not in info:  # it was overwritten
             return
         self.episodes += 1
-        self.keys = [key for key in info if key != METRICS_KEY]
+        self.keys = [key for key in info if key not in (METRICS_KEY, METRIC_ERRORS_KEY)]
+        self.errors = info.get(METRIC_ERRORS_KEY, {}) | self.errors
         for metric in self.metrics:
             if info[METRICS_KEY].get(metric.name) is not None:
                 self.unseen.pop(metric.name, None)
@@ -60,10 +65,11 @@ class EpisodeMetrics:
         return not any(each.measure_violation(means.get(each.metric.name, math.nan), 0) for each in self.constraints)
 
     def take_warnings(self, least_episodes: int = UNSEEN_EPISODES) -> list[str]:
-        """Name each key that may be misspelt, once."""
+        """Name each metric that has failed, and each key that may be misspelt, once."""
+        warnings = [explain_metric_error(name, why) for name, why in self.errors.items() if name not in self.reported]
+        self.reported.update(self.errors)
         if self.episodes < least_episodes:
-            return []
-        warnings = []
+            return warnings
         for name, key in self.unseen.items():
             near = nearest(key, self.keys, cutoff=0.0)
             hint = f"; it has {', '.join(map(repr, near))}" if near else ""

@@ -15,6 +15,7 @@ class CostMeter(Protocol):
     """Measures a cost for each constraint in the steps of a batch."""
 
     constraints: Sequence[Constraint]
+    errors: dict[str, str]
 
     def keep_costs(self) -> None:
         """Log the costs from now on."""

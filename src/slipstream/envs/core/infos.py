@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any
 
 import numpy as np
 from gymnasium import Wrapper, spaces
 
 from slipstream.config.values import METRICS_KEY, Json
+from slipstream.envs.core.fingerprint import list_layers
 from slipstream.envs.core.spaces import Space, count_features, list_leaves
 from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.nets.distributions import Head
@@ -164,22 +166,34 @@ class KeptInfo:
 
 
 def as_reward(reward: object) -> float:
-    """A reward as a float; an array of one element is accepted.
+    """A reward as a float: whatever `float` takes, or an array with one such element.
 
     Raises:
-        ConfigError: it is several.
+        ConfigError: it is no number, or several.
     """
     if isinstance(reward, float):
         return reward
-    if not is_numeric(reward):
-        raise ConfigError(f"env: a reward is one number, this one is {abbreviate_value(reward)}")
-    value = np.asarray(reward, np.float64)
+    if not isinstance(reward, np.ndarray | np.complexfloating):  # `float` only warns of those
+        with suppress(TypeError, ValueError, OverflowError, RuntimeError):
+            return float(reward)  # type: ignore[arg-type]
+    value = as_rewards(reward)
     if value.size != 1:
         raise ConfigError(
             f"env: a reward is one number, this one has shape {value.shape}; add its parts up in a wrapper, or if they "
             "are several agents', give the environment Tuple spaces and n_agents"
         )
     return float(value.item())
+
+
+def as_rewards(rewards: object) -> Array:
+    """The rewards of a vectorized environment as an array of numbers; raises ConfigError if they are none."""
+    with suppress(TypeError, ValueError, OverflowError, RuntimeError):
+        array = np.asarray(rewards)
+        if array.dtype.kind in "biuf":
+            return array
+        if array.dtype.kind != "c":
+            return np.reshape([float(each) for each in array.flat], array.shape)
+    raise ConfigError(f"env: a reward is one number, this one is {abbreviate_value(rewards)}")
 
 
 def find_mask_method(env: Any) -> Callable[[], Any] | None:
@@ -193,11 +207,7 @@ def find_mask_method(env: Any) -> Callable[[], Any] | None:
 
 def is_masked_by_wrapper(env: object) -> bool:
     """Tell whether a wrapper has its own `action_masks`, which then knows the actions better than the inner `info`."""
-    while isinstance(env, Wrapper):
-        if "action_masks" in dir(env):
-            return True
-        env = env.env
-    return False
+    return any(isinstance(layer, Wrapper) and "action_masks" in dir(layer) for layer in list_layers(env))
 
 
 def has_action_mask(space: Space, head: Head) -> bool:

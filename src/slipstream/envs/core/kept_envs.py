@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 from slipstream.config.argument_values import are_same, copy_argument
 from slipstream.envs.core.instances import is_instance, unwrap_environment
+from slipstream.system.exits import USER_ERRORS, convert_exit
 
 Made = TypeVar("Made")
 
@@ -46,7 +47,7 @@ class KeptEnvironments:
         """
         arguments = dict(arguments)
         if not self.enabled or self.is_constructing:  # one factory may call another
-            return construct(**copy_argument(arguments))
+            return _call_constructor(construct, arguments)
         idle = [kept for kept in self.each if kept.is_idle]
         for kept in idle:
             if self.lends and kept.matches(factory, arguments):
@@ -56,7 +57,7 @@ class KeptEnvironments:
             self._close(idle[0])
         self.is_constructing = True
         try:
-            env = construct(**copy_argument(arguments))
+            env = _call_constructor(construct, arguments)
         finally:
             self.is_constructing = False
         if is_instance(env):
@@ -97,9 +98,16 @@ class KeptEnvironments:
         self.each = [other for other in self.each if other is not kept]
         try:
             kept.env.close()
-        except Exception as error:
-            warnings.warn(f"closing the environment: {error}", stacklevel=1)
+        except USER_ERRORS as error:
+            warnings.warn(f"closing the environment: {convert_exit(error)}", stacklevel=1)
         _free_environment(kept)
+
+
+def _call_constructor(construct: Callable[..., Made], arguments: Mapping[str, object]) -> Made:
+    try:
+        return construct(**copy_argument(arguments))
+    except SystemExit as error:
+        raise convert_exit(error) from None
 
 
 def _free_environment(kept: KeptEnvironment) -> None:

@@ -11,14 +11,16 @@ from gymnasium.vector import AutoresetMode
 
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, snapshot
+from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.failures import EnvFailures
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.spaces import Actions, Observations, make_action_decoder, make_observation_encoder
-from slipstream.envs.core.sync_vector import close
+from slipstream.envs.core.sync_vector import close, explain_old_api
 from slipstream.envs.core.tensors import TensorBridge
-from slipstream.errors import RunFailed
+from slipstream.errors import ConfigError, RunFailed
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Saved, Step
+from slipstream.system.exits import USER_ERRORS, convert_exit
 
 FINAL_KEYS = ("final_obs", "final_observation")
 UNDECLARED_MODE = (
@@ -52,7 +54,10 @@ class Native:
 
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
-        obs, info = self.tensors.to_arrays(self.env.reset(seed=int(self.rng.integers(2**31))))
+        try:
+            obs, info = self.tensors.to_arrays(self.env.reset(seed=int(self.rng.integers(2**31))))
+        except SystemExit as error:
+            raise convert_exit(error) from None
         self.ended = np.zeros(self.copies, bool)
         self.afresh = False
         return self.encoder.encode(obs, (self.copies,)), self._read_mask(obs, info, ~self.ended)
@@ -63,12 +68,13 @@ class Native:
             return self._begin_again() if self.afresh else self._step(action)
         except RunFailed:
             raise
-        except Exception as e:
-            return self._recreate_environments(e)
+        except USER_ERRORS as e:
+            return self._recreate_environments(convert_exit(e))
 
     def _step(self, action: Array) -> Step:
         chosen = self.decoder.unpack(self.decoder.decode(action))
-        obs, reward, terminated, truncated, info = self.tensors.step(self.env, chosen)
+        obs, reward, terminated, truncated, info = move_cost_to_info(self.tensors.step(self.env, chosen))
+        reward = infos.as_rewards(reward)
         if not self.declares_mode and any(key in info for key in FINAL_KEYS):
             self.mode = AutoresetMode.SAME_STEP
         self.steps += 1
@@ -144,6 +150,8 @@ class Native:
 
     def _recreate_environments(self, error: Exception) -> Step:
         """Recreate all environments; raises after too many failures."""
+        if (wrong := error if isinstance(error, ConfigError) else explain_old_api(error)) is not None:
+            raise wrong from None
         trace = "".join(traceback.format_exception(error))
         self.restarts += 1
         close(self.env)
@@ -154,8 +162,8 @@ class Native:
         try:
             self.env = self.build()
             return self._begin_again((f"step {self.steps}, all copies recreated: {trace}",))
-        except Exception as e:
-            return self._recreate_environments(e)
+        except USER_ERRORS as e:
+            return self._recreate_environments(convert_exit(e))
 
     def close(self) -> None:
         """Close the environment."""

@@ -9,6 +9,7 @@ import numpy as np
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.core.sync_vector import BegunStep, Copies, replace_failed_environment
 from slipstream.rollout import Array
+from slipstream.system.exits import USER_ERRORS
 
 
 class SeededEpisodes:
@@ -42,7 +43,7 @@ class SeededEpisodes:
             try:
                 copies._open(row)
                 break
-            except Exception as error:
+            except USER_ERRORS as error:
                 replace_failed_environment(copies, row, error)
         self.count += 1
 
@@ -72,7 +73,7 @@ class SeededEpisodes:
                     if len(rewards) == self.count:
                         break
                 reward, terminated, truncated = copies._read_result(len(rewards), result)
-            except Exception as error:
+            except USER_ERRORS as error:
                 replace_failed_environment(copies, len(rewards), error)
                 reward, terminated, truncated = math.nan, True, False
             if terminated or truncated:

@@ -6,7 +6,6 @@ import math
 from collections.abc import Callable, Iterator
 from typing import Any
 
-import gymnasium as gym
 import numpy as np
 from gymnasium import spaces
 
@@ -63,26 +62,3 @@ def pad_sequences(space: spaces.Space[Any], rows: int) -> spaces.Space[Any]:
         return leaf
 
     return map_leaves(space, pad_leaf)
-
-
-class PaddedEnv(gym.Wrapper[Any, Any, Any, Any]):
-    """Declares `Padded` spaces. Observations pass unchanged, as the encoder pads them."""
-
-    def __init__(self, env: gym.Env[Any, Any], rows: int) -> None:
-        super().__init__(env)
-        self.observation_space = pad_sequences(env.observation_space, rows)
-
-
-class PaddedAgents:
-    """As `PaddedEnv`, for a parallel environment of PettingZoo."""
-
-    def __init__(self, env: Any, rows: int) -> None:
-        self.env = env
-        self.spaces = {agent: pad_sequences(env.observation_space(agent), rows) for agent in env.possible_agents}
-
-    def __getattr__(self, name: str) -> object:
-        return getattr(self.env, name)
-
-    def observation_space(self, agent: object) -> spaces.Space[Any]:
-        """Return an agent's space."""
-        return self.spaces[agent]

@@ -16,6 +16,7 @@ from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.core.sync_vector import MAX_HISTORY_STEPS, BegunStep, Copies
 from slipstream.nets.kernels.library import Calls
 from slipstream.rollout import Array
+from slipstream.system.exits import USER_ERRORS
 
 STEP, KEY, ROW, VALID_STEPS, ACTING_NANOSECONDS = range(5)  # of `StepLoop.position`
 MAX_INFO_KEYS = 64
@@ -98,12 +99,12 @@ class StepLoop:
         begin_episode = self._begin_episode if self.resets else None
         store_mask = None if copies.mask is None else copies.store_mask
         callbacks = program.draw_key, program.decode, begin_episode, store_mask, heartbeat
-        error = None
+        error: Exception | SystemExit | None = None
         try:
             unread = copies.kernels.play_steps(
                 program.before, program.after, arrays, copies.envs, *history, self.info_keys, *callbacks, end, seconds
             )
-        except Exception as raised:
+        except USER_ERRORS as raised:
             if self.position[ROW] < 0:
                 raise
             unread, error = (), raised

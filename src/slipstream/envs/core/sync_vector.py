@@ -22,6 +22,7 @@ from slipstream.envs.core.spaces import make_action_decoder, make_observation_en
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError, TooManyCopies
 from slipstream.nets.kernels.library import get_library
 from slipstream.rollout import Array, Saved, Step
+from slipstream.system.exits import USER_ERRORS, convert_exit
 
 if TYPE_CHECKING:
     from slipstream.config.scenario_lists import Scenario
@@ -71,8 +72,8 @@ def close(env: Any) -> None:
         with ALONE:
             if env is not None and open_envs.release(getattr(env, "wrapped", env)):
                 env.close()
-    except Exception as e:
-        warnings.warn(f"closing the environment: {e}", stacklevel=1)
+    except USER_ERRORS as e:
+        warnings.warn(f"closing the environment: {convert_exit(e)}", stacklevel=1)
 
 
 def build_all(build: Callable[[], Any], copies: int) -> list[Any]:
@@ -112,8 +113,9 @@ class Kept(Protocol):
     def _step(self, b: int, action: Any) -> Any: ...
 
 
-def replace_failed_environment(rows: Kept, b: int, error: Exception) -> None:
+def replace_failed_environment(rows: Kept, b: int, raised: Exception | SystemExit) -> None:
     """Replace environment b, which raised; raises after too many failures."""
+    error = convert_exit(raised)
     wrong = error if isinstance(error, ConfigError) else explain_old_api(error)
     if wrong is not None:
         raise wrong from None
@@ -135,7 +137,7 @@ def replace_failed_environment(rows: Kept, b: int, error: Exception) -> None:
     try:
         rows.envs[b] = open_envs.make_for_row(rows.build, b)
         rows._begin(b)
-    except Exception as e:
+    except USER_ERRORS as e:
         replace_failed_environment(rows, b, e)
     if rows.recent.listener is not None:
         rows.recent.forget()
@@ -163,8 +165,8 @@ def reopen(rows: Kept, values: Json, arrays: dict[str, Array]) -> None:
             for action in arrays.get(f"actions.{b}", ()):
                 HEARTBEAT.get()()
                 rows._step(b, action)
-    except Exception as e:
-        raise ValueError(f"the environment raised when its episode was executed again: {e}") from e
+    except USER_ERRORS as e:
+        raise ValueError(f"the environment raised when its episode was executed again: {convert_exit(e)}") from e
     if not np.array_equal(rows.obs, arrays["obs"], equal_nan=True):
         raise ValueError("the environment is not deterministic: the same seed and actions led elsewhere")
     rows.ended = arrays["ended"].astype(bool)
@@ -184,7 +186,7 @@ class BegunStep(NamedTuple):
     rewards: list[float]
     flags: Array
     unread: tuple[object, ...]
-    error: Exception | None
+    error: Exception | SystemExit | None
 
     def list_events(self) -> list[tuple[int, tuple[bool, ...]]]:
         """List the environments whose episodes have ended or begun, with their flags."""
@@ -251,7 +253,7 @@ class Copies:
             HEARTBEAT.get()()
             try:
                 self._begin_with_group(b)
-            except Exception as e:
+            except USER_ERRORS as e:
                 replace_failed_environment(self, b, e)
         return self.obs.copy(), None if self.mask is None else self.mask.copy()
 
@@ -345,7 +347,7 @@ class Copies:
                 elif b not in waiting:
                     heartbeat()
                     self._begin_with_group(b)
-            except Exception as e:
+            except USER_ERRORS as e:
                 replace_failed_environment(self, b, e)
                 ended[b] = True
             if ended[b]:
@@ -379,7 +381,7 @@ class Copies:
         for b in rows.tolist():
             try:
                 self._begin(b)
-            except Exception as e:
+            except USER_ERRORS as e:
                 replace_failed_environment(self, b, e)
         return rows, final
 

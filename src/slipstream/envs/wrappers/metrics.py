@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any
 
 import numpy as np
@@ -15,7 +15,8 @@ from slipstream.envs.core.open_envs import ROW
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped, strip_wrappers
 from slipstream.errors import ConfigError, abbreviate_value, format_one_line
 from slipstream.rollout import Array
-from slipstream.verdict.metrics import Constraint, Metric, MetricValues
+from slipstream.system.exits import USER_ERRORS, convert_exit
+from slipstream.verdict.metrics import METRIC_ERRORS_KEY, Constraint, Metric, MetricValues
 
 
 class EpisodeMeter:
@@ -23,11 +24,17 @@ class EpisodeMeter:
 
     Attributes:
         logs: the costs of each row's steps since they were last taken; None unless a learner takes them.
+        limited: the names of the metrics that have a limit. Any other that fails is only a missing value.
+        errors: the first of each metric that has failed, for a worker that reports no `info`.
     """
 
-    def __init__(self, metrics: Sequence[Metric], constraints: Sequence[Constraint]) -> None:
+    def __init__(
+        self, metrics: Sequence[Metric], constraints: Sequence[Constraint], limited: Collection[str] = ()
+    ) -> None:
         self.metrics = metrics
         self.constraints = constraints
+        self.limited = {*limited, *(constraint.metric.name for constraint in constraints)}
+        self.errors: dict[str, str] = {}
         self.logs: dict[int, list[float]] | None = None
 
     def wrap(self, env: Any) -> Measured:
@@ -51,6 +58,10 @@ class EpisodeMeter:
         costs.swapaxes(0, 1)[valid.T] = np.array(numbers, np.float32).reshape(-1, count)
         costs[~np.isfinite(costs)] = 0
         return costs
+
+
+class _NoValue(Exception):
+    """A metric cannot be computed in an episode."""
 
 
 class Tally:
@@ -125,9 +136,10 @@ class _Function(Tally):
         assert callable(self.metric.function)
         try:
             value = self.metric.function(env)
-        except Exception as error:
+        except USER_ERRORS as raised:
+            error = convert_exit(raised)
             cause = f"{type(error).__name__}: {format_one_line(error)}"
-            raise ConfigError(f"metrics.{self.metric.name}: its function has raised {cause}") from error
+            raise _NoValue(f"its function has raised {cause}") from error
         return _convert_number(value, self.metric)
 
 
@@ -135,7 +147,11 @@ TALLIES = {"sum": Tally, "mean": _Mean, "within": _Within, "function": _Function
 
 
 class Measured(Delegate):
-    """Adds the metrics to the last `info` of each episode."""
+    """Adds the metrics to the last `info` of each episode.
+
+    Attributes:
+        metric_errors: why metrics have no value in the present episode, by their names.
+    """
 
     def __init__(self, env: Any, meter: EpisodeMeter, row: int) -> None:
         super().__init__(env)
@@ -148,6 +164,7 @@ class Measured(Delegate):
         limits = iter(self._limits)
         self._tallies = [TALLIES.get(each.reduction, _Level)(each, next(limits, 0.0)) for each in self._meter.metrics]
         self._final: MetricValues | None = None
+        self.metric_errors: dict[str, str] = {}
 
     def reset(self, **arguments: object) -> Reset:
         """Begin an episode."""
@@ -160,6 +177,7 @@ class Measured(Delegate):
         if len(result) != 5:
             result = move_cost_to_info(result)
         obs, reward, terminated, truncated, info = result
+        info = info or {}
         costs = []
         for tally in self._tallies:
             value = info.get(tally.key)
@@ -168,9 +186,12 @@ class Measured(Delegate):
             if value is None:
                 costs.append(tally.skip())
             else:
-                costs.append(tally.add(value if type(value) is float else _convert_number(value, tally.metric)))
+                costs.append(tally.add(value if type(value) is float else self._convert_entry(value, tally.metric)))
         if terminated or truncated:
-            result = obs, reward, terminated, truncated, {**info, METRICS_KEY: self._end_episode(costs)}
+            info = {**info, METRICS_KEY: self._end_episode(costs)}
+            if self.metric_errors:
+                info[METRIC_ERRORS_KEY] = self.metric_errors
+            result = obs, reward, terminated, truncated, info
         logs = self._meter.logs
         if logs is not None:
             logs[self._row] += costs[: len(self._limits)]
@@ -189,7 +210,27 @@ class Measured(Delegate):
         if self._final is not None:
             return self._final
         own = strip_wrappers(self.env)
-        return {tally.metric.name: tally.read(own) for tally in self._tallies}
+        values: MetricValues = {}
+        for tally in self._tallies:
+            try:
+                values[tally.metric.name] = tally.read(own)
+            except _NoValue as error:
+                self._note_error(tally.metric, error)
+        return values | dict.fromkeys(self.metric_errors, math.nan)
+
+    def _convert_entry(self, value: object, metric: Metric) -> float:
+        try:
+            return _convert_number(value, metric)
+        except _NoValue as error:
+            self._note_error(metric, error)
+            return math.nan
+
+    def _note_error(self, metric: Metric, error: _NoValue) -> None:
+        """Leaving out an episode could hide the very one that violates a limit."""
+        if metric.name in self._meter.limited:
+            raise ConfigError(f"metrics.{metric.name}: {error}") from error.__cause__
+        self.metric_errors.setdefault(metric.name, str(error))
+        self._meter.errors.setdefault(metric.name, str(error))
 
 
 def _follow_path(value: Any, path: list[str]) -> object:
@@ -204,6 +245,6 @@ def _follow_path(value: Any, path: list[str]) -> object:
 def _convert_number(value: Any, metric: Metric) -> float:
     try:
         return float(value.item() if isinstance(value, np.ndarray) else value)
-    except (TypeError, ValueError):
+    except (TypeError, ValueError, OverflowError, RuntimeError):
         source = f"info[{metric.key!r}]" if metric.key else "the result of its function"
-        raise ConfigError(f"metrics.{metric.name}: {source} is {abbreviate_value(value)}, not one number") from None
+        raise _NoValue(f"{source} is {abbreviate_value(value)}, not one number") from None

@@ -5,17 +5,23 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-import gymnasium as gym
-
 from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.families.gym import EnvFactory
-from slipstream.envs.wrappers.delegate import Stepped
+from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped
 
 
-class TimeLimit(gym.wrappers.TimeLimit):  # type: ignore[misc]
-    """Gymnasium's wrapper, for steps with a cost too."""
+class TimeLimit(Delegate):
+    """Truncates episodes. The names are those of Gymnasium's wrapper, as the fingerprints of stored runs hold them."""
 
-    _elapsed_steps: Any
+    def __init__(self, env: Any, max_episode_steps: int) -> None:
+        super().__init__(env)
+        self._max_episode_steps = max_episode_steps
+        self._elapsed_steps = 0
+
+    def reset(self, **arguments: object) -> Reset:
+        """Begin an episode."""
+        self._elapsed_steps = 0
+        return self.env.reset(**arguments)  # type: ignore[no-any-return]
 
     def step(self, action: object) -> Stepped:
         """Step the environment."""
@@ -30,10 +36,9 @@ class Shortened:
     def __init__(self, env: str | Callable[..., Any], steps: int) -> None:
         self.make, self.steps = env if callable(env) else EnvFactory(env), steps
 
-    def __call__(self, **kwargs: object) -> gym.Env[Any, Any]:
+    def __call__(self, **kwargs: object) -> TimeLimit:
         """Make one environment."""
-        made: gym.Env[Any, Any] = TimeLimit(self.make(**kwargs), self.steps)
-        return made
+        return TimeLimit(self.make(**kwargs), self.steps)
 
     def __str__(self) -> str:
         return str(self.make)

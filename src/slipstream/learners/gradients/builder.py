@@ -122,7 +122,8 @@ def _list_unit_columns(run: Run, flat: FlatNetwork) -> tuple[tuple[int, ...], ..
     critics = describe_critics(run)
     if critics is None or not critics.support:
         return ()
-    return tuple((piece.offset, *piece.shape) for piece in flat.pieces if piece.name.split(".")[-2:-1] == ["weights"])
+    trained = [piece for piece in flat.pieces if not run.net.freezes(piece.name)]
+    return tuple((piece.offset, *piece.shape) for piece in trained if piece.name.split(".")[-2:-1] == ["weights"])
 
 
 def _plan_uplink(run: Run, size: int) -> tuple[int, int, int]:

@@ -47,20 +47,24 @@ class TorchGradients:
         with torch.no_grad():
             return self.losses.estimate_value(from_numpy(states)).numpy()
 
+    @torch.enable_grad()
     def differentiate_model(self, real: Sequences[Array]) -> tuple[float, Array]:
         """See `Losses.compute_model_loss`."""
         return _differentiate(self.losses.compute_model_loss(Sequences(*map(from_numpy, real))), self.layers.model)
 
+    @torch.enable_grad()
     def differentiate_reward(self, outcomes: Array, rewards: Array, terminated: Array) -> tuple[float, Array]:
         """See `Losses.compute_reward_loss`."""
         loss = self.losses.compute_reward_loss(*map(from_numpy, (outcomes, rewards, terminated)))
         return _differentiate(loss, self.layers.reward)
 
+    @torch.enable_grad()
     def differentiate_policy(self, real: Sequences[Array], noise: Array) -> tuple[float, Array, Imagined[Array]]:
         """See `Losses.compute_policy_loss`."""
         loss, imagined = self.losses.compute_policy_loss(Sequences(*map(from_numpy, real)), from_numpy(noise))
         return *_differentiate(loss, self.layers.policy), Imagined(*(each.detach().numpy() for each in imagined))
 
+    @torch.enable_grad()
     def differentiate_critic(self, states: Array, targets: Array, weights: Array) -> tuple[float, Array]:
         """See `Losses.compute_critic_loss`."""
         loss = self.losses.compute_critic_loss(*map(from_numpy, (states, targets, weights)))

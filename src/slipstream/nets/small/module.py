@@ -120,7 +120,7 @@ class SmallPolicy(Policy):
         """See `Policy.deviations`."""
         if self.net.has_frozen_network or not self.head.deviations:
             return self.log_std
-        return torch.full((self.head.deviations,), LOG_STD)
+        return torch.full((self.head.deviations,), LOG_STD, dtype=torch.float32)
 
     def forward(
         self, obs: Tensor, state: Tensor, starts: Tensor, carry: bool = True, whole: bool = False

@@ -44,7 +44,7 @@ def list_mlp_layers(module: nn.Module, has_value: bool, dueling: bool) -> Json |
 
 def fold_dueling_layer(net: Any) -> nn.Linear:
     """Fold the dueling head V + A - mean A into one linear layer."""
-    layer = nn.Linear(net.pi.in_features, net.pi.out_features).requires_grad_(False)
+    layer = nn.Linear(net.pi.in_features, net.pi.out_features).float().requires_grad_(False)
     for out, a, v in ((layer.weight, net.pi.weight, net.v.weight), (layer.bias, net.pi.bias, net.v.bias)):
         out.copy_(v + a - a.mean(0, keepdim=True))
     return layer

@@ -8,6 +8,7 @@ from contextlib import suppress
 from slipstream.processes.launcher import get_inherited_state
 from slipstream.store.checkpoint import VIDEO_POLICY
 from slipstream.system.files import remove_file
+from slipstream.system.process_state import export_process_state
 from slipstream.system.processes import PythonChild, lower_priority
 from slipstream.training.session.context import Context, Service
 
@@ -67,5 +68,6 @@ class PeriodicVideo(Service):
             self.policy_file.parent.mkdir(exist_ok=True)
             self.context.copy_current_policy().write(self.policy_file)
             arguments = ["-m", "slipstream", "watch", str(self.policy_file), "--episodes", "1"]
-            self.process = PythonChild(arguments, get_inherited_state()["environ"], stdout=output, stderr=output)
+            environ = get_inherited_state()["environ"] | export_process_state()
+            self.process = PythonChild(arguments, environ, stdout=output, stderr=output)
             lower_priority(10, self.process.pid)

@@ -15,6 +15,7 @@ import psutil
 
 from slipstream.config.values import Json
 from slipstream.errors import Interrupted
+from slipstream.system.process_state import export_process_state
 from slipstream.system.processes import PythonChild
 from slipstream.system.standby import VARIABLE
 from slipstream.watch.usage import measure_total_pss_mib
@@ -62,7 +63,8 @@ def execute(arguments: list[str], should_stop: Callable[[], bool]) -> Json:
     """
     begun = time.monotonic()
     with tempfile.TemporaryFile() as errors:
-        environ = {**os.environ, VARIABLE: "0"}  # no standby launcher, so that all resource use is the run's own
+        # Without a standby launcher, all resource use is the run's own.
+        environ = {**os.environ, **export_process_state(), VARIABLE: "0"}
         process = PythonChild(["-m", "slipstream", *arguments], environ, stdout=subprocess.DEVNULL, stderr=errors)
         try:
             tree = _watch(process, should_stop)

@@ -12,19 +12,21 @@ import numpy as np
 import torch
 
 from slipstream.algos._tensor_loss import TensorLoss
-from slipstream.assembly.torch_network import GENERATOR
 from slipstream.config.contracts import Algorithm
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
+from slipstream.errors import ConfigError
 from slipstream.exploration.interface import Predictor
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.device import DeviceCopy, check_views, find_device
+from slipstream.nets.frozen import is_frozen
 from slipstream.nets.kernels.definitions import find_edited_file
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.novelty import Novelty
 from slipstream.nets.precision import configure
 from slipstream.nets.tensors import Tensors, Terms, convert_to_tensors
+from slipstream.nets.torch_defaults import GENERATOR
 from slipstream.nets.transfers import CPU, download, read_terms
 from slipstream.rollout import Array, Batch
 
@@ -56,6 +58,8 @@ class Backward:
         target_version: Callable[[], int] = lambda: -1,
     ) -> None:
         """`target_version()` is the update at which the target network last changed, or -1 if that is unknown."""
+        if is_frozen(policy):
+            raise ConfigError("net.frozen: all parameters are frozen, so there is nothing to train")
         self.policy = policy
         self.run, self.algorithm, self.log, self.batches = run, _resolve_algorithm(run), log, 0
         networks = [n for n in (policy, target) if n is not None]
@@ -184,7 +188,8 @@ class Backward:
         compute_loss, experience = algorithm.loss, batch
         if isinstance(compute_loss, TensorLoss):
             compute_loss, experience = compute_loss.function, convert_to_tensors(batch, self.device)
-        loss, terms = compute_loss(run.algo, net, experience, steps, run.total_steps, *target)
+        with torch.enable_grad():  # a simulator in torch may have turned it off
+            loss, terms = compute_loss(run.algo, net, experience, steps, run.total_steps, *target)
         loss.backward()
         if self.own_torsos:
             for network in self.networks:

@@ -17,6 +17,7 @@ from typing import Any, Protocol
 import gymnasium as gym
 import numpy as np
 
+from slipstream.envs.core.infos import as_reward
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.errors import ConfigError, format_count, nearest
 from slipstream.rollout import Array
@@ -351,7 +352,7 @@ class ZooPosition:
         self._moves.append(action)
         self.mover = self.agents.index(self.env.agent_selection)
         self.over = any(self.env.terminations.values())
-        self._totals = [t + self.env.rewards[a] for t, a in zip(self._totals, self.agents, strict=True)]
+        self._totals = [t + as_reward(self.env.rewards[a]) for t, a in zip(self._totals, self.agents, strict=True)]
 
     def after(self, action: int) -> Position:
         """The position after a move; this one stays."""

@@ -31,6 +31,7 @@ from slipstream.envs.families.multi_agent import pettingzoo_envs
 from slipstream.envs.families.multi_agent.policy_mapping import Part, assign, join_action_spaces
 from slipstream.errors import AgentSpacesDiffer, ConfigError, EnvArgumentError, RunFailed, abbreviate_value
 from slipstream.rollout import Array, Saved, Step
+from slipstream.system.exits import USER_ERRORS
 
 Episode = tuple[float, int, int, float]  # return, steps, who, success
 UNKNOWN = float("nan")  # the environment reported no success flag
@@ -372,7 +373,7 @@ class Agents:
             HEARTBEAT.get()()
             try:
                 self._begin(c)
-            except Exception as e:
+            except USER_ERRORS as e:
                 replace_failed_environment(self, c, e)
         return self._copy_rows()
 
@@ -402,7 +403,7 @@ class Agents:
                 if self._is_over(c):
                     self.ended[c] = True
                     over += self.get_open_returns(c)
-            except Exception as e:
+            except USER_ERRORS as e:
                 replace_failed_environment(self, c, e)
                 valid[c], waited[c], reward[c], ends[:, c] = False, False, 0.0, False
         obs, mask = self._copy_rows()

@@ -14,6 +14,7 @@ from gymnasium import spaces
 
 from slipstream.envs.core.spaces import Space
 from slipstream.errors import ConfigError
+from slipstream.system.exits import USER_ERRORS
 
 Each = dict[str, Any]
 
@@ -37,7 +38,7 @@ def holds_agents(env: Any, may_step: bool) -> bool:
             warnings.simplefilter("ignore")  # Gymnasium's checker expects one reward
             env.reset(seed=0)
             return bool(np.shape(env.step(space.sample())[1]) == (len(seen),))
-    except Exception:  # it is raised again, and explained, when the environment is stepped as a single agent's
+    except USER_ERRORS:  # it is raised again, and explained, when the environment is stepped as a single agent's
         return False
 
 

@@ -22,6 +22,7 @@ from slipstream.envs.families.multi_agent.rows import UNKNOWN, Agents, Episode, 
 from slipstream.envs.families.turn_based.game import TurnGame, check_move
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array, Saved, Step
+from slipstream.system.exits import USER_ERRORS
 
 
 def count_players(env: object) -> int:
@@ -151,7 +152,7 @@ class Turns(Agents):
             HEARTBEAT.get()()
             try:
                 call(c, *arguments)
-            except Exception as e:
+            except USER_ERRORS as e:
                 replace_failed_environment(self, c, e)
                 valid[c] = waited[c] = False
 

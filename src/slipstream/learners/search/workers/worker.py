@@ -17,6 +17,7 @@ from slipstream.learners.search.workers.player import PopulationPlayer
 from slipstream.rollout import Array, Saved
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.parameters import Store
+from slipstream.verdict.metrics import explain_metric_error
 from slipstream.workers.bookkeeping import report_failures
 from slipstream.workers.lifecycle import keep_working
 
@@ -36,6 +37,7 @@ class SearchWorker:
         self.ring = ResultRing(store, shape, context.index)
         self.queue = JobQueue(context.run.copies, context.run.worker_count)
         self.unsent: deque[BatchEpisode] = deque()
+        self.failed_metrics: set[str] = set()
 
     def save(self) -> Saved:
         """Return nothing: the learner hands open episodes out again."""
@@ -67,6 +69,15 @@ class SearchWorker:
         self.context.spans.add(Counter.T_ENVIRONMENT, begun + player.acting_seconds)
         self.context.spans.add(Counter.T_COLLECT, begun, 0, steps)
         report_failures(self.context, player.episodes.copies)
+        self._report_metric_errors()
+
+    def _report_metric_errors(self) -> None:
+        meter = self.player.episodes.copies.meter
+        if meter is None:
+            return
+        for name in meter.errors.keys() - self.failed_metrics:
+            self.failed_metrics.add(name)
+            self.context.log("warning", explain_metric_error(name, meter.errors[name]))
 
     def send_results(self) -> None:
         """Send finished episodes as far as the ring has room."""

@@ -45,7 +45,7 @@ class Small(TorsoModule):
             x = x.permute(0, 2, 3, 1)
         if self.codes:
             # ONNX lacks bitwise operators in older opsets.
-            places = move(torch.tensor([2.0**bit for bit in range(self.BITS)]), x.device)
+            places = move(torch.tensor([2.0**bit for bit in range(self.BITS)], dtype=torch.float32), x.device)
             shifted = (x.to(torch.uint8).float().unsqueeze(-1) / places).floor()
             x = (shifted - 2 * (shifted / 2).floor()).flatten(-2)
         elif x.dtype == torch.uint8:

@@ -83,8 +83,9 @@ class Clone:
             rows = examples.sample_indices(self.rng, recurrent=self.network.state_size > 0)
             mask, action = (torch.from_numpy(array[rows.ravel()]) for array in (examples.mask, examples.target))
             self.gradient[:] = 0
-            params = self._compute_outputs(examples, rows)
-            torch.autograd.backward(compute_cloning_loss(self.env.head, params, mask, action, LOG_STD))
+            with torch.enable_grad():
+                params = self._compute_outputs(examples, rows)
+                torch.autograd.backward(compute_cloning_loss(self.env.head, params, mask, action, LOG_STD))
             mean += 0.1 * (self.gradient - mean)
             square += 0.01 * (np.square(self.gradient) + 1e-20 - square)
             mean[np.abs(mean) < 1e-20] = 0  # denormal numbers are slow
@@ -101,12 +102,17 @@ class Clone:
         if (examples.target == examples.target[0]).all():
             for name, piece in self.pieces.items():
                 piece.view_in(is_trained)[...] = name.startswith("pi.")
+        for name, parameter in self.network.named_parameters():
+            if not parameter.requires_grad:  # weight decay would shrink it
+                self.pieces[name].view_in(is_trained)[...] = False
         return is_trained
 
     def _whiten_inputs(self, examples: Examples) -> None:
         """Let an MLP take whitened observations until `_fold_whitening`. A log has too few kinds of states for it."""
         first = self.pieces.get(FIRST_LAYER)
         if first is None or not self.is_plain or not self.normalizer.obs or self.run.teacher != "controller":
+            return
+        if self.run.net.frozen:  # the transform is folded into weights
             return
         obs = examples.obs.copy()
         self.normalizer.observations(obs, obs)

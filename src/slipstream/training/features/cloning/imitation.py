@@ -56,6 +56,7 @@ class Imitation:
         """Whether gradients still need `adjust`."""
         return self.weight > 0
 
+    @torch.enable_grad()
     def adjust(self) -> dict[str, float]:
         """Change the policy's gradient in place, and return the metrics of that."""
         policy, version = self.policy, self.policy.snapshot.version

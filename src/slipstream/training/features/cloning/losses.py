@@ -44,7 +44,8 @@ def compute_outputs(policy: Policy, obs: Array, starts: Array) -> Tensor:
     inputs = torch.from_numpy(obs)
     if isinstance(policy, ActorCritic):
         return policy.parameters_of(inputs.flatten(0, 1))
-    (params, _), _ = policy(inputs, torch.zeros(obs.shape[1], policy.state_size), torch.from_numpy(starts), carry=False)
+    state = torch.zeros(obs.shape[1], policy.state_size, dtype=torch.float32)
+    (params, _), _ = policy(inputs, state, torch.from_numpy(starts), carry=False)
     return torch.flatten(params, 0, 1)
 
 
@@ -68,7 +69,7 @@ def compute_cloning_loss(head: Head, params: Tensor, mask: Tensor, action: Tenso
         label = action[:, len(log_probs) :]
         if head.kind in ("squashed", "noisy"):
             label = label.clamp(-MAX_SQUASHED, MAX_SQUASHED)
-        weight = torch.where((label.abs() == 1) & (mean * label > 1), SATURATED_WEIGHT, 1.0)
+        weight = torch.where((label.abs() == 1) & (mean * label > 1), SATURATED_WEIGHT, 1.0).float()
         terms.append((weight * F.smooth_l1_loss(mean, label, reduction="none", beta=LINEAR_FROM)).sum(-1).mean())
     if head.kind == "squashed":  # its deviation is an output
         terms.append(0.1 * (params[:, mean.shape[1] :] - log_std).square().mean())

@@ -1,0 +1,117 @@
+"""Tests that a worker runs the simulator that the user's program runs.
+
+Workers get the settings that `system/process_state.py` and `envs/core/module_state.py` know of. Whatever else a program
+has set up, such as a patched method or a private variable, shows only in the simulator's steps.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import numpy as np
+
+from slipstream.assembly.environment import make_environment
+from slipstream.config.facts import Facts
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs import registry
+from slipstream.envs.core import generators
+from slipstream.envs.core.kept_envs import KEPT
+from slipstream.examination.probe_actions import make_act
+from slipstream.rollout import Array
+from slipstream.system.exits import USER_ERRORS
+from slipstream.system.forked_call import call_in_fork
+
+MAX_STEPS = 32
+MAX_SECONDS = 0.05  # of those steps
+MAX_NUMBERS = 64  # that are kept of an observation
+ROUNDS = 6  # in which a difference must repeat, as an environment may ignore its seed
+TOLERANCE = 1e-3  # of a feature's size, for the rounding of another CPU or of another number of threads
+MIN_SIZE = 1e-3
+FORK_SECONDS = 3.0  # after which the copy of the user's process is taken to hang
+Sample = list[list[float]]  # some numbers of each step; empty if there is none
+
+
+def are_same_steps(first: Array, second: Array) -> bool:
+    """Compare the observations and rewards `[T, numbers]` of two plays."""
+    if first.shape != second.shape:
+        return False
+    sizes = np.abs(first).max(0, initial=MIN_SIZE)
+    return not (np.abs(first - second) > TOLERANCE * sizes).any()
+
+
+def may_compare(run: Run, objects: UserObjects, facts: Facts) -> bool:
+    """Tell whether further copies of the user's simulator are harmless, and its steps cheap."""
+    if run.backend != "process" or registry.find_family(objects.env or run.env).name not in ("python", "gymnasium"):
+        return False
+    if run.exclusive or run.max_envs or run.waits or facts.waits or facts.conflict or facts.costly_copies:
+        return False
+    if objects.module_state is not None and objects.module_state.edited:  # the run warns that workers have new code
+        return False
+    return "step_seconds" not in facts.unmeasured and facts.step_seconds < MAX_SECONDS
+
+
+def count_steps(facts: Facts) -> int:
+    """Count the steps of a sample."""
+    return min(MAX_STEPS, int(MAX_SECONDS / max(facts.step_seconds, 1e-9)))
+
+
+def play_sample(run: Run, objects: UserObjects, steps: int, rounds: int = 1) -> Sample:
+    """Play the first steps of so many new environments. There is no sample if they differ or fail."""
+    try:
+        first = _play_first_steps(run, objects, steps)
+        if all(are_same_steps(first, _play_first_steps(run, objects, steps)) for _ in range(rounds - 1)):
+            return list(first.tolist())
+    except USER_ERRORS:  # training reports them
+        pass
+    return []
+
+
+def write_sample(steps: int, run: Run, objects: UserObjects, file: Path) -> None:
+    """Play all `ROUNDS` as the job of a worker."""
+    file.write_text(json.dumps({"sample": play_sample(run, objects, steps, ROUNDS)}), encoding="utf-8")
+
+
+def play_own_sample(run: Run, objects: UserObjects, steps: int, rounds: int = 1) -> Sample:
+    """Play in a copy of the user's process, so that the original keeps its generators, its caches and its files."""
+
+    def play_in_copy() -> bytes:
+        if "torch" in sys.modules:  # its threads are gone
+            sys.modules["torch"].set_num_threads(1)
+        return json.dumps(play_sample(run, objects, steps, rounds)).encode()
+
+    return list(json.loads(call_in_fork(play_in_copy, FORK_SECONDS) or b"[]"))
+
+
+def do_samples_differ(first: Sample, second: Sample) -> bool:
+    """Tell whether there are two samples, and they differ."""
+    return bool(first and second) and not are_same_steps(np.array(first), np.array(second))
+
+
+def _play_first_steps(run: Run, objects: UserObjects, steps: int) -> Array:
+    generators.seed_process(np.random.SeedSequence(0))
+    with KEPT.construct_new_ones():
+        env = make_environment(run, objects, 1, np.random.SeedSequence(0), training=True)
+    with closing(env):
+        generators.seed_process(np.random.SeedSequence(0))  # an import in the constructor may have used them
+        rng = np.random.default_rng(0)
+        act = make_act(run, objects, env)
+        obs, mask = env.reset()
+        rows = []
+        for _ in range(steps):
+            step = env.step(act(obs, mask, rng))
+            if step.failures:
+                raise RuntimeError(step.failures[0])
+            obs, mask = step.obs, step.mask
+            ends = step.terminated | step.truncated
+            rows.append(np.concatenate([_shorten_observation(obs), step.reward, ends], None, dtype=np.float64))
+    return np.array(rows)
+
+
+def _shorten_observation(obs: Array) -> Array:
+    """Sum neighbouring numbers of a large observation."""
+    if obs.size <= MAX_NUMBERS:
+        return obs
+    return np.array([part.sum(dtype=np.float64) for part in np.array_split(obs.ravel(), MAX_NUMBERS)])

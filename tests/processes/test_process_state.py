@@ -1,0 +1,216 @@
+"""A worker runs the simulator that the user's script runs."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+import pytest
+
+import slipstream as ss
+from slipstream.examination.planning import make_request
+from slipstream.examination.planning import plan_run as plan
+from slipstream.system.forked_call import call_in_fork
+from slipstream.system.processes import CAN_FORK
+
+needs_fork = pytest.mark.skipif(not CAN_FORK, reason="the user's process is compared in a fork")
+PLANT = """
+import argparse, decimal, multiprocessing, sys
+import gymnasium as gym
+import numpy as np
+
+_gain = 1.0
+
+
+def read_state():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--loss", type=float, default=1.0)
+    torch = sys.modules.get("torch")
+    return {
+        "loss": parser.parse_args().loss,
+        "script": sys.modules["__main__"].__file__,
+        "asserts": __debug__,
+        "recursion": sys.getrecursionlimit(),
+        "third": str(decimal.Decimal(2) / 3),
+        "start": multiprocessing.get_start_method(True),
+        "dtype": str(torch and torch.get_default_dtype()),
+    }
+
+
+class Plant(gym.Env):
+    observation_space = gym.spaces.Box(-9, 9, (1,))
+    action_space = gym.spaces.Box(-1, 1, (1,))
+
+    def __init__(self, counter=None):
+        self.state = read_state()
+        if counter is not None:
+            counter.value += 1
+
+    def reset(self, *, seed=None, options=None):
+        super().reset(seed=seed)
+        self.time = 0
+        return np.float32([0]), {}
+
+    def step(self, action):
+        self.time += 1
+        return np.float32([self.np_random.random()]), _gain, False, self.time == 5, self.state
+"""
+SCRIPT = """
+import decimal, json, multiprocessing, sys
+import torch
+import plant
+import slipstream as ss
+
+if __name__ == "__main__":
+    torch.set_default_dtype(torch.float64)
+    sys.setrecursionlimit(4321)
+    decimal.getcontext().prec, decimal.getcontext().rounding = 5, decimal.ROUND_DOWN
+    multiprocessing.set_start_method("fork" if sys.platform == "linux" else "spawn")
+    counter = multiprocessing.Manager().Value("i", 0)
+    seen = []
+    run = ss.train(
+        lambda: plant.Plant(counter), total_steps=200, workers=1, copies=2, show="plain", run="run",
+        on_episode=lambda run, episode: seen.append(episode.info),
+    )
+    print(json.dumps([plant.read_state(), seen[-1], counter.value, ss.load(run).run.backend]))
+"""
+
+
+def run_python(folder: Path, *arguments: str) -> str:
+    done = subprocess.run([sys.executable, *arguments], cwd=folder, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@pytest.mark.trains
+def test_workers_have_the_settings_of_the_script(tmp_path: Path) -> None:
+    (tmp_path / "plant.py").write_text(PLANT)
+    (tmp_path / "script.py").write_text(SCRIPT)
+    output = run_python(tmp_path, "-O", "script.py", "--loss", "4")
+    own, in_worker, count, backend = json.loads(output.splitlines()[-1])
+    assert (own["loss"], own["asserts"], own["third"], own["dtype"]) == (4, False, "0.66666", "torch.float64")
+    assert in_worker == own
+    assert count >= 2
+    assert backend == "process"
+    assert "read this program's command line" in output
+
+
+@pytest.mark.heavy
+def test_a_simulator_does_not_see_the_arguments_of_our_command(tmp_path: Path) -> None:
+    (tmp_path / "plant.py").write_text(PLANT + "\n\ndef rule(obs):\n    return obs\n")
+    command = "-m", "slipstream", "eval", "plant.py:rule", "--env", "plant.py:Plant", "--episodes", "2", "--json"
+    assert json.loads(run_python(tmp_path, *command))["infos"][0]["loss"] == 1
+
+
+@pytest.fixture
+def plant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
+    (tmp_path / "patched_plant.py").write_text(PLANT)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sys, "argv", ["script.py"])
+    monkeypatch.delitem(sys.modules, "patched_plant", raising=False)
+    monkeypatch.setattr("slipstream.examination.same_steps.FORK_SECONDS", 60.0)
+    return __import__("patched_plant")
+
+
+@needs_fork
+@pytest.mark.trains
+def test_a_simulator_that_only_this_process_has_is_trained_and_judged_here(plant: Any, tmp_path: Path) -> None:
+    plant._gain = 3.0
+    with pytest.warns(UserWarning, match="other observations or rewards in a worker process"):
+        run = ss.train(plant.Plant, total_steps=200, workers=2, show="none", run=tmp_path / "run")
+    assert run.mean_return == run.verdict.mean == 15
+    with pytest.raises(ss.ConfigError, match="other observations or rewards in a worker process"):
+        ss.train(plant.Plant, total_steps=200, backend="process", show="none", run=tmp_path / "refused")
+
+
+class Drifting(gym.Env):
+    """Its steps differ between processes, or between copies, through no setting of the program's."""
+
+    observation_space = gym.spaces.Box(-np.inf, np.inf, (1,))
+    action_space = gym.spaces.Discrete(2)
+    made = 0
+
+    def __init__(self, source: str) -> None:
+        Drifting.made += 1
+        sources = {"pid": os.getpid(), "count": Drifting.made, "entropy": None, "hash": abs(hash("name"))}
+        self.rng = np.random.default_rng(sources[source])
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        return np.float32([0]), {}
+
+    def step(self, action: Any) -> Any:
+        return np.float32([self.rng.random()]), 0.0, False, False, {}
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("source", ["pid", "count", "entropy", "hash"])
+def test_random_numbers_that_no_seed_covers_are_no_difference(source: str) -> None:
+    made = Drifting.made
+    request, objects = make_request(Drifting, None, {"env_kwargs": {"source": source}, "total_steps": 400})
+    assert plan(request, objects)[0].run.backend == "process"
+    assert Drifting.made == made
+
+
+@needs_fork
+def test_a_call_in_a_fork_may_crash_or_hang(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(sys.modules, "jax", raising=False)
+    assert call_in_fork(lambda: b"x" * 200_000, 60) == b"x" * 200_000
+    assert call_in_fork(lambda: os._exit(3), 60) is None
+    assert call_in_fork(lambda: time.sleep(600), 0.05) is None
+
+
+PHYSICS = """
+import gymnasium as gym
+import numpy as np
+import torch
+
+torch.set_default_dtype(torch.float64)
+torch.set_grad_enabled(False)
+
+
+class Spring(gym.Env):
+    observation_space = gym.spaces.Box(-9, 9, (2,), np.float64)
+    action_space = gym.spaces.Box(-1, 1, (1,))
+
+    def reset(self, *, seed=None, options=None):
+        super().reset(seed=seed)
+        self.x, self.time = torch.tensor(self.np_random.normal(size=2).tolist()), 0
+        return self.x.numpy(), {}
+
+    def step(self, action):
+        assert torch.ones(1).dtype is self.x.dtype is torch.float64
+        self.x, self.time = 0.9 * self.x + 0.1 * float(action[0]), self.time + 1
+        return self.x.numpy(), -self.x.square().sum(), False, self.time == 10, {}
+
+
+def rule(obs):
+    return np.clip(-obs[:1], -1, 1)
+"""
+IN_DOUBLE_PRECISION = """
+import torch
+import physics
+import slipstream as ss
+
+for number, options in enumerate([
+    {"algorithm": "ppo", "init": physics.rule, "cloning_steps": 100, "net": {"core": "attention"}},
+    {"algorithm": "tqc", "kernels": False, "explore": "rnd", "replay": {"start": 100, "batch": 16}},
+]):
+    run = ss.train(physics.Spring, total_steps=300, workers=1, verdict=False, show="none", run=f"{number}", **options)
+    policy = ss.load(run)
+    assert policy.version > 0 and policy.as_module()(torch.zeros(3, 2)).shape == (3, 1)
+    ss.export(run, "torchscript")
+assert torch.get_default_dtype() is torch.float64 and not torch.is_grad_enabled()
+"""
+
+
+@pytest.mark.trains
+def test_a_simulator_keeps_its_settings_of_torch_and_the_networks_do_without_them(tmp_path: Path) -> None:
+    (tmp_path / "physics.py").write_text(PHYSICS)
+    run_python(tmp_path, "-c", IN_DOUBLE_PRECISION)
