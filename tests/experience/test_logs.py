@@ -12,6 +12,7 @@ import numpy as np
 import pytest
 from gymnasium import spaces
 
+import slipstream as ss
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.errors import ConfigError
 from slipstream.experience.logs import csv_file
@@ -136,6 +137,16 @@ def test_a_label_arrives_as_written_from_a_file_and_a_data_frame(tmp_path: Path)
 def test_a_guess_is_named(tmp_path: Path, text: str, message: str) -> None:
     with pytest.warns(UserWarning, match=message):
         assert read(tmp_path, text.encode()).obs[:, 1].tolist() == [2, 4]
+
+
+@pytest.mark.trains
+@pytest.mark.parametrize("option", ["init", "replay.demonstrations"])
+def test_a_run_shows_the_rows_that_it_leaves_out(option: str, tmp_path: Path, capsys: pytest.CaptureFixture) -> None:
+    rows = [f"0.{step},0,0.0{step},0,{step % 2},1" for step in range(20)]
+    (tmp_path / "log.csv").write_text("\n".join(["obs_0,obs_1,obs_2,obs_3,action,reward", *rows, "Total,0,1,0,10,20"]))
+    options = {option: str(tmp_path / "log.csv"), "total_steps": 100, "workers": 1, "verdict": False}
+    ss.train("CartPole-v1", algo="dqn", run=tmp_path / "run", show="plain", **options)
+    assert capsys.readouterr().out.count("beginning with line 22 ('Total')") == 1
 
 
 def test_a_file_past_the_limit_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -36,6 +36,7 @@ from slipstream.envs.families.turn_based.rows import Turns
 from slipstream.envs.space_changes import differs_in_rows, list_space_changes
 from slipstream.errors import ConfigError, explain_read_errors
 from slipstream.experience.logs.observation_check import check_observations
+from slipstream.experience.logs.steps import collect_guesses
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.nets.kernels.library import Library
 from slipstream.planning.unused_options import Built, list_unused_options
@@ -111,7 +112,8 @@ def _keep_demonstrations(run: Run, setup: Setup) -> None:
     if setup.directory is None or (setup.directory / demonstrations.FILE).exists():
         return
     described = description.describe(setup.env)
-    arrays = demonstrations.load(run.replay.demonstrations, described.encoder, described.decoder)
+    with collect_guesses(setup.warnings):
+        arrays = demonstrations.load(run.replay.demonstrations, described.encoder, described.decoder)
     setup.warnings += check_observations(arrays["obs"], setup.env, demonstrations.FIELD)
     demonstrations.keep(arrays, setup.directory)
 

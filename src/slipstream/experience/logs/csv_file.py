@@ -31,6 +31,10 @@ NUMBER = re.compile(r"""[-+\u2212\[\]='"\s.,]*(\d[-+\d\s.,'\u2019eE\]"]*|nan|inf
 DECIMAL = r"[{0}](?!\d\d\d(?![\deE]))\d|(?<![\d.,])0?[{0}]\d|\d{{4}}[{0}]\d|[{1}]\d{{3}}[{0}]\d"
 
 
+class GuessWarning(UserWarning):
+    """A row or a number of a log may mean something else than it is read as."""
+
+
 def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array], Array]:
     """Return the expected columns that the file has, and the line of each row. An empty cell is NaN.
 
@@ -62,7 +66,7 @@ def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array
         for name, column in cells.items()
     }
     if selection.left_out:
-        warnings.warn(f"{file}: {selection.describe_left_out()}", stacklevel=1)
+        warnings.warn(f"{file}: {selection.describe_left_out()}", GuessWarning, stacklevel=1)
     return columns, np.array(lines)
 
 
@@ -143,6 +147,7 @@ def _warn_of_doubtful_point(file: Path, cells: dict[str, str]) -> None:
     warnings.warn(
         f"{file}: the point of {abbreviate_value(example)} in {name} is read as a decimal mark; if it separates "
         "thousands, save the file without separators",
+        GuessWarning,
         stacklevel=1,
     )
 

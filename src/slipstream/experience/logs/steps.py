@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import math
+import warnings
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -45,6 +48,15 @@ def is_table(name: str) -> bool:
     if name.lower().endswith(".npz"):
         return array_file.has_rows_of_steps(Path(name))
     return name.lower().endswith(SUFFIXES) or Path(name).name == data_frames.FILE
+
+
+@contextmanager
+def collect_guesses(messages: list[str]) -> Iterator[None]:
+    """Add what the readers of logs warn of to `messages`, since Python's warnings in a worker reach no terminal."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", csv_file.GuessWarning)
+        yield
+    messages += [str(each.message) for each in caught if each.category is csv_file.GuessWarning]
 
 
 def read_steps(file: Path, encoder: Observations, decoder: Actions, option: str, rewards: bool) -> LoggedSteps:

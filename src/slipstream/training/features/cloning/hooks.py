@@ -23,6 +23,7 @@ from slipstream.errors import ConfigError
 from slipstream.evaluation.controlled_play import ask_controller, sample_controlled_steps
 from slipstream.evaluation.players import ConstantPlayer, ControllerPlayer
 from slipstream.experience.logs.observation_check import check_observations
+from slipstream.experience.logs.steps import SUFFIXES, collect_guesses
 from slipstream.exploration.action_noise import ActionNoise, EpsilonGreedy
 from slipstream.planning.decisions.procedures import Procedure
 from slipstream.planning.learner_kind import find_learner
@@ -126,6 +127,9 @@ class Hooks(Feature):
         if self.run.teacher == "log" and setup.directory and not checkpoint.list_checkpoints(setup.directory):
             _, examples = checkpoint.read_part(setup.directory / source.EXAMPLES_FILE)
             setup.warnings += check_observations(examples["obs"], setup.env, "init")
+            if self.run.init.lower().endswith(SUFFIXES) and Path(self.run.init).is_file():
+                with collect_guesses(setup.warnings):  # the clone was made in another process
+                    read_logged_actions(self.run, describe(setup.env))
 
     def adapt_action_noise(self, noise: ActionNoise) -> None:
         if isinstance(noise, EpsilonGreedy):
