@@ -41,6 +41,26 @@ class Connects(Match):
         time.sleep(2 * SLOW_OPENING_SECONDS)
 
 
+class Fragile(Connects):
+    """Raises in every third step, and is then opened again."""
+
+    steps = 0
+
+    def step(self, action: object) -> object:
+        self.steps += 1
+        if self.steps == 3:
+            raise RuntimeError("the solver has failed")
+        return super().step(action)
+
+
+def test_reopening_after_an_error_is_no_part_of_a_step() -> None:
+    request, objects = planning.make_request(Fragile, None, {"total_steps": 20_000, "limits.max_env_failures": 1_000})
+    facts = planning.make_plan(request, objects).facts
+    assert "step_seconds" not in facts.unmeasured
+    assert not facts.waits
+    assert facts.step_seconds < SLOW_OPENING_SECONDS / 10
+
+
 @pytest.fixture
 def crowded_core() -> Iterator[None]:
     """Confine this thread, and what it starts, to one core that busy processes share."""

@@ -28,5 +28,7 @@ class Compatibility:
     sampled games, and SUMO's NEMA controllers and ramp meters. Duplicated generators are reseeded."""
     revised_search: bool | None = on_in_new_runs()
     """CMA-ES computes its candidates' actions by the kernels, and tests a policy that has met the target at once."""
+    uncaused_ends: bool | None = on_in_new_runs()
+    """MBPG's probability of termination depends on what the policy controls only if a test shows that it does."""
     autograd: bool | None = on_in_new_runs(in_policy=True)
     """What the kernels do not cover is differentiated by autograd, not by the derivatives in NumPy."""

@@ -153,6 +153,8 @@ def _costs_too_much(run: Run, played: RandomPlay) -> bool:
     if steps >= MIN_HURRIED_STEPS and played.seconds > max(1.0, TIME_FRACTION * get_time_limit(run)):
         played.cost.min_steps = MIN_HURRIED_STEPS
         return True
+    if played.cost.reopening_seconds > MAX_EXPENSIVE_SECONDS and played.steps >= 2 * MIN_TIMED_STEPS:
+        return True
     has_enough = played.returns and steps >= MAX_EXPENSIVE_STEPS
     if has_enough and played.seconds > max(1.0, ENDED_TIME_FRACTION * get_time_limit(run)):
         return True

@@ -19,16 +19,24 @@ class StepCost:
 
     The first half of the steps is the warm-up, in which an environment may compile or connect. The estimate is the mean
     of the second half without its costliest step. A median would miss a solver that is slow in every tenth step.
+
+    Attributes:
+        reopening_seconds: of the steps in which an environment has raised and was constructed again. They are no
+            samples, as a policy that learns meets few such steps.
     """
 
     samples: list[tuple[float, float]] = field(default_factory=list)
     min_steps: int = MIN_TIMED_STEPS
+    reopening_seconds: float = 0.0
 
     def time_step(self, env: Environment, action: Array) -> Step:
         """Make one step and record its cost."""
         switches, cpu, wall = count_voluntary_switches(), time.process_time(), time.perf_counter()
         step = env.step(action)
         wall = time.perf_counter() - wall
+        if step.failures:
+            self.reopening_seconds += wall
+            return step
         cpu = min(wall + CPU_CLOCK_TICK, time.process_time() - cpu)  # a coarse clock is right only in the sum
         # On a busy machine every step loses the CPU at times, so only a voluntary context switch makes a wait.
         blocked = switches is None or count_voluntary_switches() != switches
@@ -37,9 +45,9 @@ class StepCost:
 
     @property
     def mean_seconds(self) -> float:
-        """The plain mean of the steps so far, of which there is at least one."""
+        """The plain mean of the steps so far; 0 before the first."""
         samples = list(self.samples)  # another thread may add some
-        return sum(map(sum, samples)) / len(samples)
+        return sum(map(sum, samples)) / max(1, len(samples))
 
     def has_waited(self, steps: int) -> bool:
         """Tell whether each of the last steps has mostly waited."""

@@ -160,3 +160,22 @@ def test_it_tells_a_good_termination_from_a_bad_one_with_an_action_that_has_one_
     counts = load_newest(tmp_path).arrays["optimizer.counts"].view(np.int64)
     assert counts[Count.FIRST_STEP] == run.steps
     assert ss.replay(tmp_path).steps == resumed.steps
+
+
+class Visit(Room):
+    """The user leaves after 10 to 20 steps, whatever the heater does, and each step has a fixed cost."""
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        started = super().reset(seed=seed)
+        self.length = self.np_random.integers(10, 20)
+        return started
+
+    def step(self, action: np.ndarray) -> Any:
+        obs, reward, _, _, info = super().step(action)
+        return obs, reward - 100, self.time == self.length, False, info | {"offset": -reward}
+
+
+def test_an_end_that_no_action_causes_does_not_distract_the_policy(tmp_path: Path) -> None:
+    run = ss.train(Visit, total_steps=3_000, workers=1, run=tmp_path, show="none", verdict=False, **QUICK)
+    errors = [ss.evaluate(player, 30, env=Visit, metrics={"offset": "mean"}) for player in (run, heat_gently)]
+    assert errors[0].metrics["offset"].mean < errors[1].metrics["offset"].mean / 3

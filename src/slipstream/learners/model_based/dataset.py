@@ -103,6 +103,7 @@ class Dataset:
         rows = np.arange(len(steps))
         self.by_time = np.empty_like(order)
         self.by_time[order] = rows
+        self.ages = steps["age"]
         is_first = np.ones(len(steps), bool)
         is_first[1:] = (np.diff(steps["age"]) != 1) | (np.diff(steps["worker"]) != 0)
         firsts = np.flatnonzero(is_first)

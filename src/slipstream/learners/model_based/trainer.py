@@ -24,6 +24,7 @@ from slipstream.learners.model_based.adam import Adam
 from slipstream.learners.model_based.dataset import Dataset, Scales
 from slipstream.learners.model_based.diagnosis import compare_returns, measure_model_error, predict_sequence
 from slipstream.learners.model_based.gradients import Gradients, choose_gradients
+from slipstream.learners.model_based.hazard import restrict_termination
 from slipstream.learners.model_based.policy import IMAGINED_NOISE, PolicyNetwork
 from slipstream.learners.model_based.shared_steps import add_shared_steps
 from slipstream.learners.model_based.state import Count, State, size_networks
@@ -112,6 +113,8 @@ class Trainer:
         metrics = self._test_model(data, rng) if self.version else {}
         decay = FINAL_RATE + max(0.0, 1 - self.steps / self.run.total_steps)
         self._fit_models(data, gradients, rng, decay * self.hyper.model_learning_rate)
+        if self.run.uncaused_ends:
+            restrict_termination(data, self.state.exogenous, self.sizes.reward, self.weights.reward)
         predicted = gradients.predict_changes(data.states, data.actions[None, :-1], data.given[None, :-1])
         data.errors[:-1] = data.changes[:-1] - predicted[0]
         self._improve_policy(data, gradients, rng, decay * self.hyper.learning_rate)
