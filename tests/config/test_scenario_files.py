@@ -214,6 +214,7 @@ def test_every_form_of_a_table_gives_the_same_scenarios_or_names_the_cell(tmp_pa
         ("name,hours\na,1\nname,hours\nb,4\n", [1, 4], "line 3 .* repeats the header"),
         ("name,hours\na,1\n,\nb,4\n,\n", [1, 4], "line 3 .* is empty; [^(]*$"),
         ("b,4\nname,hours\na,1\n", [1], "line 1 .* the header is line 2"),
+        ('name,hours\na,"x\nb,4\n', ["x\nb,4"], "close its quotation mark"),
         (",hours\nnorth,1\n", [1], "'north' in line 2 reaches no scenario"),
         (",hours\n0,1\n1,4\n", [1, 4], "^$"),
         ("name;hours\na;1,250\nb;0,5\n", [1.25, 0.5], "^$"),

@@ -54,6 +54,7 @@ def read_csv(text: str, source: str) -> Table:
         delimiter, header = _find_header(text)
         table.columns = header.cells
         lines = _select_lines(table, list(_split_lines(text, delimiter)), header)
+        _note_swallowed_rows(table, lines, delimiter)
         _read_cells(table, lines, delimiter)
     except (ValueError, ConfigError, csv.Error) as error:
         raise table.make_error(str(error)) from None
@@ -110,7 +111,7 @@ def _select_lines(table: Table, lines: list[Line], header: Line) -> list[Line]:
     for line in lines:
         may_be_data = len(line.filled) >= min(2, len(header.filled))
         if line.number < header.number:
-            if may_be_data and not line.is_comment:
+            if may_be_data and (len(line.filled) == len(header.filled) or not line.is_comment):
                 table.note_doubt("title", f"{line.describe()} is left out, as the header is line {header.number}")
         elif line.is_comment:
             if may_be_data:
@@ -123,6 +124,15 @@ def _select_lines(table: Table, lines: list[Line], header: Line) -> list[Line]:
         else:
             selected.append(Line(line.number, (line.cells + [""] * width)[:width], line.quoted + [False] * width))
     return selected
+
+
+def _note_swallowed_rows(table: Table, lines: Sequence[Line], delimiter: str) -> None:
+    """A quotation mark that is not closed makes one cell of the rows below it."""
+    for line in lines:
+        for column, cell in zip(table.columns, line.cells, strict=True):
+            if "\n" in cell and (len(table.columns) == 1 or delimiter in cell.partition("\n")[2]):
+                place = f"line {line.number}: {abbreviate_value(cell)} in {column}"
+                table.note_doubt("quote", f"{place} is read as one cell; if it holds rows, close its quotation mark")
 
 
 def _read_cells(table: Table, lines: Sequence[Line], delimiter: str) -> None:

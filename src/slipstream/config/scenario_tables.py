@@ -6,6 +6,7 @@ import math
 import re
 import warnings
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import cast
 
@@ -61,6 +62,7 @@ def convert_table(table: Table) -> object:
     places = _assign_columns(table, rows)
     for index in places:
         _refuse_text_among_numbers(table, rows, index)
+    _note_footer(table, rows)
     by_split: dict[str, list[Json]] = {}
     for row in rows:
         scenario = _convert_row(table, row, places)
@@ -92,6 +94,13 @@ def _select_scenario_rows(table: Table) -> list[Row]:
     return kept
 
 
+def _note_footer(table: Table, rows: Sequence[Row]) -> None:
+    filled = [[cell for cell in row.cells if cell is not None] for row in rows]
+    if len(rows) > 1 and len(filled[-1]) == 1 < min(map(len, filled[:-1])) and isinstance(filled[-1][0], str):
+        label = f"{rows[-1].place} ({abbreviate_value(filled[-1][0])})"
+        table.note_doubt("footer", f"{label} is played with the environment's defaults; delete it if it is a note")
+
+
 def _find_total_label(row: Row) -> str:
     label = next((cell for cell in row.cells if isinstance(cell, str)), "")
     return label if label.lower().rstrip(":") in TOTALS else ""
@@ -104,10 +113,12 @@ def _is_sum(table: Table, row: Row, above: Sequence[Row]) -> bool:
     filled = sum(row.cells[index] is not None for index in named)
     if not sums or filled > len(sums) + 1 or len(above) < 2:
         return False
-    return all(
-        math.isclose(sum(_list_numbers([row], index)), sum(_list_numbers(above, index)), rel_tol=SUM_TOLERANCE)
-        for index in sums
-    )
+    with suppress(OverflowError):  # of an integer beyond the range of floats
+        return all(
+            math.isclose(sum(_list_numbers([row], index)), sum(_list_numbers(above, index)), rel_tol=SUM_TOLERANCE)
+            for index in sums
+        )
+    return False
 
 
 def _list_numbers(rows: Sequence[Row], index: int) -> list[float]:

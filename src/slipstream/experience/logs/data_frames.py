@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.experience.logs.column_names import ExpectedColumns
 from slipstream.experience.logs.csv_file import are_units
@@ -33,17 +34,17 @@ def store_data_frame(frame: Any) -> Path:  # pandas is optional, and has no type
         frame = frame.set_axis(frame.columns.get_level_values(0), axis=1)
     if len(frame) > 1 and _begins_with_units(frame):
         frame = frame.iloc[1:]
-    numbers, texts = {}, {}
+    arrays: Json = {"names": np.array([str(name) for name in frame.columns], str)}
     for index, (_, column) in enumerate(frame.items()):
         with suppress(ValueError, TypeError):
-            numbers[f"numbers_{index}"] = column.to_numpy(np.float64, na_value=np.nan)
+            arrays[f"numbers_{index}"] = column.to_numpy(np.float64, na_value=np.nan)
         # Only the environment tells which columns are labels, such as 010, or integers that a float would round.
         if column.dtype.kind not in "fbMm":
-            texts[f"texts_{index}"] = _convert_to_texts(column)
+            arrays[f"texts_{index}"] = _convert_to_texts(column)
     room = tempfile.TemporaryDirectory(prefix="slipstream-")
     atexit.register(room.cleanup)
     with (file := Path(room.name) / FILE).open("wb") as stream:
-        np.savez(stream, names=np.array([str(name) for name in frame.columns], str), **numbers, **texts)
+        np.savez(stream, **arrays)
     return file
 
 
