@@ -171,6 +171,38 @@ def test_the_simpy_model(tmp_path: Path) -> None:
     assert trained < 0.6 * random
 
 
+TRIPPING_ROOM = """
+import fmu_env
+
+fmu_env.check_simulation("Room.fmu")
+with fmu_env.Heating("Room.fmu") as env:
+    for _ in range(2):
+        env.reset(seed=0)
+        steps = [env.step([1e9])]
+        while not steps[-1][2]:
+            steps.append(env.step([1e9]))
+        print(len(steps), steps[-1][1] / fmu_env.TRIP_PENALTY, steps[-1][4]["trips"])
+try:
+    fmu_env.check_simulation("Room.fmu", substeps=1)
+except ValueError as error:
+    print(error)
+"""
+
+
+@pytest.mark.heavy
+def test_the_example_penalizes_a_trip_of_its_fmu_and_finds_a_coarse_step(tmp_path: Path) -> None:
+    pytest.importorskip("fmpy")
+    pytest.importorskip("pythonfmu")
+    model = (EXAMPLES / "room_model.py").read_text().replace("return True", "return self.temperature < 35")
+    (tmp_path / "room_model.py").write_text(model)
+    (tmp_path / "fmu_env.py").write_text((EXAMPLES / "fmu_env.py").read_text())
+    subprocess.run([sys.executable, "-m", "pythonfmu", "build", "-f", "room_model.py"], cwd=tmp_path, check=True)
+    lines = subprocess.check_output([sys.executable, "-c", TRIPPING_ROOM], cwd=tmp_path, text=True).splitlines()
+    # At the 4,000 W that the space allows, the room passes 35 degrees in its seventh step of 36.
+    assert lines[:2] == ["7 -30.0 1"] * 2
+    assert "raise SUBSTEPS" in lines[2]
+
+
 @pytest.mark.slow
 def test_the_fmu(tmp_path: Path) -> None:
     numbers(tmp_path, sys.executable, "-m", "pythonfmu", "build", "-f", EXAMPLES / "room_model.py")
