@@ -23,8 +23,25 @@ from slipstream.tools.federate.local_ray import prepare_head
 
 UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"]
 HEAD_ID = "fffffffffffffffffffffffffffffffffffffffffffffffffff00000"  # which the test autoscaler expects
-# By its class: the type `fake_multinode` reads a file that Ray's wheels lack.
-PROVIDER = "ray.autoscaler._private.fake_multi_node.node_provider.FakeMultiNodeProvider"
+# Named by its class, as the type `fake_multinode` reads a file that Ray's wheels lack.
+PROVIDER = """
+import functools
+import itertools
+from unittest.mock import patch
+
+from ray._private.parameter import RayParams
+from ray.autoscaler._private.fake_multi_node.node_provider import FakeMultiNodeProvider
+
+
+class Provider(FakeMultiNodeProvider):
+    numbers = itertools.count()
+
+    def _create_node_with_resources_and_labels(self, *arguments):
+        # In the head's cache, a node would replace the working directory of a running job.
+        parameters = functools.partial(RayParams, runtime_env_dir_name=f"node-{next(self.numbers)}/runtime_resources")
+        with self.lock, patch("ray._private.parameter.RayParams", parameters):
+            super()._create_node_with_resources_and_labels(*arguments)
+"""
 STORE_BYTES = 2**27
 START_SECONDS = 240
 
@@ -54,7 +71,12 @@ def describe_cluster(resources: dict[str, int], max_nodes: int) -> dict[str, obj
     """Return the autoscaler's configuration, for a head without CPUs."""
     node = {"resources": resources | {"object_store_memory": STORE_BYTES}, "node_config": {}, "max_workers": max_nodes}
     head = {"resources": {"CPU": 0}, "node_config": {}, "max_workers": 0}
-    provider = {"type": "external", "module": PROVIDER, "use_node_id_as_ip": True, "disable_node_updaters": True}
+    provider = {
+        "type": "external",
+        "module": "provider.Provider",
+        "use_node_id_as_ip": True,
+        "disable_node_updaters": True,
+    }
     provider |= {"disable_launch_config_check": True, "launch_multiple": True, "head_node_id": HEAD_ID}
     commands = ["initialization", "setup", "head_setup", "worker_setup", "head_start_ray", "worker_start_ray"]
     return {f"{name}_commands": [] for name in commands} | {
@@ -89,6 +111,7 @@ def start_autoscaled_cluster(
             "AUTOSCALER_UPDATE_INTERVAL_S": "1",
             "RAY_DASHBOARD_SUBPROCESS_MODULE_WAIT_READY_TIMEOUT": str(START_SECONDS),
             "RAY_FAKE_CLUSTER": "1",
+            "RAY_RUNTIME_ENV_WORKING_DIR_CACHE_SIZE_GB": "0",  # as a cache that is full
             "RAY_TMPDIR": room,
             "RAY_enable_autoscaler_v2": str(int(version == 2)),
             "RAY_enable_worker_prestart": "0",
@@ -96,7 +119,10 @@ def start_autoscaled_cluster(
             "SLIPSTREAM_STANDBY": "0",
         }
         Path(room, "cluster.json").write_text(json.dumps(describe_cluster(resources, max_nodes)))
+        Path(room, "modules").mkdir()
+        Path(room, "modules", "provider.py").write_text(PROVIDER)
         script = (
+            f"export PYTHONPATH={room}/modules${{PYTHONPATH:+:$PYTHONPATH}} && "
             "ip link set lo up && mount -t tmpfs none /dev/shm && "
             f"RAY_CLOUD_INSTANCE_ID={HEAD_ID} RAY_OVERRIDE_NODE_ID_FOR_TESTING={HEAD_ID} ray start --head --num-cpus 0 "
             f"--node-ip-address 127.0.0.1 --object-store-memory {STORE_BYTES} --autoscaling-config {room}/cluster.json "

@@ -24,9 +24,11 @@ from test_buffer import World
 
 import slipstream as ss
 from benchmarks.common.local_ray import keep_ray_local
+from slipstream.cli.train_options import train_options
 from slipstream.config.files import load_config
-from slipstream.config.run import Rule
+from slipstream.config.run import Rule, UserObjects
 from slipstream.experience.replay_buffer.buffer import count_buffer_bytes, describe, open_replay
+from slipstream.processes.simulator_pool import close_pool
 from slipstream.store.checkpoint import load_newest
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
@@ -36,9 +38,12 @@ from slipstream.store.parameters import Store
 from slipstream.store.running_stats import compute_moments, get_stats_size, merge_each
 from slipstream.tools.replay.execute import replay
 from slipstream.training.cluster import connection
+from slipstream.training.cluster.autoscaler import explain_shortage
 from slipstream.training.cluster.channels import Messages
 from slipstream.training.cluster.mirror import Copy, LearningStore
 from slipstream.training.cluster.placement import assign_workers_to_nodes
+from slipstream.training.cluster.pool import open_cluster_pool
+from slipstream.training.segments import join_cluster
 from slipstream.training.trials.on_cluster import measure_capacity
 
 pytestmark = pytest.mark.guarantee
@@ -206,6 +211,18 @@ def test_invalid_requests(options: dict[str, Any], words: str, tmp_path: Path, m
         ss.train("CartPole-v1", run=tmp_path / "r", **options)
 
 
+@pytest.mark.heavy
+def test_no_cluster_is_started_in_the_place_of_a_running_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ray would start a head, which asks the metadata addresses of clouds."""
+    ray = pytest.importorskip("ray")
+    monkeypatch.setattr(ray, "is_initialized", lambda: False)
+    monkeypatch.setattr(ray, "init", lambda **_: pytest.fail("a head would start"))
+    monkeypatch.setenv("RAY_ADDRESS", "local")
+    for address in ("auto", "local"):
+        with pytest.raises(ss.ConfigError, match="HOST:PORT"):
+            connection.connect(address)
+
+
 def test_a_head_of_these_tests_asks_no_other_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     """These are the calls of Ray's head as it starts. No request could leave, as every session's `send` fails."""
     usage = pytest.importorskip("ray._common.usage.usage_lib")
@@ -243,6 +260,7 @@ def nodes() -> Iterator[Any]:
         cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 1, "include_dashboard": False})
         try:
             connection.connect(cluster.address)  # first: among several local nodes, Ray may attach this process to any
+            monkeypatch.delenv(connection.HIDES_GPUS)  # another machine would not inherit it
             cluster.add_node(num_cpus=1, num_gpus=1)  # Ray takes its word for the GPU
             await_free_cores(2)
             yield cluster
@@ -254,7 +272,6 @@ def nodes() -> Iterator[Any]:
 @pytest.mark.slow
 def test_trials_of_a_search_on_the_nodes(nodes: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("optuna")
-    from slipstream.cli.train_options import train_options
     from slipstream.tools.search.search import SearchOptions, search
 
     def resolve(arguments: list[str]) -> ss.Run:
@@ -311,6 +328,63 @@ def test_workers_and_trials_that_learn_on_a_gpu_ask_ray_for_one(nodes: Any, tmp_
         options = {"update": "server", "target_return": None, "total_steps": 10**9, "limits": {"max_seconds": 30}}
         ss.train("CartPole-v1", cluster=nodes.address, run=tmp_path / "r", show="none", on_update=poll, **options)
     assert free[-1] == 0
+
+
+@pytest.mark.heavy
+def test_busy_gpus_are_not_free_and_unreserved_ones_stay_visible(nodes: Any) -> None:
+    import ray
+
+    class Renderer:
+        def read_visible_gpus(self) -> str | None:
+            return os.environ.get("CUDA_VISIBLE_DEVICES")
+
+    [node] = [node for node in connection.list_nodes() if node.gpus]
+    renderer = connection.start_actor(Renderer, node, cores=0, gpus=0)
+    assert ray.get(renderer.read_visible_gpus.remote()) == os.environ.get("CUDA_VISIBLE_DEVICES")
+    ray.kill(renderer)
+    group = ray.util.placement_group([{"GPU": 1}])
+    try:
+        ray.get(group.ready(), timeout=60)
+        while ray.available_resources().get("GPU"):
+            time.sleep(0.1)
+        assert list(connection.count_node_cores(gpus=1)) == [""]
+        assert "reserved all its GPUs" in explain_shortage(gpus=1)
+    finally:
+        ray.util.remove_placement_group(group)
+
+
+@pytest.mark.heavy
+def test_a_task_uses_the_cpus_of_its_placement_group(nodes: Any) -> None:
+    import ray
+    from ray.util.scheduling_strategies import PlacementGroupSchedulingStrategy
+
+    def reserve_cores() -> list[int]:
+        run = train_options(["CartPole-v1", "--algo", "impala", "--cluster", "auto", "--workers", "2"])[0]
+        objects = UserObjects()
+        join_cluster(run)
+        try:
+            return list(open_cluster_pool(run, objects, None).reservation.count_node_cores().values())
+        finally:
+            close_pool(objects)
+
+    group = ray.util.placement_group([{"CPU": 1}] * 2)
+    try:
+        place = PlacementGroupSchedulingStrategy(group, 0, placement_group_capture_child_tasks=True)
+        assert ray.get(ray.remote(reserve_cores).options(scheduling_strategy=place).remote()) == [1, 1]
+    finally:
+        ray.util.remove_placement_group(group)
+        await_free_cores(2)
+
+
+@pytest.mark.slow
+def test_uv_run_uploads_nothing(nodes: Any, tmp_path: Path) -> None:
+    """Ray would upload the folder with its hidden files, and start the nodes' processes by `uv run`."""
+    uv = pytest.importorskip("uv").find_uv_bin()
+    (tmp_path / ".env").write_text("KEY=secret")
+    join = f"import ray; from slipstream.training.cluster.connection import connect; connect({nodes.address!r})"
+    code = f"{join}; print(ray.get_runtime_context().runtime_env)"
+    command = [uv, "run", "--offline", "--no-project", "--python", sys.executable, "python", "-c", code]
+    assert subprocess.check_output(command, cwd=tmp_path, text=True, timeout=100).strip() == "{}"
 
 
 class Calm(gym.Wrapper[Any, Any, Any, Any]):

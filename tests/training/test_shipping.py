@@ -6,6 +6,7 @@ import io
 import os
 import pickle
 import shutil
+import subprocess
 import zipfile
 from collections import Counter
 from dataclasses import replace
@@ -54,11 +55,86 @@ def test_only_code_and_small_data_are_shipped(folder: Path, monkeypatch: pytest.
     assert list_shipped(folder) == {"plant.py"}
 
 
-@pytest.mark.heavy
-def test_ignored_files_stay(folder: Path) -> None:
-    pytest.importorskip("ray")
+def test_ignored_files_stay(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (folder / ".gitignore").write_bytes(b"\xef\xbb\xbfdata/\r\n")
+    (folder / "link.csv").symlink_to("data/prices ä.csv")
     assert list_shipped(folder) == {"plant.py", "solver"}
+    assert set(Project([folder, folder / "data"]).manifest.files) == {f"{folder}/plant.py", f"{folder}/solver"}
+    (folder / ".rayignore").write_text("solver")
+    monkeypatch.setenv("RAY_RUNTIME_ENV_IGNORE_GITIGNORE", "1")
+    assert list_shipped(folder) == {"plant.py", "data/prices ä.csv", "link.csv"}
+
+
+NAMES = ["a", "B.key", "c1 ", "!d[", "#e"]
+GLOBS = ["a", "a", "sim", "*", "**", "a**", "?", "*.key", "b.KEY", "c1 ", r"c1\ ", r"\!d\[", r"\#e", "#e"]
+GLOBS += ["[a-c]*", "[!a]*", "*[[:digit:]]*", "*[", "[]a]", "[z-a]"]
+
+
+def draw_rules(rng: np.random.Generator) -> str:
+    globs = ["/".join(rng.choice(GLOBS, rng.choice([1, 1, 2, 3]))) for _ in range(rng.integers(4))]
+    return "".join(f"{rng.choice(['', '', '/', '!'])}{glob}{rng.choice(['', '', '/'])}\n" for glob in globs)
+
+
+@pytest.mark.skipif(not shutil.which("git"), reason="Git is the reference")
+def test_a_subfolder_ships_what_git_does_not_ignore(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """In a linked work tree, whose `info/exclude` lies in another folder."""
+    monkeypatch.setenv("HOME", str(tmp_path))
+
+    def git(*arguments: str) -> str:
+        return subprocess.check_output(["git", *arguments], cwd=tmp_path, text=True)
+
+    (tmp_path / ".gitconfig").write_text("[core]\nexcludesFile = ~/personal\n[user]\nname = a\nemail = a@localhost")
+    git("init", "-q", "main")
+    git("-C", "main", "commit", "-q", "--allow-empty", "-m", "a")
+    git("-C", "main", "worktree", "add", "-q", "../top")
+    code = tmp_path / "top/sim"
+    for place in (code, code / "b", code / "b/a.key"):
+        place.mkdir()
+        for name in NAMES:
+            (place / name).touch()
+    (code / "a").unlink()
+    shutil.copytree(code / "b", code / "a")
+    sources = ["personal", "main/.git/info/exclude", "top/.gitignore", "top/sim/.gitignore", "top/sim/a/.gitignore"]
+    rng = np.random.default_rng(0)
+    sizes = set()
+    for number in range(60):
+        if number == 45:
+            git("-C", "main", "config", "core.ignoreCase", "true")
+        rules = {source: draw_rules(rng) for source in sources}
+        for source, text in rules.items():
+            (tmp_path / source).write_text(text)
+        listed = git("-C", str(code), "ls-files", "-z", "--others", "--exclude-standard").split("\0")[:-1]
+        assert list_shipped(code) == {name for name in listed if ".gitignore" not in name}, rules
+        sizes.add(len(listed))
+    assert len(sizes) > 10
+
+
+@pytest.mark.parametrize(
+    ("error", "entry"),
+    [
+        ("OSError: ./libplant.so: cannot open shared object file", "libplant.so"),
+        ("ModuleNotFoundError: No module named 'sim.fast'", "fast.cpython-311.so"),
+        ("FileNotFoundError: [Errno 2] No such file or directory: 'data/prices ä.csv'", "data"),
+        ("ValueError: no data in libplant.solver", None),
+    ],
+)
+def test_an_error_that_names_an_ignored_file_gets_the_remedy(folder: Path, error: str, entry: str | None) -> None:
+    (folder / ".gitignore").write_text("*.so\ndata")
+    (folder / "libplant.so").touch()
+    (folder / "fast.cpython-311.so").touch()
+    explained = Project([folder]).manifest.explain_ignored(error)
+    if entry is None:
+        assert explained == error
+        return
+    assert f"{folder / entry} was not shipped, as {folder}/.gitignore lists it" in explained
+    assert "RAY_RUNTIME_ENV_IGNORE_GITIGNORE=1" in explained
+
+
+def test_an_empty_folder_arrives_also_beside_a_copy_of_all_files(folder: Path) -> None:
+    (folder / "out/today").mkdir(parents=True)
+    project = Project([folder])
+    shutil.rmtree(folder / "out")
+    assert Path(arrive(project, folder).translate(str(folder)), "out/today").is_dir()
 
 
 def test_a_node_without_the_project_finds_every_path(folder: Path) -> None:

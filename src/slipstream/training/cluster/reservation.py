@@ -124,6 +124,8 @@ class Reservation:
     def _take_new_nodes(self) -> None:
         if self.demand.list_met():
             self.demand.close()
+        if self.closing.is_set():
+            return
         self._reserve_cores()
         missing = self.planned - self._count_held_cores()
         is_starting = not all(link.has_opened for link in self.links.values())  # the demand would take their CPUs
