@@ -150,7 +150,7 @@ COLUMNS: dict[str, list[Any]] = {
     "meter": ["010", "007", "12E4", "2024_01", "null"],
     "profile": [[1, 2.5], ["a", True]],
 }
-AMBIGUOUS = {"mode", "meter"}
+AMBIGUOUS = {"mode", "meter", "day"}
 
 
 def write_every_form(rows: list[dict[str, Any]], rng: random.Random, folder: Path) -> dict[str, object]:
@@ -182,7 +182,7 @@ def write_every_form(rows: list[dict[str, Any]], rng: random.Random, folder: Pat
 def test_every_form_of_a_table_gives_the_same_scenarios_or_names_the_cell(tmp_path: Path) -> None:
     rng = random.Random(0)
     silent = dict[str, int]()
-    for _ in range(120):
+    for _ in range(160):
         first, *others = rng.sample(list(COLUMNS), rng.randint(1, 4))
         rows = [
             {"name": name}
@@ -241,4 +241,8 @@ def test_the_index_and_the_dtypes_of_a_data_frame() -> None:
     assert "'x' in row 0 reaches no scenario" in read_with_messages(frame.set_axis(["x", "y"]))[1]
     assert "'week' and 'week' mean the same" in read_with_messages(frame.rename_axis("week"))[1]
     assert "'3' in week is passed as a text" in read_with_messages(frame.astype({"week": str}))[1]
+    day = pandas.Timestamp("2024-01-05")
+    found, said = read_with_messages(pandas.DataFrame({"name": [day], "day": [day]}))
+    assert found["train"] == describe_types([{"name": "2024-01-05", "options": {"day": day}}])
+    assert "row 0: 2024-01-05 00:00:00 in day is passed as a Timestamp" in said
     assert "several levels" in read_with_messages(frame.groupby("week").agg(["min", "max"]))[1]

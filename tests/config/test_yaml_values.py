@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 import yaml
 
-import slipstream as ss
 from slipstream.cli.train_options import parse_train_arguments
 from slipstream.config.files import FORMAT, load_config, run_from_dict, run_to_dict, save_config
 from slipstream.config.request import read_request
@@ -49,12 +48,13 @@ def test_an_argument_arrives_as_written_or_with_a_warning(
 
 def test_scenarios_in_a_configuration_are_read_as_in_their_own_file(tmp_path: Path) -> None:
     file = tmp_path / "mine.yaml"
-    file.write_text("scenarios:\n- {name: 1.10, options: {start: 17:30, day: 2024-01-05, T: 1e3, t: 0}}\n")
+    file.write_text("scenarios:\n- {name: 1.10, options: {start: 17:30, day: '2024-01-05', T: 1e3, t: 0}}\n")
     options = {"start": "17:30", "day": "2024-01-05", "T": 1000.0, "t": 0}
     assert read_request(None, {"config": file}).file["scenarios"] == {"train": [{"name": "1.10", "options": options}]}
-    file.write_text("scenarios:\n- options: {country: NO}\n")
-    with pytest.raises(ss.ConfigError, match="line 2, country: NO may be a boolean or a text"):
-        read_request(None, {"config": file})
+    for typed, value in (("off", False), ("2024-01-05", datetime.date(2024, 1, 5))):  # as in earlier releases
+        file.write_text(f"scenarios:\n- options:\n    given: {typed}\n")
+        with pytest.warns(UserWarning, match=f"line 3, given: {typed} is read as a (boolean|date)"):
+            assert read_request(None, {"config": file}).file["scenarios"]["train"][0]["options"] == {"given": value}
 
 
 @pytest.mark.filterwarnings("error")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 import re
 
 Scalar = bool | int | float | str | None
@@ -53,6 +54,8 @@ def describe_reading(text: str, value: object) -> str:
     """Say how an ambiguous text is read, and how to write each of its meanings."""
     if isinstance(value, bool):
         return f"{text} is read as a boolean; write {str(value).lower()} for that, or '{text}' in quotes for a text"
+    if isinstance(value, datetime.date):
+        return f"{text} is read as a {type(value).__name__}, and in CSV as a text; write '{text}' in quotes for a text"
     kind = "a text" if isinstance(value, str) else f"the number {value}"
     number = value if is_number(value) else _spell_number(text)
     return f"{text} is read as {kind}; write {number} for a number, or '{text}' in single quotes for a text"

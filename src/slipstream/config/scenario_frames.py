@@ -46,13 +46,15 @@ def _read_column(table: Table, index: int, column: Any) -> list[object]:
     if isinstance(column.dtype, pandas.CategoricalDtype):
         column = column.astype(object).where(column.notna(), None)
     missing = column.isna().tolist()
+    is_text = table.columns[index].lower() in TEXT_COLUMNS
     # pandas writes the dates of a column without a time if all are at midnight.
-    stored = column.astype(str).array if column.dtype.kind == "M" else column.array
+    stored = column.astype(str).array if is_text and column.dtype.kind == "M" else column.array
     values = [None if is_missing else _convert_value(value) for value, is_missing in zip(stored, missing, strict=True)]
     if isinstance(column.dtype, np.dtype) and column.dtype.kind == "f" and any(missing):
         values = _restore_integers(table, table.columns[index], values)
-    if table.columns[index].lower() in TEXT_COLUMNS:
+    if is_text:
         return [None if value is None else str(value) for value in values]
+    _note_times(table, index, values)
     texts = [(number, value) for number, value in enumerate(values) if isinstance(value, str)]
     table.marked_texts.update((index, text) for _, text in texts)
     for number, text in texts:
@@ -65,16 +67,23 @@ def _read_column(table: Table, index: int, column: Any) -> list[object]:
     return values
 
 
-def _convert_value(value: object) -> object:
-    """Return Python's own number or text, and a time as a text, since neither CSV nor JSON has a type for it."""
-    import pandas
+def _note_times(table: Table, index: int, values: list[object]) -> None:
+    """Neither CSV nor JSON has a type for a time."""
+    for number, value in enumerate(values):
+        if isinstance(value, datetime.date | datetime.time | datetime.timedelta):
+            name = table.columns[index]
+            table.note_doubt(
+                ("time", index),
+                f"row {number}: {value} in {name} is passed as a {type(value).__name__}, and from CSV as a text; "
+                "astype(str) gives that text",
+            )
+            return
 
-    if isinstance(value, np.datetime64):
-        value = pandas.Timestamp(value)
-    if isinstance(value, np.timedelta64 | datetime.timedelta):
-        return str(pandas.Timedelta(value))
-    if isinstance(value, datetime.date | datetime.time | pandas.Period | pandas.Interval):
-        return str(value)
+
+def _convert_value(value: object) -> object:
+    """Return Python's own number or text. A time keeps its type."""
+    if isinstance(value, np.datetime64 | np.timedelta64):
+        return value
     if isinstance(value, np.floating):
         return float(str(value))  # the 0.1 of a float32, and not 0.10000000149
     if isinstance(value, np.generic):

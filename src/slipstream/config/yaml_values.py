@@ -4,7 +4,7 @@
 | --- | --- |
 | Slipstream's own options | has the one that their types allow |
 | `env_kwargs` | keeps the meaning that released versions gave it, with a warning |
-| `scenarios` | is read as in a table, or refused |
+| `scenarios` | is read as in a table, with a warning; dates, `yes`, `no`, `on` and `off` keep their types |
 """
 
 from __future__ import annotations
@@ -16,12 +16,11 @@ import yaml
 
 from slipstream.config.scalars import NOT_FINITE, describe_reading, may_be_label_or_number, read_scalar
 from slipstream.config.values import KWARGS
-from slipstream.errors import ConfigError
 
 UNQUOTED = "!unquoted"  # the tag of a scalar without quotes or a tag of its own
 YAML_TAG = "tag:yaml.org,2002:"
 MERGE_KEY = "<<"
-SWITCHES = {"yes": True, "on": True, "no": False, "off": False}
+SWITCHES = ("yes", "on", "no", "off")
 FORMER_RESOLVER = yaml.resolver.Resolver()
 Keys = tuple[str, ...]  # that lead to a node
 
@@ -113,12 +112,11 @@ class ScalarReader:
         value = read_scalar(text)
         if keys[-1] == "name" and not {"options", "env_kwargs"} & set(keys):
             return None if value is None else text
-        if text.lower() in SWITCHES:  # the text "no" would count as true
-            raise ConfigError(
-                f"{self._locate(node, keys)}: {text} may be a boolean or a text; write "
-                f"{str(SWITCHES[text.lower()]).lower()}, or '{text}' in quotes"
-            )
-        if may_be_label_or_number(text):
+        former_type = find_former_type(text)
+        if former_type == "timestamp" or (former_type == "bool" and text.lower() in SWITCHES):
+            value = _read_as_formerly(node)  # released programs rely on it
+            self.doubts.setdefault(keys, f"{self._locate(node, keys)}: {describe_reading(text, value)}")
+        elif may_be_label_or_number(text):
             self.doubts.setdefault(keys, f"{self._locate(node, keys)}: {describe_reading(text, value)}")
         return value
 
