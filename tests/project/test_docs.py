@@ -381,6 +381,7 @@ def test_options_named_exist(page: str) -> None:
     every |= {f"--{name.replace('_', '-')}" for name in Comparing.__dataclass_fields__}
     every |= {"--run-config", "--insecure", "--head", "--address"}  # of Flower's and Ray's commands
     every |= {"--disable-usage-stats"}
+    every |= {"--working-dir", "--entrypoint-num-cpus", "--runtime-env-json"}  # of `ray job submit`
     every |= {"--no-deps"}  # pip's
     every |= {f"--{n}" for n in ("from", "worker", "critical-batch", "dump", "pdb", "stochastic")}
     every |= {f"--no-{f[2:]}" for f in flags | {"--preset"}} | {"--shm-size", "--logdir"}
