@@ -1,0 +1,141 @@
+"""The plants of TargetGym 0.6.1 (Yann Berthelot), each with its author's PID and the recorded returns of an MPC."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import gymnasium as gym
+import numpy as np
+
+# Defaults are chosen on these alone. The package's other plants stay unseen.
+DEVELOPMENT = (
+    "boiler_drum",
+    "cstr",
+    "four_tank",
+    "ph_neutralization",
+    "distillation",
+    "hvac",
+    "cement_kiln",
+    "wind_turbine",
+    "plane_sine",
+    "plane3d_heading",
+)
+AUTHORS_SEEDS = range(10)  # of the recorded returns
+
+
+class CompiledPlant(NamedTuple):
+    """The state travels as one array of bits, which makes a call of JAX cheap."""
+
+    reset: Callable[..., Any]
+    step: Callable[..., Any]
+    observation_space: gym.spaces.Box
+    action_space: gym.spaces.Box
+    length: int
+
+
+def get_spec(name: str) -> Any:
+    """Return the package's entry of a plant."""
+    from target_gym.registry import REGISTRY
+
+    return REGISTRY[name]
+
+
+@functools.cache
+def compile_plant(name: str) -> CompiledPlant:
+    """Compile the reset and the step, with the parameters of the author's own test."""
+    import jax
+    import jax.numpy as jnp
+
+    env = get_spec(name).make_env()
+    params = get_spec(name).make_test_params()
+    space = env.action_space(params)
+    shape = space.shape or (1,)
+    key = jax.random.PRNGKey(0)
+    obs, state = jax.eval_shape(lambda: env.step_env(key, env.reset_env(key, params)[1], jnp.zeros(shape), params)[:2])
+    leaves, tree = jax.tree.flatten(state)
+    ends = np.cumsum([leaf.size for leaf in leaves])[:-1]
+
+    def pack(state: Any) -> Any:
+        pairs = zip(jax.tree.leaves(state), leaves, strict=True)
+        parts = [jnp.broadcast_to(x, like.shape).astype(like.dtype).ravel() for x, like in pairs]
+        return jnp.concatenate([x.astype("int32") if x.dtype == bool else x.view("int32") for x in parts])
+
+    def unpack(bits: Any) -> Any:
+        pairs = zip(jnp.split(bits, ends), leaves, strict=True)
+        parts = [(x != 0 if like.dtype == bool else x.view(like.dtype)).reshape(like.shape) for x, like in pairs]
+        return tree.unflatten(parts)
+
+    @jax.jit
+    def reset(seed: int) -> Any:
+        key = jax.random.PRNGKey(seed)
+        obs, state = env.reset_env(key, params)
+        return key, obs, pack(state)
+
+    @jax.jit
+    def step(key: Any, bits: Any, action: Any) -> Any:
+        obs, state, reward, terminated, _ = env.step_env(key, unpack(bits), action, params)
+        return jnp.concatenate([obs, jnp.ravel(reward), jnp.ravel(terminated)]), pack(state)
+
+    low, high = (np.broadcast_to(np.float32(bound), shape) for bound in (space.low, space.high))
+    spaces = gym.spaces.Box(-np.inf, np.inf, obs.shape), gym.spaces.Box(low, high)
+    return CompiledPlant(reset, step, *spaces, int(params.max_steps_in_episode))
+
+
+class Plant(gym.Env):
+    """One of them, by its name."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.observation_space = compile_plant(name).observation_space
+        self.action_space = compile_plant(name).action_space
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        own_seed = self.np_random.integers(100, 2**31) if seed is None else seed % 2**31
+        self.key, obs, self.bits = compile_plant(self.name).reset(int(own_seed))
+        self.steps = 0
+        return np.array(obs, np.float32), {}
+
+    def step(self, action: np.ndarray) -> Any:
+        plant = compile_plant(self.name)
+        outputs, self.bits = plant.step(self.key, self.bits, np.asarray(action, np.float32))
+        outputs = np.array(outputs, np.float32)
+        self.steps += 1
+        return outputs[:-2], float(outputs[-2]), bool(outputs[-1]), self.steps >= plant.length, {}
+
+
+class PID:
+    """The author's controller of a plant."""
+
+    def __init__(self, name: str) -> None:
+        self.pid = get_spec(name).make_pid()
+        self.reset()
+
+    def reset(self) -> None:
+        self.pid.reset()
+
+    def act(self, obs: np.ndarray) -> np.ndarray:
+        compute = self.pid if callable(self.pid) else self.pid.step
+        return np.atleast_1d(np.asarray(compute(obs), np.float32))
+
+
+def measure_gain(name: str, player: Any) -> float:
+    """Play the author's episodes in a plain loop. The gain is 0 for the PID and 1 for the MPC."""
+    from target_gym.provenance import load_recorded_baselines
+
+    env = Plant(name)
+    total = 0.0
+    for seed in AUTHORS_SEEDS:
+        obs, _ = env.reset(seed=seed)
+        player.reset()
+        is_over = False
+        while not is_over:
+            action = np.clip(player.act(obs), env.action_space.low, env.action_space.high)
+            obs, reward, terminated, truncated, _ = env.step(action)
+            total += reward
+            is_over = terminated or truncated
+    recorded = load_recorded_baselines()[name]
+    pid = np.mean(recorded["pid_returns"])
+    return float((total / len(AUTHORS_SEEDS) - pid) / (np.mean(recorded["mpc_returns"]) - pid))
