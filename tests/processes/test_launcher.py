@@ -31,6 +31,7 @@ def test_a_launcher_that_is_kept_forgets_its_jobs(tmp_path: Path, monkeypatch: p
                 "id": number,
                 "call": cloudpickle.dumps(call),
                 "path": sys.path,
+                "state": {},
                 "output": str(tmp_path / "out"),
                 "error": str(tmp_path / "error"),
             }

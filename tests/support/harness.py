@@ -99,6 +99,7 @@ def _forked(arguments: list[str], cwd: Path, deadline: float) -> Done:
                 "id": 0,
                 "call": cloudpickle.dumps((_carry_out, (arguments, str(cwd), environment(), files))),
                 "path": [str(HERE), *sys.path],
+                "state": {},
                 "output": os.devnull,
                 "error": f"{place}/raised",
             }

@@ -555,6 +555,7 @@ def test_a_time_budget_makes_its_trials_on_the_nodes(
 
 PLANT = """
 import os
+import sys
 import time
 from pathlib import Path
 
@@ -569,7 +570,7 @@ class Plant(gym.Env):
 
     def __init__(self, log):
         self.log = log
-        self.gain = float(GAIN.read_text())
+        self.gain = float(GAIN.read_text()) * ("--with-gain" in sys.argv)
 
     def reset(self, *, seed=None, options=None):
         super().reset(seed=seed)
@@ -597,6 +598,7 @@ def plant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     (project / "plant.py").write_text(PLANT)
     (project / "gain.txt").write_text("2")
     monkeypatch.chdir(project)
+    monkeypatch.setattr("sys.argv", ["train.py", "--with-gain"])  # a node without it would simulate otherwise
     return {"env": "plant.py:Plant", "env_kwargs": {"log": str(tmp_path / "log")}, "run": "run", "show": "none"}
 
 

@@ -19,6 +19,7 @@ class NetOptions(TypedDict, total=False):
     padding: float | None
     first_row_action: int
     orthogonal: bool
+    frozen: Sequence[str]
     activation: Literal["tanh", "relu", "silu"]
     sparse: bool | None
     relative_goals: bool
@@ -33,6 +34,7 @@ class NetOptions(TypedDict, total=False):
     averages: Sequence[float]
     lags: int
     parts: bool | None
+    fixed_modules: bool | None
     standardize_rnd: bool | None
     fast_lstm: bool | None
     base: bool
@@ -325,6 +327,7 @@ class TrainOptions(TypedDict, total=False):
     whole_signal: bool | None
     revised_adapters: bool | None
     revised_search: bool | None
+    uncaused_ends: bool | None
     autograd: bool | None
     keep_workers: bool
     one_per_process: bool

@@ -109,7 +109,7 @@ class ScalarReader:
 
     def _read_in_scenario(self, node: yaml.ScalarNode, keys: Keys) -> object:
         text = node.value
-        value = read_scalar(text)
+        value: object = read_scalar(text)
         if keys[-1] == "name" and not {"options", "env_kwargs"} & set(keys):
             return None if value is None else text
         former_type = find_former_type(text)

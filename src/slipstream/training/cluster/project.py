@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 from zlib import crc32
 
+from slipstream.system.process_state import ProcessState, capture_process_state
 from slipstream.training.cluster.ignore_rules import SWITCH, IgnoreRules
 from slipstream.training.cluster.user_code import OWN_FOLDER, list_package_folders
 
@@ -45,6 +46,7 @@ class Manifest:
         inodes: of the files, by which a node knows a shared file system.
         listings: the names in each folder.
         directory, path: the working directory, and `sys.path`.
+        state: the other settings of the user's process.
     """
 
     directory: str
@@ -57,6 +59,7 @@ class Manifest:
     too_large: dict[str, int] = field(default_factory=dict)
     inodes: dict[str, int] = field(default_factory=dict)
     listings: dict[str, set[str]] = field(default_factory=dict)
+    state: ProcessState = field(default_factory=lambda: capture_process_state(is_local=False))
 
     def explain_ignored(self, error: str) -> str:
         """Return a node's error with a remedy, if it names a file or a module that a rule has left out."""

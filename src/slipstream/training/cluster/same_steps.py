@@ -21,15 +21,13 @@ from slipstream.evaluation.opponents import Opponents
 from slipstream.evaluation.players import Player
 from slipstream.evaluation.protocol.control import USERS_FAMILIES
 from slipstream.evaluation.scheduler import Quota, Scheduler
+from slipstream.examination.same_steps import ROUNDS, are_same_steps
 from slipstream.policies.policy import exists_once
 from slipstream.rollout import Array, Step
 from slipstream.training.cluster.seating import Seating
 from slipstream.verdict.staging import Staging
 
 STEPS = 8
-ROUNDS = 6  # in which a difference must repeat, as an environment may ignore its seed
-TOLERANCE = 1e-3  # of a feature's size, for the rounding of another CPU
-MIN_SIZE = 1e-3
 ADVICE = (
     "Nodes get no environment variables, and no files that are hidden, ignored by Git or outside the project. "
     "Copies that differ on purpose need a parameter env_index"
@@ -45,10 +43,9 @@ class Sample(NamedTuple):
 
     def agrees_with(self, other: Sample) -> bool:
         """Tell whether both have failed, or have the same steps."""
-        if self.error or other.error or self.rows.shape != other.rows.shape:
+        if self.error or other.error:
             return bool(self.error and other.error)
-        sizes = np.abs(self.rows).max(0, initial=MIN_SIZE)
-        return not (np.abs(self.rows - other.rows) > TOLERANCE * sizes).any()
+        return are_same_steps(self.rows, other.rows)
 
 
 def confirm_same_steps(run: Run, objects: UserObjects, seating: Seating) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 from zlib import crc32
 
 from slipstream.errors import ConfigError
+from slipstream.system.process_state import apply_process_state
 from slipstream.training.cluster.project import PREFIX, Manifest, sample_file
 from slipstream.training.cluster.relocation import Relocation
 from slipstream.training.cluster.user_code import is_installation
@@ -77,7 +78,12 @@ def _list_further_entries(manifest: Manifest) -> list[str]:
 
 
 def enter_project(manifest: Manifest, relocation: Relocation) -> None:
-    """Take the user's working directory, and import as the user's program does, before any copy of this node's."""
+    """Take the user's directory and settings, and import as the user's program does, before any copy of this node's."""
+    state = dict(manifest.state)
+    state["arguments"] = list(map(relocation.translate, state["arguments"]))
+    if "script" in state:
+        state["script"] = relocation.translate(state["script"])
+    apply_process_state(state)  # each job takes them from this process
     with suppress(OSError):
         os.chdir(relocation.translate(manifest.directory))
 

@@ -21,6 +21,7 @@ from slipstream.config.user_objects import UserObjects
 from slipstream.envs.core.module_state import find_user_modules
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.store.checkpoint import list_checkpoints
+from slipstream.system.process_state import ProcessState, apply_process_state, capture_process_state
 from slipstream.training.cluster import connection
 from slipstream.training.cluster.autoscaler import grow_cluster
 from slipstream.training.cluster.installation import Checksums, Installation, hash_package
@@ -88,11 +89,17 @@ def _describe_code(trial: Trial) -> Callable[[], None]:
 
 
 def _train_for_desk(
-    trial: Trial, seconds: float, files: dict[str, bytes], confirm_code: Callable[[], None], desk: Any
+    trial: Trial,
+    seconds: float,
+    files: dict[str, bytes],
+    confirm_code: Callable[[], None],
+    state: ProcessState,
+    desk: Any,
 ) -> tuple[Result, dict[str, bytes]]:
     """Train on a node, from the `files` of an earlier part if there are any. Return the result and the new files."""
     import ray
 
+    apply_process_state(state)
     confirm_code()
     last = 0.0
 
@@ -193,7 +200,8 @@ def _train_as_task(trial: Trial, gpus: float, placement: dict[str, object]) -> R
     options, should_stop = replace(trial.run, device="cuda") if gpus else trial.run, trial.should_stop
     earlier = _read_files(trial.directory) if list_checkpoints(trial.directory) else {}
     bare = Trial(trial.name, options, trial.directory, trial.objects, changes=trial.changes)
-    sent = bare, trial.deadline - time.monotonic(), earlier, _describe_code(trial)
+    state = capture_process_state(is_local=False)
+    sent = bare, trial.deadline - time.monotonic(), earlier, _describe_code(trial), state
     work = ray.remote(_train_for_desk).options(**placement).remote(*sent, desk)
     why = ""
     try:
