@@ -22,6 +22,15 @@ def test_the_relative_is_named_and_no_similar_spelling(name: str, relative: str)
     assert "Did you mean" not in str(raised.value)
 
 
+@pytest.mark.parametrize(
+    ("name", "message"),
+    [("Soft Actor-Critic", "is called 'sac' here"), ("A2C", "Did you mean 'a2c'"), ("SAC-Discrete", "is 'sac'")],
+)
+def test_another_spelling_of_ours_gets_our_name(name: str, message: str) -> None:
+    with pytest.raises(ss.ConfigError, match=message):
+        ss.train("CartPole-v1", algorithm=name)
+
+
 def test_each_relative_and_its_options_exist() -> None:
     ours = {*list_built_in_names("algorithm"), "a2c"}
     for text, names in RELATIVES.items():

@@ -246,3 +246,25 @@ def test_the_index_and_the_dtypes_of_a_data_frame() -> None:
     assert found["train"] == describe_types([{"name": "2024-01-05", "options": {"day": day}}])
     assert "row 0: 2024-01-05 00:00:00 in day is passed as a Timestamp" in said
     assert "several levels" in read_with_messages(frame.groupby("week").agg(["min", "max"]))[1]
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "message"),
+    [
+        ("a.csv", "name,load,wind\na,1,2\nb,2,3\nc,4,4\n,7,9\n", "line 5 is played, though it is the sum"),
+        ("a.csv", "name,load\na,5\nb,7\nc,3\nAverage,5\n", "is played, though it is the mean"),
+        ("a.csv", "name,env_kwarg.size\na,1\nb,7\n", "Did you mean env_kwargs.size"),
+        ("a.yaml", "- {name: a, options: {x: 1,5}}\n", "line 1, 5: is read as a key without a value"),
+        ("a.yaml", "- {name: a, options: {x:2}}\n", "line 1, x:2: is read as a key without a value"),
+    ],
+)
+def test_a_likely_slip_gets_a_warning(name: str, text: str, message: str, tmp_path: Path) -> None:
+    (tmp_path / name).write_text(text)
+    with pytest.warns(UserWarning, match=message):
+        normalize_scenarios(tmp_path / name)
+
+
+def test_the_booleans_of_a_french_spreadsheet(tmp_path: Path) -> None:
+    (tmp_path / "a.csv").write_text("heater;fur\nVRAI;vrai\nFAUX;faux\n")
+    options = [each["options"] for each in normalize_scenarios(tmp_path / "a.csv")["train"]]
+    assert options == [{"heater": True, "fur": "vrai"}, {"heater": False, "fur": "faux"}]

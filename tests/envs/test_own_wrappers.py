@@ -7,6 +7,7 @@ import sys
 from contextlib import closing
 from decimal import Decimal
 from fractions import Fraction
+from functools import partial
 from typing import Any
 
 import gymnasium as gym
@@ -20,6 +21,7 @@ from slipstream.assembly.environment import make_environment
 from slipstream.assembly.user_objects import separate_large_arguments
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
+from slipstream.envs.core.infos import as_reward, as_rewards
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.signatures import list_keywords
 
@@ -107,6 +109,11 @@ class Carts(gym.vector.VectorEnv):
         return actions, [Decimal(1), Decimal(2)], np.array([3.0, 4.0]), no, no, {}
 
 
+def test_a_masked_reward_is_not_a_number() -> None:
+    assert np.isnan(as_reward(np.ma.masked))
+    assert np.array_equal(as_rewards(np.ma.array([1, 2], mask=[False, True])), [1, np.nan], equal_nan=True)
+
+
 def test_a_vectorized_environment_may_return_costs_and_a_list_of_rewards() -> None:
     env = Native(Carts, 2, SEEDS, 0)
     env.reset()
@@ -128,7 +135,7 @@ def test_an_exit_in_a_step_is_an_error_of_the_environment(kind: str) -> None:
         env.reset()
         env.step(np.zeros(1, np.int64))
         (failure,) = env.step(np.zeros(1, np.int64)).failures
-    assert "it has called sys.exit(0)" in failure
+    assert ".step has called sys.exit(0)" in failure
     assert "in step" in failure
 
 
@@ -194,4 +201,7 @@ def test_another_class_gets_only_the_arguments_that_it_has_parameters_for(tmp_pa
         with pytest.warns(UserWarning, match="Detailed does not get the run's fitted"):
             assert ss.evaluate(subject, 2, env=Detailed, env_kwargs={"building": "school"}).mean == 4 * 7
         assert ss.evaluate(subject, 2, env=Surrogate).mean == 4 * 3
+    with pytest.warns(UserWarning, match="the run's length=4 replaces that of the partial"):
+        ss.evaluate(run, 2, env=partial(Surrogate, length=9))
+    assert ss.evaluate(run, 2, env=Surrogate()).env_kwargs == {}
     assert list_keywords(lambda **any_name: None) is None

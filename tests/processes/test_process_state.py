@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import decimal
 import json
 import os
 import subprocess
@@ -19,6 +20,7 @@ from slipstream.examination.planning import make_request
 from slipstream.examination.planning import plan_run as plan
 from slipstream.system.forked_call import call_in_fork
 from slipstream.system.processes import CAN_FORK
+from slipstream.training.trials.runner import TrialRunner
 
 needs_fork = pytest.mark.skipif(not CAN_FORK, reason="the user's process is compared in a fork")
 PLANT = """
@@ -128,6 +130,79 @@ def test_a_simulator_that_only_this_process_has_is_trained_and_judged_here(plant
     assert run.mean_return == run.verdict.mean == 15
     with pytest.raises(ss.ConfigError, match="other observations or rewards in a worker process"):
         ss.train(plant.Plant, total_steps=200, backend="process", show="none", run=tmp_path / "refused")
+
+
+RULES = """
+import numpy as np
+
+GAIN = _gain = 0.0
+PRICE = 1.0
+
+
+def act(obs):
+    return np.float32([GAIN + _gain])
+
+
+def bill(env):
+    return PRICE
+"""
+
+
+class Valve(gym.Env):
+    observation_space = gym.spaces.Box(-1, 1, (1,))
+    action_space = gym.spaces.Box(-1, 1, (1,))
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        return np.float32([self.np_random.random()]), {}
+
+    def step(self, action: Any) -> Any:
+        return np.float32([0]), float(action[0]), True, False, {"digits": decimal.getcontext().prec}
+
+
+@needs_fork
+@pytest.mark.trains
+@pytest.mark.filterwarnings("ignore:the same seed gives other observations")
+@pytest.mark.parametrize(("setting", "backend"), [("GAIN", "process"), ("_gain", "thread")])
+def test_the_controller_and_the_metrics_are_judged_as_the_script_has_set_them(
+    setting: str, backend: str, plant: Any, tmp_path: Path
+) -> None:
+    (tmp_path / f"rules_{backend}.py").write_text(RULES)
+    rules = __import__(f"rules_{backend}")
+    setattr(rules, setting, 1.0)
+    rules.PRICE = 3.0
+    options = {"total_steps": 200, "workers": 1, "show": "none", "run": tmp_path / "run"}
+    run = ss.train(Valve, against=rules.act, metrics={"bill": rules.bill}, **options)
+    assert ss.load(run).run.backend == backend
+    assert run.verdict.comparisons[0].mean == 1
+    assert run.verdict.metrics["bill"].mean == 3
+
+
+@pytest.mark.trains
+def test_threads_have_the_decimal_context_of_the_caller(tmp_path: Path) -> None:
+    seen: set[int] = set()
+    options = {"total_steps": 200, "workers": 2, "backend": "thread", "show": "none", "run": tmp_path / "run"}
+    with decimal.localcontext(prec=6):
+        ss.train(Valve, on_episode=lambda run, episode: seen.add(episode.info["digits"]), **options)
+        with TrialRunner() as runner:
+            seen.update(runner.map(lambda _: decimal.getcontext().prec, [0]))
+    assert seen == {6}
+
+
+@pytest.mark.trains
+def test_another_program_is_told_what_the_run_has_not_stored(
+    plant: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sys, "argv", ["script.py", "--loss", "4"])
+    run = ss.train(plant.Plant, total_steps=200, workers=1, show="none", run=tmp_path / "run")
+    message = "the run took the command line from script.py"
+    assert message not in ss.evaluate(run, 4).warning
+    monkeypatch.setattr(sys, "argv", ["script.py"])
+    assert message in ss.evaluate(run, 4).warning
+    with pytest.warns(UserWarning, match=message):
+        ss.judge(run, show="none")
+    ss.resume(run, total_steps=ss.load(run).steps + 400, verdict=False, show="none")
+    assert message in (tmp_path / "run" / "log.jsonl").read_text()
 
 
 class Drifting(gym.Env):

@@ -226,6 +226,7 @@ def test_a_run_in_the_background(tmp_path: Path) -> None:
         time.sleep(0.05)
     assert run.metrics()["steps"].is_monotonic_increasing
     assert len(run.plot("steps_per_second").lines[0].get_xdata()) >= 3
+    assert len(run.plot(["steps_per_second", "return"]).lines) == 2
     with pytest.raises(ss.ConfigError, match="'return'"):
         run.plot("retrun")
     assert run.policy().act([0.0, 0.0, 0.0, 0.0]) in (0, 1)

@@ -25,6 +25,7 @@ class RunParts:
         memory: the arrays of a row of the replay buffer.
         unused: a warning for each option that has no effect, by its name.
         initial_checksum: of the weights with which the run began.
+        program: the settings that the workers have taken from the user's program, and what identifies that.
     """
 
     environment: Json
@@ -45,6 +46,7 @@ class RunParts:
     memory: Json = field(default_factory=dict)
     unused: dict[str, str] = field(default_factory=dict)
     initial_checksum: int = 0
+    program: Json = field(default_factory=dict)
 
     @property
     def description(self) -> Description | None:
@@ -54,7 +56,7 @@ class RunParts:
     def to_dict(self) -> Json:
         """Return the values as they are stored, without those that the run does not have."""
         values = asdict(self)
-        for name in ("agents", "networks", "memory", "unused"):
+        for name in ("agents", "networks", "memory", "unused", "program"):
             if not values[name]:
                 del values[name]
         return values

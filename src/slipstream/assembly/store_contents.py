@@ -23,6 +23,7 @@ from slipstream.assembly.flat_network import AnyNetwork, FlatNetwork, Traits
 from slipstream.assembly.forgetting import plan_forgetting
 from slipstream.assembly.network import can_shard
 from slipstream.assembly.normalization import get_moment_sizes
+from slipstream.assembly.program_settings import describe_program_settings
 from slipstream.assembly.run_parts import RunParts
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
@@ -145,6 +146,7 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         compiled=isinstance(path, Library),
         path=setup_messages.describe_computation(run, path),
         init=setup.start,
+        program=describe_program_settings(setup.objects),
         messages=[
             *setup_messages.describe_scaling(run, described),
             *setup.messages,

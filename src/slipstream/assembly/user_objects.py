@@ -16,9 +16,11 @@ import cloudpickle
 
 from slipstream.config import arguments
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.scenario_lists import identify_value
 from slipstream.config.user_objects import ControllerSample
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
+from slipstream.envs.controllers import is_controller
 from slipstream.envs.core import instances, module_state, registrations
 from slipstream.envs.signatures import list_keywords
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
@@ -78,7 +80,16 @@ def find_unsendable(objects: UserObjects, **others: object) -> str:
 def capture_modules(run: Run, objects: UserObjects) -> UserObjects:
     """Return the objects with the current module settings of a resumed run's environment."""
     env = objects.env.place["import"] if isinstance(objects.env, Remembered) else objects.env or run.env
-    return replace(objects, module_state=module_state.capture(env))
+    return capture_further_modules(replace(objects, module_state=module_state.capture(env)), run.base, run.against)
+
+
+def capture_further_modules(objects: UserObjects, *names: object) -> UserObjects:
+    """Add the module settings of the controllers, which may have these `names`, and of the metrics."""
+    if objects.module_state is None:
+        return objects
+    controllers = filter(is_controller, (objects.base, objects.controller, objects.against.value, *names))
+    things = [*controllers, *filter(callable, objects.arguments.values())]
+    return replace(objects, module_state=module_state.extend(objects.module_state, things))
 
 
 def separate_large_arguments(run: Run, objects: UserObjects) -> Run:
@@ -203,6 +214,8 @@ def drop_foreign_arguments(run: Run, objects: UserObjects) -> Run:
     if registry.find_family(env).name not in ("python", "gymnasium") or env == run.env:
         return run
     name = env if isinstance(env, str) else registry.get_env_name(env)
+    if isinstance(env, functools.partial):
+        _warn_of_replaced_keywords(env, run.env_kwargs)
     taken = list_keywords(registry.find_factory(env))
     if taken is None:
         return run
@@ -215,6 +228,14 @@ def drop_foreign_arguments(run: Run, objects: UserObjects) -> Run:
         env_kwargs={key: value for key, value in run.env_kwargs.items() if key in taken},
         evaluate_env_kwargs={key: value for key, value in run.evaluate_env_kwargs.items() if key in taken},
     )
+
+
+def _warn_of_replaced_keywords(env: functools.partial[Any], kwargs: Json) -> None:
+    for name in sorted(env.keywords.keys() & kwargs.keys()):
+        if identify_value(env.keywords[name]) != identify_value(kwargs[name]):
+            stored = abbreviate_value(kwargs[name])
+            text = f"env: the run's {name}={stored} replaces that of the partial; give another one in env_kwargs"
+            warnings.warn(text, stacklevel=5)
 
 
 def override_env_kwargs(run: Run, objects: UserObjects, directory: Path, kwargs: dict[str, Any] | None = None) -> Run:

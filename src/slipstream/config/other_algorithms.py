@@ -23,7 +23,7 @@ RELATIVES = {
     "'dqn' with net.core lstm": "r2d2 drqn ngu agent57",
     "'nstep_q', which is Q-learning without a replay buffer": "pqn",
     "'xqc', an off-policy actor-critic that needs few samples": "crossq droq redq bro simba",
-    "'sac'": "mpo sacd drq drqv2",
+    "'sac'": "mpo sacd sacdiscrete discretesac drq drqv2",
     "'sac' or 'tqc', which use HER in a goal-conditioned environment": "her",
     "'cmaes', which searches without gradients": "es ars cem openaies nes pgpe ga neat",
     "'mbpg', which learns a model of the environment": (
@@ -33,12 +33,28 @@ RELATIVES = {
     "'ppo', which learns a board game by self-play": "alphazero muzero",
     "any algorithm with init, which clones a controller or a log of steps first": "bc dagger gail cql iql awac marwil",
 }
+FULL_NAMES = {
+    "softactorcritic": "sac",
+    "proximalpolicyoptimization": "ppo",
+    "deepqnetwork": "dqn",
+    "deepqlearning": "dqn",
+    "twindelayedddpg": "td3",
+    "truncatedquantilecritics": "tqc",
+    "advantageactorcritic": "a2c",
+    "asynchronousadvantageactorcritic": "a3c",
+    "linearquadraticregulator": "lqr",
+    "deepdeterministicpolicygradient": "ddpg",
+    "trustregionpolicyoptimization": "trpo",
+}
 
 
 def explain_missing_algorithm(name: str) -> str:
     """Name the nearest relative of a known algorithm; the text is empty for any other name."""
     plain = re.sub(r"[-_ ]", "", name.lower())
+    plain = FULL_NAMES.get(plain, plain)
     for relative, names in RELATIVES.items():
         if plain in names.split():
             return f"Slipstream has no {name!r}. Its nearest relative is {relative}; `slipstream algos` lists all"
+    if plain in FULL_NAMES.values() and plain != name.lower():
+        return f"{name!r} is called {plain!r} here; `slipstream algos` lists all"
     return ""

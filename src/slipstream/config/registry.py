@@ -210,7 +210,8 @@ def _import(option: str, name: str, dotted: str) -> ModuleType:
         if dotted.startswith(missing):
             if option == "algorithm" and (relative := explain_missing_algorithm(name)):
                 raise ConfigError(f"algorithm: {relative}") from None
-            near = unknown(option, name, [*list_built_in_names(option), *list_entry_points(option)])
+            aliases = ["a2c"] if option == "algorithm" and name != "a2c" else []
+            near = unknown(option, name, [*aliases, *list_built_in_names(option), *list_entry_points(option)])
             own = f" No module of yours is called {name!r} either." if "." in name else ""
             raise ConfigError(f"{near}{own} Name a custom one by its file, as in ./{KINDS[option].example}") from None
         raise ConfigError(f"{option}: {name} cannot be imported: {e}") from e

@@ -18,6 +18,11 @@ from slipstream.errors import ConfigError, abbreviate_value
 DELIMITERS = ",;\t|"
 MAX_TITLE_ROWS = 20
 TRANSLATIONS = {"wahr": "true", "falsch": "false"}
+# As spreadsheets save them in French, Spanish, Italian, Portuguese and Dutch. In lower case they may be texts.
+CAPITAL_TRANSLATIONS = {
+    **dict.fromkeys(("VRAI", "VERDADERO", "VERO", "VERDADEIRO", "WAAR"), "true"),
+    **dict.fromkeys(("FAUX", "FALSO", "ONWAAR"), "false"),
+}
 DECIMAL_COMMA = re.compile(r"[-+]?\d+,\d+([eE][-+]?\d+)?")
 GROUPED = re.compile(r"[-+]?[1-9]\d{0,2}(([,\s'\u2019]\d{3})+([.,]\d+)?|(\.\d{3})+,\d+)")
 GROUPED_BY_POINTS = re.compile(r"[-+]?[1-9]\d{0,2}(\.\d{3}){1,2}")  # three points make an IP address
@@ -120,7 +125,8 @@ def _select_lines(table: Table, lines: list[Line], header: Line) -> list[Line]:
             if line.number > header.number:
                 table.note_doubt("header", f"line {line.number} is left out, as it repeats the header")
         elif any(line.cells[width:]) or (len(line.cells) == 1 < len(header.filled) and line.filled):
-            raise ConfigError(f"line {line.number} has {len(line.cells)} cells, and the header {width}")
+            hint = "; write decimal points" if width == 1 and DECIMAL_COMMA.fullmatch(",".join(line.cells)) else ""
+            raise ConfigError(f"line {line.number} has {len(line.cells)} cells, and the header {width}{hint}")
         else:
             selected.append(Line(line.number, (line.cells + [""] * width)[:width], line.quoted + [False] * width))
     return selected
@@ -189,7 +195,7 @@ def _read_cell(table: Table, cell: str, line: int, index: int, mark: str) -> obj
     place = f"line {line}: {cell!r} in {table.columns[index]}"
     if _is_collection(cell):
         return parse_yaml(cell, place, option="scenarios")
-    text = TRANSLATIONS.get(cell.lower(), _replace_minus(cell))
+    text = CAPITAL_TRANSLATIONS.get(cell) or TRANSLATIONS.get(cell.lower(), _replace_minus(cell))
     is_decimal = mark == "," and DECIMAL_COMMA.fullmatch(text)
     if not is_decimal and (GROUPED.fullmatch(text) or (mark != "." and GROUPED_BY_POINTS.fullmatch(text))):
         raise ConfigError(

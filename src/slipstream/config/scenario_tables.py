@@ -12,12 +12,14 @@ from typing import cast
 
 from slipstream.config.scalars import is_number
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError, abbreviate_value
+from slipstream.errors import ConfigError, abbreviate_value, nearest
 
 OWN_COLUMNS = ("name", "seed", "split")
 GROUPS = ("options", "env_kwargs")
 TEXT_COLUMNS = ("name", "split")
 TOTALS = ("total", "totals", "grand total", "subtotal", "sum", "summe", "gesamt")
+AVERAGES = ("average", "avg", "mean", "mittelwert", "durchschnitt")
+GROUP_SIMILARITY = 0.8  # from which a prefix is taken for a misspelt group
 UNNAMED = re.compile(r"|Unnamed: \d+")  # as pandas names a column without a header
 SUM_TOLERANCE = 1e-3  # a spreadsheet saves rounded numbers
 
@@ -63,6 +65,7 @@ def convert_table(table: Table) -> object:
     for index in places:
         _refuse_text_among_numbers(table, rows, index)
     _note_footer(table, rows)
+    _note_summary_row(table, rows)
     by_split: dict[str, list[Json]] = {}
     for row in rows:
         scenario = _convert_row(table, row, places)
@@ -101,13 +104,29 @@ def _note_footer(table: Table, rows: Sequence[Row]) -> None:
         table.note_doubt("footer", f"{label} is played with the environment's defaults; delete it if it is a note")
 
 
+def _note_summary_row(table: Table, rows: Sequence[Row]) -> None:
+    """A last row may be a sum without a label, or the mean. Either may also be a scenario."""
+    if len(rows) < 3:
+        return
+    *above, last = rows
+    label = _find_label(last)
+    if not label and all(map(_find_label, above)) and _is_sum(table, last, above):
+        table.note_doubt("summary", f"{last.place} is played, though it is the sum of the rows above it")
+    elif label.lower().rstrip(":") in AVERAGES and _is_sum(table, last, above, len(above)):
+        table.note_doubt("summary", f"{last.place} ({label}) is played, though it is the mean of the rows above it")
+
+
+def _find_label(row: Row) -> str:
+    return next((cell for cell in row.cells if isinstance(cell, str)), "")
+
+
 def _find_total_label(row: Row) -> str:
-    label = next((cell for cell in row.cells if isinstance(cell, str)), "")
+    label = _find_label(row)
     return label if label.lower().rstrip(":") in TOTALS else ""
 
 
-def _is_sum(table: Table, row: Row, above: Sequence[Row]) -> bool:
-    """Tell whether a row has nothing but its label and the sums of its columns."""
+def _is_sum(table: Table, row: Row, above: Sequence[Row], divisor: int = 1) -> bool:
+    """Tell whether a row has nothing but its label and the sums of its columns, each divided by `divisor`."""
     named = [index for index, column in enumerate(table.columns) if not UNNAMED.fullmatch(column)]
     sums = [index for index in named if is_number(row.cells[index])]
     filled = sum(row.cells[index] is not None for index in named)
@@ -115,7 +134,9 @@ def _is_sum(table: Table, row: Row, above: Sequence[Row]) -> bool:
         return False
     with suppress(OverflowError):  # of an integer beyond the range of floats
         return all(
-            math.isclose(sum(_list_numbers([row], index)), sum(_list_numbers(above, index)), rel_tol=SUM_TOLERANCE)
+            math.isclose(
+                divisor * sum(_list_numbers([row], index)), sum(_list_numbers(above, index)), rel_tol=SUM_TOLERANCE
+            )
             for index in sums
         )
     return False
@@ -139,6 +160,8 @@ def _assign_columns(table: Table, rows: Sequence[Row]) -> dict[int, tuple[str, s
             place = group.lower(), key
         else:
             place = "options", column
+            for near in nearest(group, GROUPS, 1, GROUP_SIMILARITY) if dot else ():
+                table.note_doubt(index, f"the column {column} is an option of reset. Did you mean {near}.{key}?")
         if place in indices:
             raise table.make_error(f"the columns {table.columns[indices[place]]!r} and {column!r} mean the same")
         indices[place] = index

@@ -67,6 +67,7 @@ class UserObjects:
         reads_environment: a controller takes the environment or `info`, so environments are made one by one.
         wrappers: around each environment, by the option that needs them.
         against: the controller or the policy that `against` was given.
+        is_local: only the calling process has the simulator or the controller as its program has set them up.
     """
 
     env: str | Callable[..., Any] | None = None
@@ -88,3 +89,4 @@ class UserObjects:
     base: Any = None
     reads_environment: bool = False
     base_sample: ControllerSample | None = None
+    is_local: bool = False

@@ -7,7 +7,7 @@ import functools
 import numbers
 import types
 import typing
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Literal
 
@@ -152,3 +152,9 @@ def flatten_options(values: dict[str, Any], where: str = "") -> dict[str, Any]:
         else:
             out[where + key] = value
     return out
+
+
+def flatten_names(names: Iterable[object]) -> list[str]:
+    """List names that are given one by one, or in lists."""
+    groups = [each if isinstance(each, Iterable) and not isinstance(each, str) else [each] for each in names]
+    return [str(name) for group in groups for name in group]

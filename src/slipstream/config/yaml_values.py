@@ -88,7 +88,14 @@ class ScalarReader:
                 problem = f"{key.value!r} appears twice, first in line {lines[name]}"
                 raise yaml.constructor.ConstructorError(None, None, problem, key.start_mark)
             lines[name] = key.start_mark.line + 1
+            if option and node.flow_style and value.start_mark.index == value.end_mark.index:
+                self._note_bare_key(key, (*keys, key.value))
             self._read_node(value, (*keys, key.value), option or _find_user_option((key.value,)))
+
+    def _note_bare_key(self, key: yaml.Node, keys: Keys) -> None:
+        """`{x:2}` has the key `x:2`, and `{x: 1,5}` the key 5."""
+        advice = "write a space after a colon, and decimal points"
+        self.doubts.setdefault(keys, f"{self._locate(key, keys)}: is read as a key without a value; {advice}")
 
     def _read_key(self, key: yaml.ScalarNode, keys: Keys, option: str) -> object:
         if key.tag == UNQUOTED and key.value.isalpha() and isinstance(read_scalar(key.value), str | float):

@@ -14,6 +14,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any, ParamSpec
 
+from slipstream.assembly.program_settings import explain_other_program
 from slipstream.assembly.user_objects import (
     collect_user_objects,
     drop_foreign_arguments,
@@ -222,6 +223,8 @@ def evaluate(
     evaluation = replace(evaluation, baselines=figures, curves=curves, data=data, split=split)
     evaluation = add_findings(evaluation, assessment, "policy" if policy else ours.name, find_test_number(ours, home))
     warnings += warn_of_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(ours.run, ours.objects))
+    if policy is not None and env is None:
+        warnings.append(explain_other_program(policy.program))
     warnings += yardstick.list_metric_errors(episode for episodes in played.values() for episode in episodes)
     warnings += [schedule.control.objection, *list_caveats(evaluation)]
     if any(episode.was_clipped for episodes in played.values() for episode in episodes):
@@ -430,9 +433,10 @@ def _summarize(
     else:
         evaluation = summarize_episodes(played, estimate, place, "", 0, True)
     staging = schedule.control.staging
+    env_kwargs = {} if isinstance(side.objects.env, instances.Instance) else side.run.env_kwargs
     return replace(
         evaluation,
-        env_kwargs=label_arguments(side.run.env_kwargs, list_scenarios(side.run, side.objects)),
+        env_kwargs=label_arguments(env_kwargs, list_scenarios(side.run, side.objects)),
         worst_seed=evaluation.worst_seed if staging.repeats_by_seed else None,
         seed=schedule.scenarios.seed,
         remedy=staging.remedy,

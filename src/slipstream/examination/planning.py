@@ -13,7 +13,12 @@ from gymnasium.vector import VectorEnv
 from slipstream.assembly import compute_path
 from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.fine_tuning.inheritance import inherit_options
-from slipstream.assembly.user_objects import collect_user_objects, find_unsendable, separate_large_arguments
+from slipstream.assembly.user_objects import (
+    capture_further_modules,
+    collect_user_objects,
+    find_unsendable,
+    separate_large_arguments,
+)
 from slipstream.config import arguments
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import run_from_dict
@@ -46,8 +51,8 @@ from slipstream.system.resources import count_threads_per_core
 UNUSED_NOISE = 0.01  # a given level is not calibrated
 DIFFERS = "the same seed gives other observations or rewards in a worker process than in this program"
 DIFFERENCE_REMEDY = (
-    "A worker imports the simulator's modules afresh, so make this program's changes to them, such as a patched method "
-    "or a private setting, in env_kwargs or in a function that constructs the environment"
+    "A worker imports the modules of the simulator and the controller afresh, so make this program's changes to them, "
+    "such as a patched method or a private setting, in env_kwargs or in the constructor of either"
 )
 Examine = Callable[[Run, UserObjects], Facts]
 
@@ -104,6 +109,7 @@ def plan_run(
         request = replace(request, config=separate_large_arguments(replace(request.config, **overridden), objects))
     inherited, objects = _inherit_options(request, objects)
     request = replace(request, inherited=inherited)
+    objects = capture_further_modules(objects, *map(request.stated.get, ("base", "init", "against")))
     is_auto = request.stated.get("device", request.config and request.config.device) == "auto"
     if is_auto:
         request = request.with_arguments({"device": "cpu"})
@@ -114,6 +120,7 @@ def plan_run(
         facts = examine(_make_probe_run(request, access), objects)
         if facts.differs_in_workers:
             request = _move_workers_to_threads(request)
+            objects = replace(objects, is_local=True)
             facts = examine(_make_probe_run(request, access), objects)
         if facts.base is not None and facts.base.sample:
             objects = replace(objects, base_sample=ControllerSample(*facts.base.sample))

@@ -26,6 +26,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs import registry
+from slipstream.envs.controllers import Controller
 from slipstream.envs.core.goals import find_outermost_method
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
@@ -436,8 +437,10 @@ class Examination:
         return copy_comparison.compare_copies(self.run, self.objects, self.env, played, facts, self.note, opened)
 
 
-def examine(run: Run, objects: UserObjects, file: Path, algorithm: str | None = None) -> None:
-    """Write the facts from a worker process, at first those of the spaces alone. `algorithm` is the user's."""
+def examine(
+    run: Run, objects: UserObjects, file: Path, algorithm: str | None = None, rival: Controller | None = None
+) -> None:
+    """Write the facts from a worker process, at first those of the spaces alone. The other arguments are the user's."""
 
     def write_facts(facts: Facts, **more: object) -> None:
         write_file(file, json.dumps(dataclasses.asdict(facts) | more).encode())
@@ -453,7 +456,7 @@ def examine(run: Run, objects: UserObjects, file: Path, algorithm: str | None = 
         facts = examination.facts
         is_cheap = has_cheap_copies(examination.played, facts)
     if is_cheap and same_steps.may_compare(run, objects, facts):
-        write_facts(facts, sample=same_steps.play_sample(run, objects, same_steps.count_steps(facts)))
+        write_facts(facts, samples=same_steps.play_samples(run, objects, facts, rival))
 
 
 def _make_pool(room: Path, run: Run, objects: UserObjects, launcher: Launcher | None) -> ProcessPool | ThreadPool:
@@ -503,26 +506,29 @@ def measure_facts(
         ConfigError: it cannot be trained as it is.
         RunFailed: it cannot be made.
     """
-    values, failed = run_in_worker(partial(examine, algorithm=algorithm), run, objects, launcher)
+    rival = same_steps.find_rival(run, objects) if run.backend == "process" else None
+    values, failed = run_in_worker(partial(examine, algorithm=algorithm, rival=rival), run, objects, launcher)
     values["warnings"] += failed
-    sample = values.pop("sample", [])
+    samples = zip(values.pop("samples", []), (None, rival), strict=False)
     facts = Facts.from_dict(values)
-    if sample and _differs_in_workers(replace(run, policies=facts.policies), objects, sample):
+    run = replace(run, policies=facts.policies)
+    if any(sample and _differs_in_workers(run, objects, sample, player) for sample, player in samples):
         return replace(facts, differs_in_workers=True)
     return facts
 
 
-def _differs_in_workers(run: Run, objects: UserObjects, sample: same_steps.Sample) -> bool:
+def _differs_in_workers(run: Run, objects: UserObjects, sample: same_steps.Sample, rival: Controller | None) -> bool:
     """Tell whether this process and the workers each agree with themselves, and not with each other."""
-    steps = len(sample)
-    own = same_steps.play_own_sample(run, objects, steps)
+    once = same_steps.Play(len(sample), rival)
+    own = same_steps.play_own_sample(once, run, objects)
     if not same_steps.do_samples_differ(own, sample):
         return False
-    again = same_steps.play_own_sample(run, objects, steps, same_steps.ROUNDS)
+    repeatedly = replace(once, rounds=same_steps.ROUNDS)
+    again = same_steps.play_own_sample(repeatedly, run, objects)
     if not again or same_steps.do_samples_differ(own, again):
         return False
     with suppress(SlipstreamError):
         # A new interpreter has another order in its sets too, which is no setting of the program's.
-        again = run_in_worker(partial(same_steps.write_sample, steps), run, objects, None, solo=True)[0]["sample"]
+        again = run_in_worker(partial(same_steps.write_sample, repeatedly), run, objects, None, solo=True)[0]["sample"]
         return bool(again) and not same_steps.do_samples_differ(sample, again)
     return False

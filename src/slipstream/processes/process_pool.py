@@ -17,7 +17,7 @@ from slipstream.processes.launcher import Launcher, acquire
 from slipstream.processes.solo import SoloProcess
 from slipstream.system import orphans, signals
 from slipstream.system.files import remove_file
-from slipstream.system.process_state import capture_process_state
+from slipstream.system.process_state import capture_process_state, make_thread_initializer
 from slipstream.system.processes import CAN_FORK, KILLED, kill_process
 
 
@@ -163,9 +163,11 @@ class ThreadPool:
 
     def start(self, index: int, function: Callable[..., None], *args: object) -> None:
         """Start `function(*args)` as worker `index`."""
+        initialize_thread = make_thread_initializer()
 
         def run_job() -> None:
             try:
+                initialize_thread()
                 function(*args)
                 self.codes[index] = 0
             except BaseException as e:

@@ -23,7 +23,8 @@ def convert_exit(error: Exception | SystemExit) -> Exception:
     if frames and frames[-1].f_globals.get("__name__") == "pdb":  # as it quits from Python 3.14 on
         return BdbQuit()
     argument = "" if error.code is None else repr(error.code)
-    return ExitCalled(f"it has called sys.exit({argument})").with_traceback(error.__traceback__)
+    caller = frames[-1].f_code.co_qualname if frames else "it"
+    return ExitCalled(f"{caller} has called sys.exit({argument})").with_traceback(error.__traceback__)
 
 
 def _list_handler_codes() -> list[object]:

@@ -150,6 +150,15 @@ def apply_process_state(state: ProcessState) -> None:
         SETTINGS[name].write(value)
 
 
+def make_thread_initializer() -> Callable[[], None]:
+    """Return what gives a new thread those settings of the calling one that each thread has for itself."""
+    decimal = sys.modules.get("decimal")
+    if decimal is None:
+        return lambda: None
+    context = decimal.getcontext().copy()
+    return lambda: decimal.setcontext(context.copy())
+
+
 def export_process_state() -> dict[str, str]:
     """Return the environment variable for `inherit_process_state`."""
     return {VARIABLE: json.dumps(capture_process_state(is_local=False), default=str)}

@@ -12,6 +12,7 @@ from numbers import Integral
 from pathlib import Path
 
 from slipstream.assembly.metrics import list_missing_metrics
+from slipstream.assembly.program_settings import explain_other_program
 from slipstream.assembly.user_objects import capture_modules, load_user_objects, override_env_kwargs
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import EXTERNAL, LocalValue, Run, UserObjects
@@ -101,6 +102,8 @@ def judge(
         raise ConfigError(f"metrics: {explain_missing_metrics(missing)}")
     episodes = count_episodes(select_split(options, "test"), objects, episodes, is_given=False)
     objects = capture_modules(options, objects)
+    if other_program := explain_other_program(loaded.state["parts"].get("program")):
+        warnings.warn(other_program, stacklevel=2)
     summary = _read_summary(directory)
     tested = count_tested_episodes(loaded, read_proof(directory))
     if episodes is not None and episodes < tested and not count_listed_episodes(options, objects, "test"):

@@ -7,13 +7,14 @@ import os
 import queue
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack, cast
 
 from slipstream.config.request import read_request
 from slipstream.config.run import Run
 from slipstream.config.typed_options import TrainOptions
+from slipstream.config.values import flatten_names
 from slipstream.digits import format_figure
 from slipstream.errors import ConfigError
 from slipstream.training.callbacks import Callback, Callbacks, Progress
@@ -138,7 +139,7 @@ class LiveRun:
             raise ConfigError("metrics: needs pandas: pip install 'slipstream-rl[notebook]'") from None
         return pandas.DataFrame(read_metrics(self.directory))
 
-    def plot(self, *names: str, axes: Any = None) -> Any:
+    def plot(self, *names: str | Iterable[str], axes: Any = None) -> Any:
         """Plot metrics against environment steps, by default the mean return; returns the matplotlib axes."""
         try:
             from matplotlib import pyplot
@@ -148,7 +149,7 @@ class LiveRun:
         known = {name for line in lines for name, value in line.items() if isinstance(value, int | float)}
         if axes is None:
             _, axes = pyplot.subplots()
-        for name in names or ("return",):
+        for name in flatten_names(names) or ["return"]:
             if lines and name not in known:
                 from slipstream.errors import unknown
 

@@ -188,6 +188,8 @@ def as_reward(reward: object) -> float:
 def as_rewards(rewards: object) -> Array:
     """The rewards of a vectorized environment as an array of numbers; raises ConfigError if they are none."""
     with suppress(TypeError, ValueError, OverflowError, RuntimeError):
+        if type(rewards).__module__.startswith("numpy.ma"):  # `asarray` would show the values under the mask
+            return np.asarray(np.ma.filled(np.ma.asarray(rewards, np.float64), np.nan))
         array = np.asarray(rewards)
         if array.dtype.kind in "biuf":
             return array

@@ -97,7 +97,8 @@ class KeptEnvironments:
     def _close(self, kept: KeptEnvironment) -> None:
         self.each = [other for other in self.each if other is not kept]
         try:
-            kept.env.close()
+            if hasattr(kept.env, "close"):
+                kept.env.close()
         except USER_ERRORS as error:
             warnings.warn(f"closing the environment: {convert_exit(error)}", stacklevel=1)
         _free_environment(kept)

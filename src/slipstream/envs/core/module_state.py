@@ -12,8 +12,9 @@ import pickle
 import secrets
 import sys
 import sysconfig
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -35,7 +36,19 @@ _applied: dict[str, tuple[list[str], list[str]]] = {}  # by origin
 
 def capture(env: object) -> ModuleState:
     """The public values of the modules that an environment's code reaches; of installed ones only the constants."""
-    values, modules = {}, find_user_modules(env)
+    return _capture_modules(find_user_modules(env))
+
+
+def extend(state: ModuleState, things: Iterable[object]) -> ModuleState:
+    """Add the values of the further modules that these things reach, such as controllers and metrics."""
+    known = {module for module, _, _ in state.values}
+    reached = {module.__name__: module for thing in things for module in find_user_modules(thing)}
+    more = _capture_modules([module for name, module in reached.items() if name not in known])
+    return replace(state, values=state.values | more.values, edited=tuple(dict.fromkeys(state.edited + more.edited)))
+
+
+def _capture_modules(modules: list[ModuleType]) -> ModuleState:
+    values = {}
     for module in modules:
         classes = {n: c for n, c in vars(module).items() if inspect.isclass(c) and c.__module__ == module.__name__}
         for owner, place in {"": module, **classes}.items():
@@ -107,6 +120,8 @@ def _list_references(thing: Any) -> Iterator[object]:
         yield from map(type, list_layers(thing.env))
     elif isinstance(thing, functools.partial):
         yield from (thing.func, *thing.args, *thing.keywords.values())
+    elif inspect.ismethod(thing):
+        yield from (thing.__func__, thing.__self__)
     elif inspect.isfunction(thing):
         codes = [thing.__code__]
         for code in codes:

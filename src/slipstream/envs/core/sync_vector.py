@@ -70,7 +70,7 @@ def close(env: Any) -> None:
     """Close one environment without raising."""
     try:
         with ALONE:
-            if env is not None and open_envs.release(getattr(env, "wrapped", env)):
+            if env is not None and open_envs.release(getattr(env, "wrapped", env)) and hasattr(env, "close"):
                 env.close()
     except USER_ERRORS as e:
         warnings.warn(f"closing the environment: {convert_exit(e)}", stacklevel=1)

@@ -32,6 +32,7 @@ from slipstream.examination import probe
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, check_spaces
 from slipstream.store.parameters import Store
+from slipstream.system.process_state import make_thread_initializer
 from slipstream.training import requeue
 from slipstream.training.callbacks import EVENTS, Callbacks
 from slipstream.training.external import program_end
@@ -108,7 +109,7 @@ class Agent:
         self._live: LiveRun | None = None
         self._trained: FrozenController | None = None
         self._starting: tuple[futures.Future[object], Controller] | None = None
-        self._starter = futures.ThreadPoolExecutor(1)
+        self._starter = futures.ThreadPoolExecutor(1, initializer=make_thread_initializer())
         self._episodes = WeakSet[AgentEpisode]()
         if run and requeue.can_continue(Path(run)):
             self._continue(Path(run))

@@ -7,6 +7,7 @@ import json
 import math
 import os
 import statistics
+from collections.abc import Iterable
 from contextlib import suppress
 from enum import StrEnum
 from pathlib import Path
@@ -16,7 +17,7 @@ from slipstream import plugins
 from slipstream.assembly.builder import make_builder, make_policy_kind
 from slipstream.config.files import write_file
 from slipstream.config.user_objects import UserObjects
-from slipstream.config.values import Json
+from slipstream.config.values import Json, flatten_names
 from slipstream.display import show_briefly
 from slipstream.store.counters import Counter
 from slipstream.training.session.context import Context
@@ -77,12 +78,12 @@ class Result:
         rows: list[Json] = plugins.load_module("notebook", "summaries").list_trials(self.directory)
         return rows
 
-    def plot(self, *names: str) -> Any:  # matplotlib is optional
+    def plot(self, *names: str | Iterable[str]) -> Any:  # matplotlib is optional
         """Plot the learning curve, and one episode of the policy beside the controller; return the matplotlib figure.
 
         `names` choose the panels, among the run's metrics and the episode's columns. It needs the extra `notebook`.
         """
-        return plugins.load_module("notebook", "figures").plot_run(self.directory, names)
+        return plugins.load_module("notebook", "figures").plot_run(self.directory, flatten_names(names))
 
     def report(self, out: str | os.PathLike[str] | None = None) -> Path:
         """Write the HTML report, by default into the run directory, and return its path. A notebook also shows it."""

@@ -6,6 +6,7 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
+from slipstream.assembly.program_settings import explain_other_program
 from slipstream.assembly.updates import make_kl_control
 from slipstream.assembly.user_objects import locate_callables, write_user_objects
 from slipstream.config.files import list_differences, run_from_dict, save_config
@@ -114,6 +115,8 @@ def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -
     if was is not None and now is not None:
         for warning in list_space_changes(was, now):
             context.log("warning", warning)
+    if context.previous is None and (other_program := explain_other_program(before.get("program"))):
+        context.parts.warnings.append(other_program)
     # `changes` are against config.yaml, which is ahead of the checkpoint if the last segment was killed early.
     since = list_differences(run_from_dict(loaded.state["config"]), context.run)
     options = {change.partition(":")[0] for change in (*changes, *since)}

@@ -12,6 +12,7 @@ from typing import Self, TypeVar
 
 from slipstream.config.values import Json
 from slipstream.errors import Interrupted
+from slipstream.system.process_state import make_thread_initializer
 from slipstream.training.session.result import Result, StopCause
 from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.training.trials import fresh_process, on_cluster
@@ -42,7 +43,8 @@ class TrialRunner:
         self.cleanup = ExitStack()
         self.signals = self.cleanup.enter_context(catch_stop_signals(save=self.save))
         # The threads last, as each keeps a launcher that has imported the workers' code.
-        self.threads = self.cleanup.enter_context(ThreadPoolExecutor(self.jobs))
+        threads = ThreadPoolExecutor(self.jobs, initializer=make_thread_initializer())
+        self.threads = self.cleanup.enter_context(threads)
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -29,6 +29,7 @@ from slipstream.experience.replay_buffer import demonstrations
 from slipstream.policies.as_controller import PolicyAsController
 from slipstream.policies.loading import load
 from slipstream.rollout import Array
+from slipstream.system.process_state import make_thread_initializer
 from slipstream.verdict.episode import list_returns
 
 if TYPE_CHECKING:
@@ -136,7 +137,10 @@ def clone_teacher(run: Run, objects: UserObjects) -> Generator[dict[str, bytes],
             stopped.set()
             raise
 
-    with closing(Local(partial(LabelledEnvironment, run, objects, 0))) as first, ThreadPoolExecutor(count) as threads:
+    with (
+        closing(Local(partial(LabelledEnvironment, run, objects, 0))) as first,
+        ThreadPoolExecutor(count, initializer=make_thread_initializer()) as threads,
+    ):
         described, state = first.call(LabelledEnvironment.begin)
         dagger = Dagger(run, objects, described)
         others = [threads.submit(copy_context().run, label_further_simulator, index) for index in range(1, count)]
