@@ -6,7 +6,9 @@ import gc
 import os
 import signal
 import sys
+import warnings
 from contextlib import suppress
+from typing import Any
 
 from slipstream.cli.json_output import keep_apart
 from slipstream.system.process_state import inherit_process_state
@@ -22,6 +24,19 @@ def _interrupt(number: int, frame: object) -> None:
     raise KeyboardInterrupt(signal.Signals(number).name)
 
 
+def _shorten_own_warnings() -> None:
+    """A place in Slipstream's source tells the user nothing. Other warnings keep theirs."""
+    format_fully = warnings.formatwarning
+    package = os.path.dirname(__file__) + os.sep
+
+    def format_warning(message: object, category: type[Warning], file: str, *rest: Any, **named: Any) -> str:
+        if category is UserWarning and file.startswith(package):
+            return f"warning: {message}\n"
+        return format_fully(str(message), category, file, *rest, **named)
+
+    warnings.formatwarning = format_warning  # type: ignore[assignment]
+
+
 def main() -> None:
     """Run the command line."""
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -30,6 +45,7 @@ def main() -> None:
     arguments = sys.argv[1:]
     del sys.argv[1:]  # a simulator that parses them would find other values in each command
     inherit_process_state()
+    _shorten_own_warnings()
     with suppress(OSError):  # the working directory may have been deleted
         sys.path.append(os.getcwd())  # finds `mypackage:MyEnv-v0` in the working directory, as `python -m` does
     if "--json" in arguments:

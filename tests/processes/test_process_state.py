@@ -111,6 +111,17 @@ def test_a_simulator_does_not_see_the_arguments_of_our_command(tmp_path: Path) -
     assert json.loads(run_python(tmp_path, *command))["infos"][0]["loss"] == 1
 
 
+@pytest.mark.heavy
+def test_our_command_shows_a_warning_without_its_source(tmp_path: Path) -> None:
+    (tmp_path / "plant.py").write_text(PLANT + "\n\ndef rule(obs):\n    return obs\n")
+    (tmp_path / "table.csv").write_text("name,seed\na,1\n,\nb,2\n")
+    options = "plant.py:rule", "--env", "plant.py:Plant", "--scenarios", "table.csv"
+    command = sys.executable, "-m", "slipstream", "eval", *options
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
+    assert done.stderr.startswith("warning: scenarios: table.csv: line 3 is left out")
+    assert "warnings.warn" not in done.stderr
+
+
 @pytest.fixture
 def plant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     (tmp_path / "patched_plant.py").write_text(PLANT)
