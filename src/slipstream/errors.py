@@ -6,12 +6,16 @@ import difflib
 import errno
 import re
 import reprlib
+import signal
+import sys
+import traceback
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from slipstream.system.desktop import join_command
 
 LONGEST_LINE = 1_500  # characters of a line of a ConfigError
+USER_ERRORS = (Exception, SystemExit)  # what a call of the user's code may raise
 
 
 class SlipstreamError(Exception):
@@ -157,3 +161,27 @@ def unknown(what: str, name: str, valid: Iterable[str]) -> ConfigError:
 def format_count(count: int, noun: str) -> str:
     """Write `1 player` or `2 players`."""
     return f"{count:,} {noun}" if count == 1 else f"{count:,} {noun}s"
+
+
+class ExitCalled(RuntimeError):
+    """The user's simulator or controller has called `sys.exit()`, which is its error and ends no program."""
+
+
+def convert_exit(error: Exception | SystemExit) -> Exception:
+    """Return an ordinary exception for one of `USER_ERRORS`; raise an exit that a signal has asked for."""
+    if not isinstance(error, SystemExit):
+        return error
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    if any(frame.f_code is code for code in _list_handler_codes() for frame in frames):
+        raise error
+    if frames and frames[-1].f_globals.get("__name__") == "pdb":  # as it quits from Python 3.14 on
+        stop: Exception = sys.modules["bdb"].BdbQuit()
+        return stop
+    argument = "" if error.code is None else repr(error.code)
+    caller = frames[-1].f_code.co_qualname if frames else "it"
+    return ExitCalled(f"{caller} has called sys.exit({argument})").with_traceback(error.__traceback__)
+
+
+def _list_handler_codes() -> list[object]:
+    # A handler may also be a number, a built-in function or None, which have no code.
+    return [getattr(signal.getsignal(number), "__code__", None) for number in signal.valid_signals()]

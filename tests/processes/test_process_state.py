@@ -5,6 +5,7 @@ from __future__ import annotations
 import decimal
 import json
 import os
+import pickle
 import subprocess
 import sys
 import time
@@ -18,6 +19,7 @@ import pytest
 import slipstream as ss
 from slipstream.examination.planning import make_request
 from slipstream.examination.planning import plan_run as plan
+from slipstream.processes.pickling import pickle_job
 from slipstream.system.forked_call import call_in_fork
 from slipstream.system.processes import CAN_FORK
 from slipstream.training.trials.runner import TrialRunner
@@ -37,7 +39,7 @@ def read_state():
     torch = sys.modules.get("torch")
     return {
         "loss": parser.parse_args().loss,
-        "script": sys.modules["__main__"].__file__,
+        "script": getattr(sys.modules["__main__"], "__file__", None),
         "asserts": __debug__,
         "recursion": sys.getrecursionlimit(),
         "third": str(decimal.Decimal(2) / 3),
@@ -250,6 +252,23 @@ def test_a_call_in_a_fork_may_crash_or_hang(monkeypatch: pytest.MonkeyPatch) -> 
     assert call_in_fork(lambda: b"x" * 200_000, 60) == b"x" * 200_000
     assert call_in_fork(lambda: os._exit(3), 60) is None
     assert call_in_fork(lambda: time.sleep(600), 0.05) is None
+
+
+class Caching:
+    """Adds to a dictionary while that is pickled, as another thread may."""
+
+    def __init__(self, cache: dict[str, object]) -> None:
+        self.cache = cache
+
+    def __reduce__(self) -> tuple[type, tuple[()]]:
+        self.cache["cached"] = 1
+        return int, ()
+
+
+def test_a_job_is_sent_although_a_cache_in_it_grows() -> None:
+    cache: dict[str, object] = {}
+    cache.update(first=Caching(cache), second=2)
+    assert pickle.loads(pickle_job(cache)) == {"first": 0, "second": 2, "cached": 1}
 
 
 PHYSICS = """

@@ -27,8 +27,7 @@ from slipstream.config.declarations import read_declarations
 from slipstream.config.other_algorithms import explain_missing_algorithm
 from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError, unknown
-from slipstream.system.exits import USER_ERRORS, convert_exit
+from slipstream.errors import USER_ERRORS, ConfigError, convert_exit, unknown
 
 
 @dataclass(frozen=True)

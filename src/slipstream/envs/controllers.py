@@ -24,9 +24,8 @@ from slipstream.envs.controller_copies import copy_controller, is_environment, l
 from slipstream.envs.core.instances import Instance
 from slipstream.envs.core.spaces import Actions, is_integer_box, nest_values
 from slipstream.envs.episode_context import CONTROLLED, bind_to_episodes
-from slipstream.errors import ConfigError, abbreviate_value, format_one_line, nearest
+from slipstream.errors import USER_ERRORS, ConfigError, abbreviate_value, convert_exit, format_one_line, nearest
 from slipstream.rollout import Array
-from slipstream.system.exits import USER_ERRORS, convert_exit
 
 Controller = Callable[..., Any] | str  # or its name: `file.py:NAME` or `module:NAME`
 BOUND_TOLERANCE = 1e-6  # the fraction of a bound by which an action may exceed it without a warning

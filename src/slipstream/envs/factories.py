@@ -19,8 +19,7 @@ from slipstream.envs.core import instances
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.old_gym import convert_old_gym
 from slipstream.envs.core.open_envs import OPEN, ROW
-from slipstream.errors import ConfigError, nearest
-from slipstream.system.exits import USER_ERRORS, convert_exit
+from slipstream.errors import USER_ERRORS, ConfigError, convert_exit, nearest
 
 INDEX = "env_index"
 FILE_MODULES: dict[str, ModuleType] = {}  # imported by their paths, so no other process knows their names

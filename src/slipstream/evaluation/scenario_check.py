@@ -13,10 +13,9 @@ from typing import Any
 from slipstream.config.argument_values import copy_argument
 from slipstream.config.scenario_lists import list_scenarios
 from slipstream.envs.core.failures import Stopped
-from slipstream.errors import ConfigError, SlipstreamError, format_one_line, nearest
+from slipstream.errors import USER_ERRORS, ConfigError, SlipstreamError, convert_exit, format_one_line, nearest
 from slipstream.evaluation.scheduler import Scheduler
 from slipstream.policies.policy import exists_once
-from slipstream.system.exits import USER_ERRORS, convert_exit
 
 MISSPELLING = 0.8  # the similarity of an unread option to one that is missed
 SECONDS = 0.3  # for the scenarios of a list, beyond its first and its last

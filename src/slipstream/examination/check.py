@@ -29,7 +29,7 @@ from slipstream.envs import registry
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.wrappers.delegate import strip_wrappers
-from slipstream.errors import ConfigError, SlipstreamError, abbreviate_value
+from slipstream.errors import USER_ERRORS, ConfigError, SlipstreamError, abbreviate_value, convert_exit
 from slipstream.examination import probe, random_play, shared_state
 from slipstream.examination.copy_comparison import UNOPENED
 from slipstream.examination.planning import make_request, plan_run
@@ -41,7 +41,6 @@ from slipstream.planning.decisions.steps import needs_global_seeds
 from slipstream.planning.env_limits import MemoryShortage
 from slipstream.planning.plan import OptionSource
 from slipstream.policies.policy import announce_steps
-from slipstream.system.exits import USER_ERRORS, convert_exit
 from slipstream.watch.episode_metrics import EpisodeMetrics
 
 RANDOM_PLAY_SECONDS = 2.0  # of the random play that the figures are of

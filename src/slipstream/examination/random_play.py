@@ -14,7 +14,7 @@ from gymnasium import spaces
 
 from slipstream.assembly.tables import may_have_tables
 from slipstream.config.values import Json
-from slipstream.envs.core.fingerprint import list_layers
+from slipstream.envs.core.instances import list_layers
 from slipstream.envs.core.native_vector import FirstOfBatch
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe

@@ -26,9 +26,9 @@ from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.description import describe
 from slipstream.envs.own_values import OwnValues
 from slipstream.envs.random_actions import Act
+from slipstream.errors import USER_ERRORS
 from slipstream.examination.probe_actions import make_act
 from slipstream.rollout import Array, Environment
-from slipstream.system.exits import USER_ERRORS
 from slipstream.system.forked_call import call_in_fork
 from slipstream.system.resources import read_own_clock
 

@@ -11,6 +11,8 @@ import cloudpickle
 
 from slipstream.envs.factories import FILE_MODULES, import_env_module
 
+ATTEMPTS = 5
+
 
 class JobPickler(cloudpickle.Pickler):  # type: ignore[misc]
     """Sends a class or function of `FILE.py:NAME` by its file, which the other process then imports."""
@@ -27,6 +29,16 @@ class JobPickler(cloudpickle.Pickler):  # type: ignore[misc]
 
 def pickle_job(value: object) -> bytes:
     """Pickle a function with its arguments, or a part of them."""
+    for _ in range(ATTEMPTS - 1):
+        try:
+            return _dump_value(value)
+        except RuntimeError as error:  # a worker that is a thread may fill the caches of the same objects
+            if "during iteration" not in str(error):
+                raise
+    return _dump_value(value)
+
+
+def _dump_value(value: object) -> bytes:
     JobPickler(buffer := io.BytesIO()).dump(value)
     return buffer.getvalue()
 

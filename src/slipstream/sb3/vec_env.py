@@ -19,8 +19,8 @@ import numpy as np
 from slipstream.config.machine import is_installed
 from slipstream.config.values import Json
 from slipstream.envs.core import instances
-from slipstream.envs.core.fingerprint import list_layers
 from slipstream.envs.core.infos import as_reward
+from slipstream.envs.core.instances import list_layers
 from slipstream.envs.core.old_gym import convert_old_gym
 from slipstream.envs.families.gym import EnvFactory
 from slipstream.errors import ArgumentError

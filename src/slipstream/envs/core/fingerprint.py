@@ -5,22 +5,14 @@ from __future__ import annotations
 import hashlib
 import inspect
 import sys
-from collections.abc import Iterator
 from contextlib import suppress
 from types import CodeType
 from typing import Any
 
 from slipstream.config import arguments
+from slipstream.envs.core.instances import list_layers
 
 LIBRARIES = ("gymnasium.", "pettingzoo.", "slipstream.", "builtins", "typing", "abc")  # only their names count
-
-
-def list_layers(env: object) -> Iterator[Any]:
-    """An environment's wrappers from the outside in, then the environment itself."""
-    while env is not None:
-        yield env
-        inner = getattr(env, "__dict__", {})
-        env = next((inner[name] for name in ("env", "aec_env") if hasattr(inner.get(name), "step")), None)
 
 
 def compute_fingerprint(env: object, settings: bool) -> str:

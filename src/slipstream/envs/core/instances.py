@@ -6,7 +6,7 @@ import inspect
 import io
 import pickle
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -30,6 +30,14 @@ def is_instance(thing: object) -> bool:
 def unwrap_environment(env: object) -> Any:
     """An environment without its wrappers."""
     return getattr(env, "unwrapped", env)
+
+
+def list_layers(env: object) -> Iterator[Any]:
+    """An environment's wrappers from the outside in, then the environment itself."""
+    while env is not None:
+        yield env
+        inner = getattr(env, "__dict__", {})
+        env = next((inner[name] for name in ("env", "aec_env") if hasattr(inner.get(name), "step")), None)
 
 
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from slipstream.config.argument_values import are_same, copy_argument
 from slipstream.envs.core.instances import is_instance, unwrap_environment
-from slipstream.system.exits import USER_ERRORS, convert_exit
+from slipstream.errors import USER_ERRORS, convert_exit
 
 Made = TypeVar("Made")
 

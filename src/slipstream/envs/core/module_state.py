@@ -25,9 +25,8 @@ import gymnasium as gym
 from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.user_objects import ModuleState
 from slipstream.envs.core.edited_modules import is_edited
-from slipstream.envs.core.fingerprint import list_layers
 from slipstream.envs.core.generators import GENERATORS
-from slipstream.envs.core.instances import Instance, is_instance
+from slipstream.envs.core.instances import Instance, is_instance, list_layers
 
 PROCESS = secrets.token_hex(8)
 STANDARD = sysconfig.get_paths()["stdlib"]

@@ -17,10 +17,9 @@ from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.spaces import Actions, Observations, make_action_decoder, make_observation_encoder
 from slipstream.envs.core.sync_vector import close, explain_old_api
 from slipstream.envs.core.tensors import TensorBridge
-from slipstream.errors import ConfigError, RunFailed
+from slipstream.errors import USER_ERRORS, ConfigError, RunFailed, convert_exit
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Saved, Step
-from slipstream.system.exits import USER_ERRORS, convert_exit
 
 FINAL_KEYS = ("final_obs", "final_observation")
 UNDECLARED_MODE = (

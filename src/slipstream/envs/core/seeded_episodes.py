@@ -8,8 +8,8 @@ import numpy as np
 
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.core.sync_vector import BegunStep, Copies, replace_failed_environment
+from slipstream.errors import USER_ERRORS
 from slipstream.rollout import Array
-from slipstream.system.exits import USER_ERRORS
 
 
 class SeededEpisodes:

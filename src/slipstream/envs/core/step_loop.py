@@ -14,9 +14,9 @@ import numpy as np
 from slipstream.envs.core import infos
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.core.sync_vector import MAX_HISTORY_STEPS, BegunStep, Copies
+from slipstream.errors import USER_ERRORS
 from slipstream.nets.kernels.library import Calls
 from slipstream.rollout import Array
-from slipstream.system.exits import USER_ERRORS
 
 STEP, KEY, ROW, VALID_STEPS, ACTING_NANOSECONDS = range(5)  # of `StepLoop.position`
 MAX_INFO_KEYS = 64

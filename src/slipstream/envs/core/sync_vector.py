@@ -19,10 +19,9 @@ from slipstream.envs.core.costs import CostMeter, move_cost_to_info
 from slipstream.envs.core.failures import HEARTBEAT, EnvFailures
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
-from slipstream.errors import ConfigError, RunFailed, SlipstreamError, TooManyCopies
+from slipstream.errors import USER_ERRORS, ConfigError, RunFailed, SlipstreamError, TooManyCopies, convert_exit
 from slipstream.nets.kernels.library import get_library
 from slipstream.rollout import Array, Saved, Step
-from slipstream.system.exits import USER_ERRORS, convert_exit
 
 if TYPE_CHECKING:
     from slipstream.config.scenario_lists import Scenario

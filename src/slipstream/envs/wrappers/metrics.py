@@ -13,9 +13,8 @@ from slipstream.config.values import METRICS_KEY
 from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.open_envs import ROW
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped, strip_wrappers
-from slipstream.errors import ConfigError, abbreviate_value, format_one_line
+from slipstream.errors import USER_ERRORS, ConfigError, abbreviate_value, convert_exit, format_one_line
 from slipstream.rollout import Array
-from slipstream.system.exits import USER_ERRORS, convert_exit
 from slipstream.verdict.metrics import METRIC_ERRORS_KEY, Constraint, Metric, MetricValues
 
 

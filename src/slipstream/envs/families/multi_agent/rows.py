@@ -29,9 +29,8 @@ from slipstream.envs.core.sync_vector import (
 )
 from slipstream.envs.families.multi_agent import pettingzoo_envs
 from slipstream.envs.families.multi_agent.policy_mapping import Part, assign, join_action_spaces
-from slipstream.errors import AgentSpacesDiffer, ConfigError, EnvArgumentError, RunFailed, abbreviate_value
+from slipstream.errors import USER_ERRORS, AgentSpacesDiffer, ConfigError, EnvArgumentError, RunFailed, abbreviate_value
 from slipstream.rollout import Array, Saved, Step
-from slipstream.system.exits import USER_ERRORS
 
 Episode = tuple[float, int, int, float]  # return, steps, who, success
 UNKNOWN = float("nan")  # the environment reported no success flag

@@ -13,8 +13,7 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.envs.core.spaces import Space
-from slipstream.errors import ConfigError
-from slipstream.system.exits import USER_ERRORS
+from slipstream.errors import USER_ERRORS, ConfigError
 
 Each = dict[str, Any]
 

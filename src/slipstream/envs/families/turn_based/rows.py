@@ -20,9 +20,8 @@ from slipstream.envs.core.sync_vector import replace_failed_environment
 from slipstream.envs.families.board_games.rows import Rival
 from slipstream.envs.families.multi_agent.rows import UNKNOWN, Agents, Episode, InputOptions
 from slipstream.envs.families.turn_based.game import TurnGame, check_move
-from slipstream.errors import ConfigError
+from slipstream.errors import USER_ERRORS, ConfigError
 from slipstream.rollout import Array, Saved, Step
-from slipstream.system.exits import USER_ERRORS
 
 
 def count_players(env: object) -> int:
