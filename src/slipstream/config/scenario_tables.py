@@ -160,8 +160,9 @@ def _assign_columns(table: Table, rows: Sequence[Row]) -> dict[int, tuple[str, s
             place = group.lower(), key
         else:
             place = "options", column
-            for near in nearest(group, GROUPS, 1, GROUP_SIMILARITY) if dot else ():
-                table.note_doubt(index, f"the column {column} is an option of reset. Did you mean {near}.{key}?")
+            similar = nearest(group, GROUPS, 1, GROUP_SIMILARITY)
+            if dot and similar:
+                table.note_doubt(index, f"the column {column} is an option of reset. Did you mean {similar[0]}.{key}?")
         if place in indices:
             raise table.make_error(f"the columns {table.columns[indices[place]]!r} and {column!r} mean the same")
         indices[place] = index
