@@ -58,8 +58,12 @@ class Hyperparameters:
     policy_updates: int = option(60, AT_LEAST_ONE)
     """Updates of the policy in a round."""
     noise: float = option(0.5, POSITIVE)
-    """Largest standard deviation of the exploration noise, in half ranges of an action; the least is a tenth of it.
-    The warm-up has twice as much, unless the policy corrects a controller."""
+    """Largest standard deviation of the exploration noise, in half ranges of an action. A warm-up without a controller
+    has twice as much."""
+    noise_range: float = option(10.0, Range(1, 10_000, "is not between 1 and 10,000"))
+    """The largest standard deviation of that noise over the least."""
+    anneal_imagined_noise: bool = option(False)
+    """The noise of imagined actions decays with the learning rate, so that the final policy is precise."""
     action_limit: float = option(3.0, POSITIVE, fixed=True)
     """Half the range of an action that lacks a bound. The range lies around 0, or begins at its one bound."""
     trace_decay: float = option(0.75, FRACTION_BELOW_ONE, fixed=True)

@@ -217,6 +217,8 @@ class AlgoOptions(TypedDict, total=False):
     round_steps: int
     model_updates: int
     policy_updates: int
+    noise_range: float
+    anneal_imagined_noise: bool
     action_limit: float
     trace_decay: float
     find_exogenous: bool

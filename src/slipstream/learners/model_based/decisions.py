@@ -12,6 +12,7 @@ MAX_ACTIONS = 128
 USUAL_STEPS = 50_000
 MIN_ROUNDS = 40
 MIN_ROUND_STEPS, MAX_ROUND_STEPS = 200, 1_000
+MIN_EXPENSIVE_ROUND_STEPS = 100  # which still take longer than their updates
 MAX_WARMUP_STEPS = 2_000
 MAX_CAPACITY = 100_000
 BUFFER_MIB = 24
@@ -19,7 +20,8 @@ ACTION_SCALES = 3
 
 
 def _choose_round_steps(case: Case) -> int:
-    return int(min(MAX_ROUND_STEPS, max(MIN_ROUND_STEPS, case.get("total_steps", USUAL_STEPS) // MIN_ROUNDS)))
+    least = MIN_EXPENSIVE_ROUND_STEPS if case.facts.expensive else MIN_ROUND_STEPS
+    return int(min(MAX_ROUND_STEPS, max(least, case.get("total_steps", USUAL_STEPS) // MIN_ROUNDS)))
 
 
 def _choose_warmup_steps(case: Case) -> int:
@@ -44,7 +46,9 @@ DECISIONS = (
             "copies": 1,
             "algo.warmup_steps": Formula(f"a fifth of the steps, up to {MAX_WARMUP_STEPS:,}", _choose_warmup_steps),
             "algo.round_steps": Formula(
-                f"for {MIN_ROUNDS} rounds, from {MIN_ROUND_STEPS} to {MAX_ROUND_STEPS:,}", _choose_round_steps
+                f"for {MIN_ROUNDS} rounds, from {MIN_ROUND_STEPS} ({MIN_EXPENSIVE_ROUND_STEPS} expensive ones) "
+                f"to {MAX_ROUND_STEPS:,}",
+                _choose_round_steps,
             ),
             "algo.capacity": Formula(f"for {BUFFER_MIB} MiB, up to {MAX_CAPACITY:,}", _choose_capacity),
         },

@@ -21,7 +21,6 @@ from slipstream.learners.model_based.state import describe_transition
 from slipstream.rollout import Array, Saved, Step
 
 NOISE_STEPS = 50  # after which the size and the autocorrelation of the noise are sampled again
-NOISE_RANGE = 10
 AUTOCORRELATIONS = (0.0, 0.9)
 WARMUP_NOISE_FACTOR = 2
 PROBE_STEPS = 100
@@ -121,7 +120,7 @@ class Explorer:
     def _sample_noise(self, version: int) -> Array:
         position = self.position
         if position.serial % NOISE_STEPS == 0:
-            position.noise_size = NOISE_RANGE ** -self.rng.random()
+            position.noise_size = self.run.algo.noise_range ** -self.rng.random()
             position.autocorrelation = float(self.rng.choice(AUTOCORRELATIONS))
         innovation = math.sqrt(1 - position.autocorrelation**2) * self.rng.standard_normal(len(self.noise))
         self.noise = position.autocorrelation * self.noise + innovation

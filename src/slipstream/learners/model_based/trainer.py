@@ -117,7 +117,7 @@ class Trainer:
             restrict_termination(data, self.state.exogenous, self.sizes.reward, self.weights.reward)
         predicted = gradients.predict_changes(data.states, data.actions[None, :-1], data.given[None, :-1])
         data.errors[:-1] = data.changes[:-1] - predicted[0]
-        self._improve_policy(data, gradients, rng, decay * self.hyper.learning_rate)
+        self._improve_policy(data, gradients, rng, decay)
         self.version += 1
         self.state.counts[Count.LAST_ROUND] = self.steps
         return metrics | {name: fmean(values) for name, values in self.terms.items()}
@@ -189,10 +189,12 @@ class Trainer:
             batch = data.outcomes.take(rows, 0), data.rewards[rows], data.terminated[rows]
             self._update("reward_loss", self.optimizers.reward, rate, *gradients.differentiate_reward(*batch))
 
-    def _improve_policy(self, data: Dataset, gradients: Gradients, rng: np.random.Generator, rate: float) -> None:
+    def _improve_policy(self, data: Dataset, gradients: Gradients, rng: np.random.Generator, decay: float) -> None:
+        rate = decay * self.hyper.learning_rate
+        noise_size = IMAGINED_NOISE * (min(1.0, decay) if self.hyper.anneal_imagined_noise else 1)
         for starts in data.sample_rows(rng, self.hyper.policy_updates, self.hyper.rollouts):
             real = data.take_sequences(starts, self.hyper.horizon)
-            noise = IMAGINED_NOISE * rng.standard_normal(real.actions.shape, np.float32)
+            noise = noise_size * rng.standard_normal(real.actions.shape, np.float32)
             loss, gradient, imagined = gradients.differentiate_policy(real, noise)
             self._update("policy_loss", self.optimizers.policy, rate, loss, gradient)
             self._fit_critic(imagined, gradients, rng, rate)

@@ -48,7 +48,7 @@ class Hooks(Feature):
         sets=(
             "residual.noise residual.units residual.table residual.span replay.hindsight correlated_noise "
             "net.log_std algo.noise algo.entropy algo.random_steps algo.random_share algo.explore_start "
-            "algo.explore_end"
+            "algo.explore_end algo.noise_range algo.anneal_imagined_noise"
         ),
         reason="to explore around the controller",
         benchmark="learning.published.scores",
