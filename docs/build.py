@@ -30,7 +30,7 @@ from slipstream.planning.decisions.record import Decision, Formula
 from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.plan import list_values
 from slipstream.planning.resolver import resolve
-from slipstream.training.race import reach, reserve
+from slipstream.training.race import reserve
 from slipstream.training.race.scheduling import proposals, timetable
 from slipstream.training.session import conclusion
 from slipstream.verdict.statistics import claims
@@ -179,7 +179,6 @@ def tabulate_race() -> str:
         "trials of a bracket, unless more can run at once": f"up to {proposals.USUAL_TRIALS}",
         "cores of a trial": f"up to {timetable.MAX_USEFUL_CORES}",
         "a negligible step": f"below {1000 * NEGLIGIBLE_SECONDS:g} ms",
-        "advised unless steps are negligible": f"{reach.ENOUGH_STEPS:,} steps and {reach.ENOUGH_EPISODES} episodes",
         "the least time of a refinement": f"{timetable.MIN_REFINEMENT_EPISODES} episodes",
         "the first of several brackets": f"at least {timetable.MIN_BRACKET_SECONDS:.0f} s",
         "each further one": f"{timetable.BRACKET_GROWTH} times as long",

@@ -9,9 +9,10 @@ import math
 from dataclasses import dataclass
 from itertools import islice
 
+from slipstream.config.step_cost import NEGLIGIBLE_SECONDS
 from slipstream.training.race.scheduling import standings
 from slipstream.training.race.scheduling.ledger import Bracket, Ledger, TrialRecord
-from slipstream.training.race.scheduling.messages import Candidate, Setting, TimeSlice, Train
+from slipstream.training.race.scheduling.messages import Setting, TimeSlice, Train
 from slipstream.training.race.scheduling.proposals import Proposer
 from slipstream.training.race.scheduling.scheduler import Scheduler
 from slipstream.training.race.scheduling.timetable import Timetable, estimate_steps, scale_speed
@@ -19,7 +20,12 @@ from slipstream.training.race.scheduling.timetable import Timetable, estimate_st
 ROUND_FRACTIONS = (0.30, 0.22, 0.24, 0.24)
 MIN_SLICE_SECONDS, MIN_SLICE_STEPS = 5.0, 50_000
 FRUGAL_STEPS, FRUGAL_EPISODES, FRUGAL_TRIALS, FRUGAL_STEP_SECONDS = 4_000, 3, 6, 3e-4
+FRUGAL_LEAST_STEPS = 20_000
 USUAL_TRIALS = 8
+
+
+def has_scarce_steps(ledger: Ledger) -> bool:
+    return ledger.step_seconds >= NEGLIGIBLE_SECONDS
 
 
 class EqualTimetable(Timetable):
@@ -31,7 +37,7 @@ class EqualTimetable(Timetable):
         usual = MIN_SLICE_STEPS / speed + ledger.overhead
         least = MIN_SLICE_STEPS / 2 / speed + ledger.overhead
         first_round = ROUND_FRACTIONS[0] * (self.end - now)
-        if self.setting.has_scarce_steps:
+        if has_scarce_steps(ledger):
             steps = max(FRUGAL_STEPS, FRUGAL_EPISODES * ledger.episode_steps)
             frugal = (steps + ledger.episode_steps) / speed + steps * FRUGAL_STEP_SECONDS + ledger.overhead
             usual = max(frugal, min(usual, first_round / (math.ceil(FRUGAL_TRIALS / ledger.slots) + 0.3)))
@@ -72,18 +78,17 @@ class EqualProposer(Proposer):
             for trial in trials:
                 self.add_trial(bracket, trial)
 
-    def _order_candidates(self) -> list[Candidate]:
-        return self.setting.candidates
-
     def _gets_enough_steps(self, bracket: Bracket, trial: TrialRecord) -> bool:
         profile = self.setting.profiles[trial.learner]
-        if profile == self.default or (self.setting.has_scarce_steps and profile.is_frugal):
+        if profile == self.default or (has_scarce_steps(self.ledger) and profile.is_frugal):
             return True
         slices = []
         for fraction, size in zip(ROUND_FRACTIONS, [*self.sizes[:3], self.sizes[2]], strict=True):
             seconds = fraction * self.timetable.get_length(bracket) / math.ceil(size / self.ledger.slots)
             slices.append(TimeSlice(self.timetable.share_cores(size), seconds))
-        return estimate_steps(self.ledger, trial, slices) >= profile.least_steps
+        return estimate_steps(self.ledger, trial, slices, profile) >= max(
+            profile.least_steps, FRUGAL_LEAST_STEPS * profile.is_frugal
+        )
 
 
 @dataclass

@@ -83,7 +83,7 @@ class Recording:
         def choose_episodes(seconds: float) -> np.ndarray:
             return drawn[: size_validation_set(self.run, self.facts, ledger, seconds).episodes]
 
-        setting = Setting(self.candidates, self.profiles, cores, cores, self.seconds, has_scarce_steps=self.is_scarce)
+        setting = Setting(self.candidates, self.profiles, cores, cores, self.seconds)
         runner = SimulatedRunner(make(ledger, setting), self.curves, choose_episodes)
         runner.run()
         return runner

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import closing
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,6 +19,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.examination import probe
 from slipstream.examination.planning import make_plan, make_request
 from slipstream.planning import portfolio
+from slipstream.planning.resolver import resolve_again
 
 STEPS = 12_000
 
@@ -90,15 +90,15 @@ def test_an_exclusive_environment_gets_only_the_controllers_actions() -> None:
     assert not made.run.net.has_tables
 
 
-@pytest.mark.parametrize(
-    ("env", "place", "torso"), [(NO_TABLES["map 4 x 6"], 1, "table"), (partial(Rooms, 4), 2, "mlp")]
-)
+@pytest.mark.parametrize(("env", "torso"), [(NO_TABLES["map 4 x 6"], "table"), (partial(Rooms, 4), "mlp")])
 @pytest.mark.heavy
-def test_a_race_soon_tries_the_other_network(env: Any, place: int, torso: str) -> None:
+def test_a_race_tries_the_other_network_as_a_family_of_its_own(env: Any, torso: str) -> None:
     made = plan(env)
-    made = replace(made, facts=replace(made.facts, step_seconds=1e-5))  # dear steps have another order
     assert f"net.torso {torso}" in "\n".join(made.notes)
-    assert list(portfolio.list_candidates(made, made.facts.actions).values())[place] == {"net.torso": torso}
+    firsts = {}
+    for options in portfolio.list_candidates(made, made.facts.actions).values():
+        firsts.setdefault(portfolio.name_family(resolve_again(made, options).run), options)
+    assert {"net.torso": torso} in firsts.values()
 
 
 class Switches(gym.Env):

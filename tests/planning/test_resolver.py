@@ -204,7 +204,7 @@ def test_mypy_knows_the_keywords_of_train(tmp_path: Path) -> None:
 def test_a_misspelt_option_of_the_portfolio_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     plan = plan_for("mine", {}, Facts("categorical"))
     assert {"default", "long horizon", "off-policy"} <= portfolio.list_candidates(plan, "categorical").keys()
-    monkeypatch.setattr(portfolio, "load_portfolio", lambda _: {"long horizon": {"any": {"algo.gama": 0.999}}})
+    monkeypatch.setattr(portfolio, "load_portfolio", lambda: {"long horizon": {"any": {"algo.gama": 0.999}}})
     with pytest.raises(ConfigError, match=r"algo\.gama.*Did you mean 'algo\.gamma'"):
         portfolio.list_candidates(plan, "categorical")
 

@@ -198,7 +198,7 @@ def test_a_budget_races_both_forms_and_a_trial_from_scratch(tmp_path: Path, monk
     run = ss.train(Room, base=Sluggish, time_budget="10m", total_steps=2_000, run=tmp_path, show="none")
     assert [trial["failure"] for trial in run.summary["attempts"]] == [""] * 5
     forms = [ss.load(tmp_path / "attempts" / number).run.residual.form for number in "12345"]
-    assert forms == ["output", "output", "input", "output", "none"]
+    assert forms == ["output", "output", "none", "input", "output"]
     controller = Sluggish()
     controller.act = controller.step
     assert play(ss.load(run), Room()).mean() >= play(controller, Room()).mean()
@@ -255,7 +255,7 @@ def estimate_episodes(returns: np.ndarray, earlier: np.ndarray) -> Any:
     return estimate_player(episodes, [earlier.tolist()])
 
 
-@pytest.mark.parametrize("episodes", [4, 30, 300])
+@pytest.mark.parametrize("episodes", [4, 30, pytest.param(300, marks=pytest.mark.heavy)])
 @pytest.mark.parametrize(("gain", "catastrophes"), [(-0.001, 0.0), (0.5, 0.01)])
 def test_a_worse_policy_is_delivered_in_at_most_one_run_of_twenty(
     episodes: int, gain: float, catastrophes: float

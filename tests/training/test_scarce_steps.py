@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import time
 from dataclasses import replace
 from functools import partial
@@ -11,14 +12,17 @@ from typing import Any
 
 import numpy as np
 import pytest
+from harness import until
 from linear_plants import Runaway
-from plants import Match, name_sign
+from plants import PI, Match, Room, name_sign
 
 import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.config.facts import Facts
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.experience.logs.step_log import StepLog, read_logged_steps
 from slipstream.planning.portfolio import list_candidates
+from slipstream.store.replay_result import Differs
 from slipstream.tools.report.write import report
 from slipstream.training.race import budget
 from slipstream.training.race.reach import describe_reach
@@ -28,13 +32,17 @@ from slipstream.training.race.trainer import Trainer
 DEAR = Facts("categorical", features=2, step_seconds=3e-3, length=1_000)
 
 
+def compute(seconds: float) -> None:
+    end = time.process_time() + seconds
+    while time.process_time() < end:
+        pass
+
+
 class Laborious(Match):
     """Computes for 0.3 ms in each step."""
 
     def step(self, action: Any) -> Any:
-        end = time.process_time() + 3e-4
-        while time.process_time() < end:
-            pass
+        compute(3e-4)
         return super().step(action)
 
 
@@ -56,10 +64,12 @@ def test_the_start_says_what_the_time_buys() -> None:
 
 
 @pytest.mark.heavy
-def test_learners_that_need_few_steps_come_first() -> None:
-    names = list(list_candidates(plan_budget(DEAR), "categorical"))
-    assert names[:4] == ["default", "no horizon", "off-policy", "short horizon"]
-    assert "no horizon" not in list_candidates(plan_budget(replace(DEAR, step_seconds=1e-5)), "categorical")
+def test_the_first_candidates_do_not_depend_on_the_cost_of_a_step() -> None:
+    continuous = replace(DEAR, actions="gaussian", dimensions=1)
+    dear = list_candidates(plan_budget(continuous), "gaussian")
+    cheap = list_candidates(plan_budget(replace(continuous, step_seconds=1e-5)), "gaussian")
+    assert list(dear.items())[:5] == list(cheap.items())[:5]
+    assert list(dear)[:5] == ["MBPG", "LQR", "default", "off-policy", "evolution strategy"]
 
 
 def test_a_slow_start_is_not_taken_for_a_slow_environment(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -102,12 +112,85 @@ def test_the_trial_from_scratch_learns_from_the_executed_actions_of_corrections(
     monkeypatch.setattr(budget, "count_slots", lambda _: 1)
     run = ss.train(Laborious, base=name_sign, time_budget="10m", total_steps=1_200, run=tmp_path, show="none")
     assert not any(trial["failure"] for trial in run.summary["attempts"])
-    assert not (tmp_path / "attempts/2/shared").exists()  # its actions are corrections
+    with np.load(next(tmp_path.glob("attempts/2/shared/*.npz"))) as corrections:
+        assert corrections["obs"].shape[1] == ss.load(tmp_path / "attempts/2").description.shape[0]
+        assert (corrections["reward"][corrections["action"] == 0] > 0).all()  # that follows the controller
+        assert len(corrections["reward"]) >= 1_000
     with np.load(next(tmp_path.glob("attempts/3/shared/*.npz"))) as shared:
         before_steps = np.delete(shared["obs"], np.cumsum(shared["length"] + 1) - 1, axis=0)
         is_right = shared["action"] == [name_sign(obs) for obs in before_steps]
         assert len(is_right) >= 2_400
         assert np.array_equal(is_right, shared["reward"] > 0)
+
+
+class LaboriousRoom(Room):
+    """The same cost with a continuous action."""
+
+    def step(self, action: Any) -> Any:
+        compute(3e-4)
+        return super().step(action)
+
+
+@pytest.mark.guarantee
+@pytest.mark.trains
+def test_corrections_fit_their_models_to_the_steps_of_each_other_and_replay(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 0.5)
+    monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
+    mbpg = {"algorithm": "mbpg", "algo.model_updates": 5, "algo.policy_updates": 2}
+    monkeypatch.setattr(
+        budget, "list_candidates", lambda *_: {"default": {}, "MBPG": mbpg, "LQR": {"algorithm": "lqr"}}
+    )
+    monkeypatch.setattr(budget, "count_slots", lambda _: 1)
+    run = ss.train(LaboriousRoom, base=PI, time_budget="10m", total_steps=1_500, run=tmp_path, show="none")
+    assert not any(trial["failure"] for trial in run.summary["attempts"])
+    for trial in (tmp_path / "attempts/2", tmp_path / "attempts/3"):
+        assert ss.replay(trial).identical
+        shutil.rmtree(trial / "shared")
+        with pytest.raises(Differs):  # so it has learned from them
+            ss.replay(trial)
+
+
+def test_a_correction_beyond_the_span_of_the_reader_is_left_out(tmp_path: Path) -> None:
+    env = StepLog(Room(), tmp_path, 1)
+    observations = [env.reset(seed=0)[0]]
+    observations += [env.step(np.float32([0.9 if step == 2 else 0.1]))[0] for step in range(20)]
+    steps = read_logged_steps(tmp_path, 0, observations[0].size, 10**6, bounds=np.float32([0.5]))
+    assert steps["length"].tolist() == [2, 17]
+    assert steps["action"].max() == np.float32(0.1)
+    assert np.array_equal(steps["obs"], np.float32(observations))
+
+
+class LongRoom(LaboriousRoom):
+    """Its episode outlasts the examination."""
+
+    def reset(self, **arguments: Any) -> Any:
+        self.age = 0
+        return super().reset(**arguments)
+
+    def step(self, action: Any) -> Any:
+        self.age += 1
+        obs, reward, _, _, info = super().step(action)
+        return obs, reward, False, self.age >= 5_000, info
+
+
+@pytest.mark.slow
+@pytest.mark.quiet
+def test_training_begins_during_a_long_control_experiment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    control_before_training = budget.control_before_training
+
+    def wait_for_training(*arguments: Any, **options: Any) -> Any:
+        until(lambda: (tmp_path / "attempts/1/metrics.jsonl").exists())
+        return control_before_training(*arguments, **options)
+
+    monkeypatch.setattr(budget, "control_before_training", wait_for_training)
+    monkeypatch.setattr(budget, "count_slots", lambda _: 2)
+    monkeypatch.setattr("slipstream.training.race.pilot.count_slots", lambda _: 2)
+    run = ss.train(LongRoom, base=PI, time_budget=30, run=tmp_path, show="none")
+    assert run.verdict.comparisons
+    assert "has changed" not in (tmp_path / "attempts/1/log.jsonl").read_text(encoding="utf-8")
+    assert ss.replay(tmp_path / "attempts/1").identical
 
 
 @pytest.mark.guarantee

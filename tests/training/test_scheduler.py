@@ -19,17 +19,20 @@ from slipstream.training.race.announcer import Announcer
 from slipstream.training.race.event_log import FILE, LoggedScheduler, repeat_decisions
 from slipstream.training.race.ledger_file import read_ledger, write_ledger
 from slipstream.training.race.scheduling import standings
-from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
+from slipstream.training.race.scheduling.ledger import BestCheckpoint, Ledger, TrialRecord
 from slipstream.training.race.scheduling.messages import (
     Candidate,
     Deliver,
     Finish,
     Setting,
     Stopped,
+    TimeSlice,
     Train,
     Validate,
+    Validated,
 )
 from slipstream.training.race.scheduling.scheduler import Scheduler
+from slipstream.training.race.scheduling.timetable import estimate_steps
 from slipstream.training.race.simulated_runner import Curve, SimulatedRunner
 
 SPEED = 20_000
@@ -37,7 +40,9 @@ PROFILES = {
     "gradient": RaceProfile("gradient", can_be_refined=True),
     "search": RaceProfile("search", has_schedules=False),
     "late": RaceProfile("late", judged_steps=15 * SPEED),
-    "slow": RaceProfile("slow", judged_steps=60 * SPEED, starts_slowly=True),
+    "slow": RaceProfile(
+        "slow", 1e-3, 3_000, is_frugal=True, judged_steps=7_000, least_seconds=20, learns_on_one_core=True
+    ),
 }
 Level = Callable[[float], float]
 LUCK = np.random.default_rng(0).normal(0, 100, 40)
@@ -74,8 +79,9 @@ def make_rising_curves(count: int = 8, **costs: float) -> dict[str, Curve]:
 
 
 def make_runner(curves: dict[str, Curve], seconds: float = 120, cores: int = 2, **given: Any) -> SimulatedRunner:
-    """The first word of a curve's name is its kind of learner."""
-    candidates = [Candidate(name, {name: 1}, name.split()[0], [[128], [256]]) for name in curves]
+    """The first word of a curve's name is its kind of learner, and what precedes a comma is its family."""
+    families = {name: name.partition(",")[0] * ("," in name) for name in curves}
+    candidates = [Candidate(name, {name: 1}, name.split()[0], [[128], [256]], families[name]) for name in curves]
     ledger = Ledger({}, None, seconds, slots=cores, speed=SPEED, speed_cores=1, overhead=0.3, is_race=True)
     ledger.step_seconds = 2e-5
     ledger.episode_steps = 200
@@ -287,11 +293,69 @@ def test_any_race_keeps_to_its_cores_and_its_time_also_after_an_interruption(see
     assert all(logged == repeated for logged, repeated in repeat_decisions(tmp_path))
 
 
-def test_the_trial_from_scratch_has_a_place_in_the_shortest_race() -> None:
-    runner = make_runner(make_rising_curves(7) | {"gradient alone": make_curve(lambda seconds: seconds)}, 20)
-    runner.scheduler.setting.candidates[-1].options["residual.form"] = "none"
+@pytest.mark.parametrize(("learner", "stays"), [("gradient", True), ("search", False)])
+def test_only_the_learner_of_the_leader_keeps_a_place_from_scratch(learner: str, stays: bool) -> None:
+    ranked = [make_trial(1, 3.0, 0.0, learner="gradient"), make_trial(2, 2.0, 0.0, learner="late")]
+    ranked.append(make_trial(3, 0.0, None, learner=learner, options={"residual.form": "none"}))
+    chosen = [each.number for each in standings.choose_contenders(ranked, 2, optimism=1.0)]
+    assert chosen == ([1, 3] if stays else [1, 2])
+
+
+def test_a_correction_that_changes_nothing_does_not_displace_the_first_candidates() -> None:
+    scores = {5: (3.0, None), 4: (0.0, None), 1: (-2.0, 0.5), 2: (-9.0, 20.0), 3: (-30.0, None)}
+    ranked = [make_trial(number, *figures) for number, figures in scores.items()]
+    with_base = standings.rank_beside_base(ranked, add_luck(0.0, seed=9), lambda trial: trial.number, optimism=1.0)
+    assert [trial.number for trial in with_base] == [5, 2, 3, 4, 1]
+    assert standings.rank_beside_base(ranked, [], lambda trial: trial.number, optimism=1.0) == ranked
+
+
+def test_a_small_certain_gain_does_not_displace_a_larger_uncertain_one() -> None:
+    of_base = [10.0, 20.0, 30.0]
+    ranked = [
+        TrialRecord(2, "", {}, 1, returns=[30.0, 15.0, 36.0]),
+        TrialRecord(1, "", {}, 1, returns=[11.0, 21.0, 31.0]),
+    ]
+    assert standings.rank_beside_base(ranked, of_base, lambda trial: trial.number, optimism=1.0) == ranked
+
+
+@pytest.mark.parametrize("later", [[3_912.0], [3_800.0, 4_024.0], [3_000.0, 4_400.0, 4_336.0]])
+def test_a_later_checkpoint_that_has_lost_a_seventh_is_not_delivered(later: list[float]) -> None:
+    ledger = Ledger({}, None, 120, trials=[TrialRecord(1, "", {}, 1, core_seconds=90)], best=1)
+    ledger.best_checkpoint = BestCheckpoint([4_543.0] * len(later), core_seconds=40)
+    assert not standings.is_new_best_checkpoint(ledger, Validated(1, later, 1.0))
+    assert standings.is_new_best_checkpoint(ledger, Validated(1, [each + 632 for each in later], 1.0))
+
+
+def make_families(levels: dict[str, float]) -> dict[str, Curve]:
+    curves = {f"gradient {family}, plain": level for family, level in levels.items()}
+    curves |= {f"gradient {family}, variant": level for family, level in levels.items()}
+    return {name: make_curve(lambda seconds, level=level: level + math.log(seconds)) for name, level in curves.items()}
+
+
+def test_each_family_starts_first_and_only_those_near_the_lead_get_variants() -> None:
+    levels = {"a": -50.0, "b": 0.0, "c": -9.0, "d": -70.0, "e": -80.0}
+    names = [trial.name for trial in race(make_families(levels)).ledger.trials]
+    assert names == [*(f"gradient {family}, plain" for family in levels), "gradient b, variant", "gradient c, variant"]
+
+
+def test_families_that_tie_all_get_variants() -> None:
+    curves = dict.fromkeys(make_families(dict.fromkeys("abc", 0.0)), make_curve(lambda _: 0.0))
+    assert [trial.name for trial in race(curves).ledger.trials][:6] == list(curves)
+
+
+def test_spare_cores_start_variants_at_once() -> None:
+    runner = make_runner(make_families({"a": 0.0, "b": -9.0, "c": -70.0}), cores=6)
+    assert [runner.scheduler.ask(0.0, 6 - busy).cores for busy in range(6)] == [1] * 6
+    assert all("seed" not in trial.options for trial in runner.ledger.trials)
+
+
+@pytest.mark.parametrize(("least_steps", "starts"), [(100_000, True), (10_000_000, False)])
+def test_a_candidate_starts_only_if_it_could_get_its_steps(least_steps: int, starts: bool) -> None:
+    runner = make_runner(make_rising_curves(3))
+    candidates = runner.scheduler.setting.candidates
+    candidates[1] = replace(candidates[1], least_steps=least_steps)
     runner.run()
-    assert [trial.name for trial in runner.ledger.trials] == ["gradient 0", "gradient alone"]
+    assert ("gradient 1" in [trial.name for trial in runner.ledger.trials]) == starts
 
 
 @pytest.mark.parametrize(("speed", "cores", "is_race"), [(500, 2, True), (80, 2, False), (80, 8, True)])
@@ -307,10 +371,40 @@ def test_a_first_round_that_is_slower_than_planned_leaves_the_winner_its_time() 
     assert trials[1].core_seconds > 60
 
 
-@pytest.mark.parametrize("has_scarce_steps", [False, True])
-def test_a_learner_that_starts_slowly_gets_a_free_core_where_steps_are_scarce(has_scarce_steps: bool) -> None:
-    curves = {"gradient": make_curve(math.log), "slow": make_curve(lambda seconds: 100.0 if seconds > 30 else -9.0)}
-    assert (get_level(race(curves, has_scarce_steps=has_scarce_steps)) > 50) == has_scarce_steps
+def make_frugal_runner(step_seconds: float, seconds: float = 120, cores: int = 2) -> SimulatedRunner:
+    frugal = make_curve(lambda seconds: seconds, 1 / (step_seconds + 1e-3))
+    runner = make_runner({"slow": frugal, "gradient": make_curve(math.log, 1 / step_seconds)}, seconds, cores)
+    runner.scheduler.setting.candidates[1].options.clear()
+    runner.ledger.speed = 1 / step_seconds
+    runner.ledger.step_seconds = step_seconds
+    runner.ledger.episode_steps = 100
+    return runner
+
+
+@pytest.mark.parametrize("cores", [1, 2, 8])
+@pytest.mark.parametrize("step_seconds", [1e-5, 1e-4, 2e-4, 1e-3, 5e-3, 2e-2])
+def test_a_frugal_learner_starts_at_any_cost_of_a_step(step_seconds: float, cores: int) -> None:
+    runner = make_frugal_runner(step_seconds, cores=cores)
+    runner.scheduler.ask(0.0, cores)
+    assert runner.ledger.trials[0].name == "slow"
+
+
+@pytest.mark.parametrize(
+    ("step_seconds", "seconds", "name"), [(5e-3, 60, "slow"), (5e-3, 15, "gradient"), (1, 60, "gradient")]
+)
+def test_a_single_trial_is_frugal_if_that_gets_its_steps_and_its_time(
+    step_seconds: float, seconds: float, name: str
+) -> None:
+    assert make_frugal_runner(step_seconds).scheduler.proposer.choose_only_candidate(seconds).name == name
+
+
+@pytest.mark.parametrize(("step_seconds", "speed_up"), [(1e-4, 1.1), (2e-2, 2**0.85)])
+def test_a_second_core_speeds_up_only_the_steps_of_a_learner_on_one_core(step_seconds: float, speed_up: float) -> None:
+    runner = make_frugal_runner(step_seconds)
+    trial = runner.scheduler.proposer.make_trial(runner.scheduler.setting.candidates[0])
+    runner.ledger.speed_cores = 2
+    one, two = (estimate_steps(runner.ledger, trial, [TimeSlice(cores, 100)], PROFILES["slow"]) for cores in (1, 2))
+    assert two / one == pytest.approx(speed_up, rel=0.02)
 
 
 def test_the_user_is_told_once_of_a_trial_that_is_left_out_and_of_one_that_hangs() -> None:

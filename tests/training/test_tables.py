@@ -72,7 +72,8 @@ def test_a_matrix_without_a_sign_is_named_and_is_a_candidate() -> None:
     assert net["torso"] == "auto"
     assert "try net.torso table" in said
     plan = make_plan(*make_request(make_unrelated_table, None, {"backend": "thread"}, None, True))
-    assert list(portfolio.list_candidates(plan, "gaussian").items())[1] == ("tables", {"net.torso": "table"})
+    candidates = list(portfolio.list_candidates(plan, "gaussian").items())
+    assert candidates[candidates.index(("default", {})) + 1] == ("tables", {"net.torso": "table"})
 
 
 @pytest.mark.trains

@@ -1,4 +1,4 @@
-"""Order the portfolio of a time budget greedily on development tasks, and write it into the package.
+"""Rank the candidates of a time budget greedily on development tasks.
 
     python -m benchmarks.learning.suite.portfolio [--seconds 20] [--only NAME ...]
 
@@ -20,19 +20,16 @@ from pathlib import Path
 from statistics import fmean
 from unittest.mock import patch
 
-import yaml
-
 import slipstream as ss
 from benchmarks.learning.demanding import scoring as demanding
 from benchmarks.learning.remedies import get_pool
 from benchmarks.learning.suite import scoring as suite
-from slipstream.config.values import Json, nest_options
+from slipstream.config.values import nest_options
 from slipstream.examination.planning import make_plan, make_request
 from slipstream.planning import portfolio
 from slipstream.training.race import trainer as turns
 
 SCORES = Path(__file__).with_name("portfolio_scores.json")
-PORTFOLIO = Path(portfolio.__file__).with_suffix(".yaml")
 SEED = 11
 WINNER_SECONDS = 60  # for which the winner of a race of two minutes trains
 EPISODES = 100  # of a demanding task
@@ -120,14 +117,8 @@ def order_candidates(scores: Scores, candidates: list[str]) -> list[str]:
     return members
 
 
-def write_portfolio(candidates: Json) -> None:
-    """Replace the candidates of the package, below its file's comment."""
-    comment = [line for line in PORTFOLIO.read_text().splitlines(keepends=True) if line.startswith("#")]
-    PORTFOLIO.write_text("".join(comment) + yaml.safe_dump(candidates, sort_keys=False))
-
-
 def main() -> None:
-    """Measure and print; write the portfolio once all tasks are measured."""
+    """Measure and print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=20, help="of each run")
     parser.add_argument("--only", nargs="+", choices=TASKS, default=TASKS, metavar="NAME", help="tasks to measure")
@@ -138,8 +129,6 @@ def main() -> None:
     members = order_candidates(scores, list(candidates))
     for count, name in enumerate(members, 1):
         print(f"{average_best_score(scores, members[:count]):.2f}  {name}")
-    if scores.keys() >= set(TASKS):
-        write_portfolio({name: candidates[name] for name in members})
 
 
 if __name__ == "__main__":

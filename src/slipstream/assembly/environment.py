@@ -174,7 +174,7 @@ def _list_wrappers(
     wrappers |= objects.wrappers  # they see the actions that are executed, not the corrections
     for feature in list_features(run) if training else ():
         wrappers |= feature.list_training_wrappers(objects)
-    return wrappers
+    return wrappers | objects.outer_wrappers if training else wrappers
 
 
 def list_single_environments(env: Environment) -> list[object]:

@@ -66,6 +66,7 @@ class UserObjects:
         base_sample: of the controller with which the run was trained; None in a run that has stored none.
         reads_environment: a controller takes the environment or `info`, so environments are made one by one.
         wrappers: around each environment, by the option that needs them.
+        outer_wrappers: the same around the environment in which the network trains, which may contain a controller.
         against: the controller or the policy that `against` was given.
         is_local: only the calling process has the simulator or the controller as its program has set them up.
     """
@@ -86,6 +87,7 @@ class UserObjects:
     spare_index: int = 0
     against: LocalValue = field(default_factory=LocalValue)
     wrappers: dict[str, Callable[[Any], Any]] = field(default_factory=dict)
+    outer_wrappers: dict[str, Callable[[Any], Any]] = field(default_factory=dict, kw_only=True)
     base: Any = None
     reads_environment: bool = False
     base_sample: ControllerSample | None = None

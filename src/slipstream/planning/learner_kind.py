@@ -47,6 +47,8 @@ class LearnerKind(ABC):
     """Those that derive its options for an environment without a preset, in their order."""
     race_profiles: tuple[RaceProfile, ...] = (RaceProfile("custom"),)
     noise = ExplorationNoise.WEIGHTS
+    least_excitation = 0.0
+    """Its largest noise in a simulator, as a fraction of a correction's span, whatever that costs the controller."""
     has_rollouts = False
     """It collects `algo.rollout_steps` steps at a time, so `batch.py` lays out its workers."""
     trains_network = False

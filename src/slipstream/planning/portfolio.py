@@ -8,7 +8,6 @@ from pathlib import Path
 from slipstream.config.files import run_from_dict
 from slipstream.config.request import find_foreign_options, list_algorithms_with
 from slipstream.config.run import Run
-from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json, nest_options
 from slipstream.config.yaml_files import read_yaml
 from slipstream.errors import ConfigError, format_one_line
@@ -19,17 +18,20 @@ from slipstream.planning.plan import Plan
 from slipstream.planning.resolver import resolve_again
 
 SECTIONS = {"categorical": "discrete", "multi": "discrete", "mixed": "any"}  # by the kind of the policy's head
+DEFAULT = "default"
+FIRST_VARIANT = "shared seeds"
 MAX_WIDTH = 512
 NAMED_BY_ALGORITHM = ("LQR", "MBPG", "evolution strategy", "off-policy")
 
 
-def load_portfolio(frugal_first: bool = False) -> Json:
+def load_portfolio() -> Json:
     """Load the sections of options of each candidate, in their order."""
-    usual = dict(read_yaml(Path(__file__).with_suffix(".yaml")))
-    if not frugal_first:
-        return usual
-    frugal = {"default": usual["default"]} | dict(read_yaml(Path(__file__).with_name("portfolio_frugal.yaml")))
-    return frugal | {name: sections for name, sections in usual.items() if name not in frugal}
+    return dict(read_yaml(Path(__file__).with_suffix(".yaml")))
+
+
+def load_least_steps() -> dict[str, int]:
+    """Load the steps that candidates need beyond those of their learners."""
+    return {name: sections.get("least_steps", 0) for name, sections in load_portfolio().items()}
 
 
 def list_candidates(
@@ -44,10 +46,12 @@ def list_candidates(
     """
     candidates: dict[str, Json] = {}
     runs: list[Run] = []
-    portfolio = load_portfolio(plan.facts is not None and plan.facts.cost_class > CostClass.NEGLIGIBLE)
+    portfolio = load_portfolio()
     for feature in list_features(plan.run):
         portfolio = feature.adapt_portfolio(portfolio, plan.facts)
-    for name, sections in _add_other_network(portfolio, plan).items():
+    portfolio = _add_other_network(portfolio, plan)
+    for name in sorted(portfolio, key=lambda name: name != DEFAULT):  # it must not pass for another's duplicate
+        sections = portfolio[name]
         intent = sections.get("any", {}) | sections.get(SECTIONS.get(actions, "continuous"), {})
         if not intent and "any" not in sections:
             on_skip(name, "it is for other actions")
@@ -65,7 +69,21 @@ def list_candidates(
         elif run not in runs:
             runs.append(run)
             candidates[name] = options
-    return candidates
+    return {name: candidates[name] for name in portfolio if name in candidates}
+
+
+def insert_candidates(portfolio: Json, before: str, candidates: Json) -> Json:
+    """Return a portfolio with further candidates before one of its own."""
+    entries = list(portfolio.items())
+    place = list(portfolio).index(before)
+    return dict([*entries[:place], *candidates.items(), *entries[place:]])
+
+
+def name_family(run: Run) -> str:
+    """Name the candidates whose scores tell of each other: one kind of learner, with one start and one input."""
+    learner = find_learner(run.algorithm).race_profiles[0].name
+    start = " from scratch" if run.base and run.residual.form == "none" else ""
+    return f"{learner}{start}{' on tables' if run.net.has_tables else ''}"
 
 
 def translate_intent(intent: Json, plan: Plan) -> Json:
@@ -87,9 +105,9 @@ def label_candidate(plan: Plan, key: str, options: Json) -> str:
     if key.endswith(" horizon") and "algo.gamma" in options:
         return f"γ {options['algo.gamma']:g}"
     has_own_algorithm = options.get("algorithm", plan.run.algorithm) != plan.run.algorithm
-    if key == "default" or (has_own_algorithm and key in NAMED_BY_ALGORITHM):
+    if key == DEFAULT or (has_own_algorithm and key in NAMED_BY_ALGORITHM):
         return ""
-    return key.removeprefix("off-policy with ").removeprefix("MBPG ")
+    return key.removeprefix("MBPG ")
 
 
 def list_wider_networks(plan: Plan, run: Run) -> list[list[int]]:
@@ -135,9 +153,6 @@ def _add_other_network(portfolio: Json, plan: Plan) -> Json:
     """Try a possible table as one, directly after the default. A recognized one is tried flat, a little later."""
     if plan.facts is None or not plan.facts.tables.names:
         return portfolio
-    candidates = list(portfolio.items())
     if plan.run.net.has_tables:
-        candidates.insert(3, ("flat observation", {"any": {"net.torso": "mlp"}}))
-    else:
-        candidates.insert(1, ("tables", {"any": {"net.torso": "table"}}))
-    return dict(candidates)
+        return insert_candidates(portfolio, FIRST_VARIANT, {"flat observation": {"any": {"net.torso": "mlp"}}})
+    return insert_candidates(portfolio, "off-policy", {"tables": {"any": {"net.torso": "table"}}})

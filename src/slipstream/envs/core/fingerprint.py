@@ -22,6 +22,8 @@ def compute_fingerprint(env: object, settings: bool) -> str:
     """
     contents: list[Any] = []
     for layer in list_layers(env):
+        if vars(type(layer)).get("ONLY_OBSERVES"):
+            continue
         contents.append(type(layer).__name__)
         for cls in type(layer).__mro__:
             if not cls.__module__.startswith(LIBRARIES):

@@ -1,4 +1,4 @@
-"""Logs the steps of all trials of a time budget, and reads them for an off-policy trial.
+"""Logs the steps of all trials of a time budget, and reads them for one that learns off-policy.
 
 A file is float32 rows of an observation, the action and the reward that led to it, and the kind of the row.
 """
@@ -26,6 +26,8 @@ MAX_FILE_BYTES = 2**24  # a reader takes no more than that of all files
 
 class StepLog(Delegate):
     """Appends an environment's steps to a file of its own. A full disk only ends the log."""
+
+    ONLY_OBSERVES = True  # so an environment has the same fingerprint without it
 
     def __init__(self, env: Any, folder: Path, source: int) -> None:
         """`source` is the number of the trial that has these steps in its own replay buffer."""
@@ -80,8 +82,13 @@ class StepLog(Delegate):
                 self._written = MAX_FILE_BYTES
 
 
-def read_logged_steps(folder: Path, skipped_source: int, features: int, most_bytes: int) -> dict[str, Array] | None:
-    """Return the newest steps of the other sources as the arrays of demonstrations; None if there are none."""
+def read_logged_steps(
+    folder: Path, skipped_source: int, features: int, most_bytes: int, bounds: Array | None = None
+) -> dict[str, Array] | None:
+    """Return the newest steps of the other sources as the arrays of demonstrations; None if there are none.
+
+    A step whose action exceeds the reader's `bounds` is left out, and a new episode begins after it.
+    """
     parts = []
     with suppress(OSError):
         for file in sorted(folder.glob("*.steps"), key=os.path.getmtime, reverse=True):
@@ -96,6 +103,8 @@ def read_logged_steps(folder: Path, skipped_source: int, features: int, most_byt
     episodes = np.cumsum(rows[:, -1] == RESET)
     is_spoiled = np.isin(episodes, episodes[~np.isfinite(rows).all(1)])
     rows = rows[~is_spoiled]
+    if bounds is not None:
+        rows[(np.abs(rows[:, features:-2]) > bounds).any(1), -1] = RESET
     is_step = rows[:, -1] != RESET
     if not is_step.any():
         return None

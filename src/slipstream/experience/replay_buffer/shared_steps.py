@@ -1,4 +1,4 @@
-"""The steps of other trials, from which an off-policy trial learns as from demonstrations.
+"""The steps of other trials, from which a trial learns as from demonstrations, or fits its model.
 
 The trial keeps a file for each time slice, named by the step at which that began, so that it replays by itself.
 """

@@ -27,15 +27,17 @@ class Kind(LearnerKind):
     race_profiles = (
         RaceProfile(
             "learned model",
-            step_seconds=1e-3,
-            least_steps=20_000,
+            step_seconds=1.4e-3,
+            least_steps=3_000,
+            least_seconds=20.0,
             is_frugal=True,
-            judged_steps=10_000,
+            judged_steps=7_000,
+            learns_on_one_core=True,
             takes_shared_steps=True,
-            starts_slowly=True,
         ),
     )
     noise = ExplorationNoise.ACTIONS
+    least_excitation = 0.4  # the policy follows the model wherever it leads
     takes_init = False
     takes_constraints = True
     seeds_episodes = True

@@ -30,7 +30,7 @@ class Kind(LearnerKind):
         RaceProfile(
             "off-policy",
             FRUGAL_STEP_SECONDS,
-            least_steps=20_000,
+            least_seconds=6.0,
             takes_shared_steps=True,
             is_frugal=True,
             judged_steps=4_000,

@@ -17,6 +17,8 @@ from slipstream.planning.learner_kind import ExplorationNoise, LearnerKind, requ
 from slipstream.planning.plan import Plan
 from slipstream.planning.race_profile import RaceProfile
 
+SEARCH = RaceProfile("search", least_steps=150_000, judged_steps=20_000, judged_episodes=32, has_schedules=False)
+SEARCH_NEAR_POLICY = replace(SEARCH, name="search near a policy", judged_episodes=250)  # 180 calibrate its step size
 USUAL_LAGS = 8
 ONLY_FOR_A_NETWORK = ("net.log_std", "net.row_hidden", "net.critic", "net.orthogonal", "net.relative_goals")
 
@@ -35,7 +37,12 @@ class Kind(LearnerKind):
             self.hyperparameters = ("gamma", "noise", "rivals", "episode_steps")
             self.race_profiles = (
                 RaceProfile(
-                    "model-based", judged_steps=8_000, judged_episodes=8, has_schedules=False, can_be_refined=True
+                    "model-based",
+                    judged_steps=8_000,
+                    judged_episodes=8,
+                    has_schedules=False,
+                    can_be_refined=True,
+                    takes_shared_steps=True,
                 ),
             )
             self.decisions = IDENTIFICATION_DECISIONS
@@ -43,11 +50,7 @@ class Kind(LearnerKind):
             self.failure = "LQR has failed here: the plant may be far from linear, or its cost from quadratic"
         else:
             self.hyperparameters = ("population", "step_size", "max_episodes", "episode_steps")
-            self.race_profiles = (
-                RaceProfile(
-                    "search", least_steps=150_000, judged_steps=20_000, judged_episodes=32, has_schedules=False
-                ),
-            )
+            self.race_profiles = SEARCH, SEARCH_NEAR_POLICY
             self.decisions = EVOLUTION_DECISIONS
             self.takes_tables = True
             self.takes_constraints = True
@@ -117,6 +120,9 @@ class Kind(LearnerKind):
 
     def list_clone_options(self) -> Json:
         return {FROZEN_NETWORK: True, "net.activation": "relu"}
+
+    def choose_race_profile(self, run: Run) -> RaceProfile:
+        return SEARCH_NEAR_POLICY if run.starts_near_policy and not self.identifies else self.race_profiles[0]
 
     def check_candidate(self, plan: Plan, actions: str, is_corrected: bool) -> None:
         facts = plan.facts

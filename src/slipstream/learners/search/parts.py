@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
+from pathlib import Path
 
 import numpy as np
 from gymnasium import spaces
@@ -20,6 +21,7 @@ from slipstream.learners.search.evolution.space import count_moment_rows
 from slipstream.learners.search.identification import director as identification
 from slipstream.learners.search.identification import recording
 from slipstream.learners.search.identification.director import Identification
+from slipstream.learners.search.identification.shared_steps import read_shared_episodes
 from slipstream.learners.search.state import Directing
 from slipstream.nets.small.feedback import UNBOUNDED
 from slipstream.policies.kinds.small import SmallKind, lay_out_feedback
@@ -45,6 +47,13 @@ def make_director(run: Run, env: Description, weights: Array) -> Directing:
     assert feedback is not None
     bounded = [find_bounded_components(leaf) for leaf in list_leaves(env.action_space) if isinstance(leaf, spaces.Box)]
     return Identification(run, feedback, own, np.where(np.concatenate(bounded), 0.0, UNBOUNDED))
+
+
+def share_steps(director: Directing, env: Description, directory: Path) -> None:
+    """Give an identification the steps of other trials, once it has its state."""
+    if isinstance(director, Identification):
+        step = director.run.first_step + director.progress.steps
+        director.shared = read_shared_episodes(director.run, env, directory, step)
 
 
 def count_state_floats(run: Run, env: Description) -> int:

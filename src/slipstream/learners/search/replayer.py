@@ -13,7 +13,7 @@ from slipstream.assembly.recorded_run import RecordedRun
 from slipstream.envs.description import describe
 from slipstream.learners.search import state
 from slipstream.learners.search.batches import PURPOSES, EpisodeBatch, Purpose, Results
-from slipstream.learners.search.parts import make_director
+from slipstream.learners.search.parts import make_director, share_steps
 from slipstream.learners.search.workers.exchange import EpisodeJob
 from slipstream.learners.search.workers.learner import fingerprint_results
 from slipstream.learners.search.workers.player import PopulationPlayer
@@ -101,6 +101,7 @@ class SearchReplayer:
         self.director = make_director(run, describe(self.player.env), weights)
         if room is not None:
             state.restore_state(self.director, room)
+        share_steps(self.director, describe(self.player.env), self.directory)
         self.room = np.zeros(dict(layout.optimizer)[state.NAME], np.float32)
 
     def _replay_entry(self, entry: np.void) -> None:

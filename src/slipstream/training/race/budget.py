@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import operator
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from copy import deepcopy
@@ -20,7 +22,7 @@ from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.plan import Plan
-from slipstream.planning.portfolio import list_candidates
+from slipstream.planning.portfolio import DEFAULT, list_candidates
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
@@ -85,7 +87,7 @@ class TimeBudget:
         with hold_directory(self.directory), self._note_interruption():
             try:
                 with state.runner:
-                    state.runner.call(self._run_control, state.poll)
+                    self._begin_with_control()
                     if line := describe_reach(self.plan, state.end_of_training - state.now):
                         state.view.say(line)
                     self._make_trials()
@@ -110,19 +112,46 @@ class TimeBudget:
             self.state.save()
             raise
 
-    def _run_control(self) -> None:
+    def _begin_with_control(self) -> None:
+        """Run the control experiment. If its episode is long, the first trial has the other cores meanwhile."""
+        state = self.state
+        ledger = self.ledger
+        if not pilot.can_fly_beside_control(state):
+            state.runner.call(self._run_control, state.poll)
+            return
+        ledger.slots = count_slots(state)
+        pilot.estimate_costs(state)
+        trial = self._get_first_trial(self._choose_only_candidate())
+        ledger.is_piloting = True
+        is_over = threading.Event()
+
+        def run_control() -> None:
+            try:
+                self._run_control(is_beside_pilot=True)
+            finally:
+                is_over.set()
+
+        def fly_pilot() -> None:
+            with suppress(RunFailed):  # its next time slice meets the cause again, and reports it
+                pilot.fly_beside_control(state, self.trainer, trial, is_over.is_set)
+
+        state.runner.map(operator.call, [run_control, fly_pilot], state.poll)
+
+    def _run_control(self, is_beside_pilot: bool = False) -> None:
         """Measure the user's own players, and reserve the time of their test. A new budget refuses an unfair one."""
         state = self.state
         plan = self.plan
         state.save()
-        state.control = control = control_before_training(
-            plan, self.objects, self.directory, self.ledger.seconds, should_stop=state.runner.stopping.is_set
+        seconds = self.ledger.seconds * (pilot.CONTROL_SLOWNESS if is_beside_pilot else 1)
+        control = control_before_training(
+            plan, self.objects, self.directory, seconds, should_stop=state.runner.stopping.is_set
         )
         if control is None:
             return
-        if not self.ledger.trials:
+        state.control = control = pilot.discount_contention(state, control) if is_beside_pilot else control
+        if not (self.ledger.best or self.ledger.is_race):
             refuse_unfair_test(control)
-        self.ledger.add_work("control", control.seconds * plan.machine.cores)
+        self.ledger.add_work("control", control.seconds * (1 if is_beside_pilot else plan.machine.cores))
         self._reserve_verdict()
         if control.staging.remedy:
             state.view.say(control.staging.remedy)
@@ -171,8 +200,8 @@ class TimeBudget:
         self._reserve_verdict()
         candidates = self._list_candidates()
         may_race = bool(ledger.speed) and self._is_worth_a_race(candidates)
-        if state.cost_class > CostClass.NEGLIGIBLE and not ledger.trials and (ledger.episode_steps or not may_race):
-            ledger.is_race = may_race
+        if state.cost_class > CostClass.NEGLIGIBLE and (ledger.episode_steps or state.control or not may_race):
+            self._end_pilot(may_race)
         else:
             self._fly_pilot(candidates, may_race)
         if ledger.is_race or ledger.trials:
@@ -190,7 +219,8 @@ class TimeBudget:
         state = self.state
         ledger = self.ledger
         ledger.is_piloting = True
-        trial = self._get_first_trial(*next(iter(candidates.items()), ("default", {})))
+        is_negligible = state.cost_class is CostClass.NEGLIGIBLE
+        trial = self._get_first_trial(self._find_default() if is_negligible else self._choose_only_candidate())
         slices = [TimeSlice(self.plan.machine.cores, state.end_of_training - state.now)]
         if may_race and not state.has_fixed_steps:
             proposer = self._make_rehearsal(candidates)
@@ -204,15 +234,20 @@ class TimeBudget:
             return
         if state.runner.stopping.is_set():
             return
-        is_done = trial.done
-        trial.done = False  # in a race it has yet to be validated
         self._describe_race(FinishedRun(result.directory, self.objects, result.summary))
-        ledger.is_race = not ledger.is_satisfied and self._is_worth_a_race(self._list_candidates())
+        self._end_pilot(self._is_worth_a_race(self._list_candidates()))
+
+    def _end_pilot(self, may_race: bool) -> None:
+        """Decide on the race. Without one, what the first trial has learned is the best checkpoint."""
+        ledger = self.ledger
+        ledger.is_race = may_race and not ledger.is_satisfied
         ledger.is_piloting = False
         self._reserve_verdict()
-        if not ledger.is_race:
-            trial.done = is_done
-            self.keeper.keep(trial, result.summary)
+        for trial in ledger.trials:
+            if ledger.is_race:
+                trial.done = False  # it has yet to be validated
+            elif trial.allotted:
+                self.keeper.keep(trial, self.state.read_summary(trial.number))
 
     def _race_without_pilot(self, trial: TrialRecord, error: RunFailed) -> None:
         """Let the other candidates race by the costs of random play."""
@@ -233,14 +268,38 @@ class TimeBudget:
         if self.actions and self.state.is_judged and (ledger.is_race or self._is_worth_a_race(self._list_candidates())):
             ledger.episode_steps = pilot.measure_episode_steps(self.state, finished)
 
-    def _get_first_trial(self, key: str = "default", options: Json | None = None) -> TrialRecord:
+    def _find_default(self) -> str:
+        candidates = self._list_candidates()
+        return DEFAULT if DEFAULT in candidates else next(iter(candidates), DEFAULT)
+
+    def _choose_only_candidate(self) -> str:
+        """Name the candidate for a time that may hold too few episodes to compare any."""
+        state = self.state
+        candidates = self._list_candidates()
+        if not (candidates and self.ledger.speed) or state.has_fixed_steps:
+            return self._find_default()
+        proposer = self._make_rehearsal(candidates)
+        if self.ledger.episode_steps and proposer.can_rank_default(state.now):
+            return self._find_default()
+        chosen = proposer.choose_only_candidate(state.end_of_training - state.now)
+        return next(key for key, options in candidates.items() if options == chosen.options)
+
+    def _get_first_trial(self, key: str) -> TrialRecord:
+        """Return the first trial, which is of this candidate unless it exists."""
         ledger = self.ledger
-        if not ledger.trials:
+        if ledger.trials:
+            return ledger.trials[0]
+        options = self._list_candidates().get(key, {})
+        if options and ledger.speed:
+            proposer = self._make_rehearsal(self._list_candidates())
+            trial = proposer.make_trial(next(each for each in proposer.setting.candidates if each.options == options))
+        else:
             learner = get_race_profile(self.plan.run).name
             cores = ledger.speed_cores or self.plan.machine.cores
-            name = name_candidate(self.plan, key, options or {})
-            ledger.trials.append(TrialRecord(1, name, dict(options or {}), cores, learner=learner, speed=ledger.speed))
-        return ledger.trials[0]
+            name = name_candidate(self.plan, key, options)
+            trial = TrialRecord(1, name, dict(options), cores, learner=learner, speed=ledger.speed)
+        ledger.trials.append(trial)
+        return trial
 
     def _list_candidates(self) -> dict[str, Json]:
         facts = self.plan.facts
@@ -255,7 +314,10 @@ class TimeBudget:
 
     def _make_rehearsal(self, candidates: dict[str, Json]) -> Proposer:
         """Make a proposer whose trials stay out of the real ledger."""
-        return Proposer(Timetable(deepcopy(self.ledger), describe_setting(self.state, candidates), Strategy()))
+        ledger = deepcopy(self.ledger)
+        for trial in ledger.trials:
+            trial.done = False  # a pilot that has ended would still be validated
+        return Proposer(Timetable(ledger, describe_setting(self.state, candidates), Strategy()))
 
     def _is_worth_a_race(self, candidates: dict[str, Json]) -> bool:
         """Tell whether two candidates would get enough time. One races its variants in a large budget."""
@@ -265,11 +327,11 @@ class TimeBudget:
         return proposer.is_worth_a_race(self.state.now)
 
     def _train_single_trial(self) -> None:
-        """Train the default configuration on all cores, in time slices that correct its schedules by its speed."""
+        """Train one candidate on all cores, in time slices that correct its schedules by its speed."""
         state = self.state
         ledger = self.ledger
         cores = self.plan.machine.cores
-        trial = self._get_first_trial()
+        trial = self._get_first_trial(DEFAULT if ledger.trials else self._choose_only_candidate())
         trial.last = True
         least = 0.0
         while not (trial.done or state.is_stopping):

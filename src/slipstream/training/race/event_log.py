@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from inspect import signature
 from pathlib import Path
+from typing import TypeVar
 
 from slipstream.config.values import Json
 from slipstream.planning.race_profile import RaceProfile
@@ -25,6 +27,7 @@ from slipstream.training.race.scheduling.messages import (
 from slipstream.training.race.scheduling.scheduler import Scheduler
 from slipstream.training.race.scheduling.timetable import Strategy
 
+Record = TypeVar("Record")
 FILE = "race.jsonl"
 EVENTS = {kind.__name__: kind for kind in (Trained, Validated, Failed, Stopped, Resized)}
 
@@ -78,10 +81,15 @@ def decode_setting(values: Json) -> Setting:
     """Make a setting from its JSON."""
     records: Json = {
         "candidates": [Candidate(**candidate) for candidate in values["candidates"]],
-        "profiles": {name: RaceProfile(**profile) for name, profile in values["profiles"].items()},
+        "profiles": {name: _decode_record(RaceProfile, profile) for name, profile in values["profiles"].items()},
         "refiner": values["refiner"] and Candidate(**values["refiner"]),
     }
-    return Setting(**values | records)
+    return _decode_record(Setting, values | records)
+
+
+def _decode_record(kind: Callable[..., Record], values: Json) -> Record:
+    """The log of an earlier version has further fields."""
+    return kind(**{name: value for name, value in values.items() if name in signature(kind).parameters})
 
 
 def _encode_message(message: Decision | Event | None) -> Json | None:

@@ -136,7 +136,8 @@ class RaceRunner:
 
     def _start_validation(self, order: Validate) -> None:
         ledger = self.ledger
-        if order.trial == BEST_CHECKPOINT and self.keeper.undelivered:
+        is_known = ledger.is_one_episode and ledger.best_checkpoint.returns
+        if order.trial == BEST_CHECKPOINT and (is_known or self.keeper.undelivered):
             self._tell(Validated(BEST_CHECKPOINT, [], 0.0))
             return
         assert ledger.validation is not None

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from slipstream.assembly.policy_kind import name_algorithm
-from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
 from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.plan import Plan
-from slipstream.planning.portfolio import label_candidate, list_wider_networks
+from slipstream.planning.portfolio import label_candidate, list_wider_networks, load_least_steps, name_family
 from slipstream.planning.resolver import resolve_again
 from slipstream.training.race.refinement import find_refiner
 from slipstream.training.race.scheduling.messages import Candidate, Setting
@@ -26,13 +25,15 @@ def describe_setting(state: BudgetState, portfolio: dict[str, Json]) -> Setting:
     plan = state.plan
     default = get_race_profile(plan.run)
     profiles = {default.name: default}
+    least_steps = load_least_steps()
     candidates = []
     for key, options in portfolio.items():
         run = resolve_again(plan, options, cores=1).run  # a large machine's layout is slow to find
         profile = get_race_profile(run)
         profiles.setdefault(profile.name, profile)
         name = name_candidate(plan, key, options)
-        candidates.append(Candidate(name, options, profile.name, list_wider_networks(plan, run)))
+        wider = list_wider_networks(plan, run)
+        candidates.append(Candidate(name, options, profile.name, wider, name_family(run), least_steps.get(key, 0)))
     for trial in state.ledger.trials:
         if trial.learner not in profiles:
             profiles[trial.learner] = state.find_profile(trial)
@@ -44,6 +45,5 @@ def describe_setting(state: BudgetState, portfolio: dict[str, Json]) -> Setting:
         state.end_of_training,
         plan.run.seed,
         fixed_steps=plan.run.total_steps if state.has_fixed_steps else 0,
-        has_scarce_steps=state.cost_class > CostClass.NEGLIGIBLE,
         refiner=find_refiner(state, candidates),
     )

@@ -30,9 +30,11 @@ from slipstream.training.trials.trial import Trial
 
 LONG_RUN_SPEED_UP = 2  # of the options of a long run, which has fewer epochs
 LONG_RUN_PREFERENCE = 2  # of a variant, beside a default that has a shorter run's options; and again with groups
+STEPPING_FRACTION = 0.5  # of the time of a learner that cheap steps would have to wait for
 STEP_ALLOWANCE = 3  # times the estimated steps, for a learner without schedules, which the deadline may end
 MIN_MEASURED_SECONDS, MEASURED_FRACTION = 2.0, 0.1  # of a time slice, before its speed corrects its schedules
-EPISODE_FRACTION = 0.05  # of the budget, for which a pilot waits for the end of an episode
+MIN_BURSTY_SECONDS = 8.0  # the same where steps are counted between rounds of updates
+EPISODE_FRACTION = 0.25  # of the budget, for which a pilot waits for the end of an episode
 MAX_MISS = 0.15  # of its steps, by which a schedule may miss the deadline
 MIN_CORRECTED_SECONDS = 10.0  # that must be left
 OPENING_SLOWNESS = 2  # times the opening of the examined simulator, which had the machine to itself
@@ -54,23 +56,42 @@ class Trainer:
         """Store the steps for which a trial's options are derived, before it trains. Later time slices keep them."""
         trial = self.state.ledger.trials[order.trial - 1]
         if "total_steps" not in trial.options:
-            steps = self._choose_derived_steps(trial, self._plan_total_steps(trial, order.slices))
+            steps = self._choose_derived_steps(trial, order.slices)
             trial.options = trial.options | {"total_steps": steps}
         self.state.save()
 
-    def train_alone(self, order: Train, show: str = "none", measured_seconds: float = math.inf) -> Result:
+    @property
+    def awaits_episode(self) -> bool:
+        """Whether a pilot trains until an episode has ended, as playing one afterwards would leave cores idle."""
+        state = self.state
+        is_scarce = state.plan.run.waits or state.cost_class > CostClass.NEGLIGIBLE
+        return is_scarce and not (state.ledger.episode_steps or state.control)
+
+    def train_alone(
+        self,
+        order: Train,
+        show: str = "none",
+        measured_seconds: float = math.inf,
+        should_pause: Callable[[], bool] = bool,
+    ) -> Result:
         """Train outside a race, and record it in the ledger; as `train`."""
         self.fix_options(order)
-        event, result = self.train(order, show, measured_seconds)
+        event, result = self.train(order, show, measured_seconds, should_pause)
         with self.state.lock:
             self.state.ledger.record_training(event)
         return result
 
-    def train(self, order: Train, show: str = "none", measured_seconds: float = math.inf) -> tuple[Trained, Result]:
+    def train(
+        self,
+        order: Train,
+        show: str = "none",
+        measured_seconds: float = math.inf,
+        should_pause: Callable[[], bool] = bool,
+    ) -> tuple[Trained, Result]:
         """Carry out an order, and change nothing in the ledger.
 
-        Training also ends once its speed has been measured for `measured_seconds`. A single trial ends early if its
-        schedules would miss its end, so that the next time slice corrects them.
+        Training also ends once its speed has been measured for `measured_seconds`, or when it `should_pause`. A single
+        trial ends early if its schedules would miss its end, so that the next time slice corrects them.
 
         Raises:
             SlipstreamError: as `train`.
@@ -82,7 +103,7 @@ class Trainer:
         first_step = self._find_first_step(trial)
         training = self.prepare_training(order, show)
         meter = SpeedMeter(training.run, first_step)
-        training = self._add_stop_rules(training, meter, end, measured_seconds)
+        training = self._add_stop_rules(training, meter, end, measured_seconds, should_pause)
         if self._lacks_episode_length():
             training = self._leave_time_for_verdict(training, end)
         if (
@@ -122,27 +143,31 @@ class Trainer:
         stored = checkpoint.list_checkpoints(self.state.locate(trial.number))
         return checkpoint.get_sort_key(stored[-1])[0] if stored else self.state.plan.run.first_step
 
-    def _add_stop_rules(self, training: Trial, meter: SpeedMeter, end: float, measured_seconds: float) -> Trial:
+    def _add_stop_rules(
+        self, training: Trial, meter: SpeedMeter, end: float, measured_seconds: float, should_pause: Callable[[], bool]
+    ) -> Trial:
         state = self.state
         run = training.run
         seconds = end - state.now
         may_correct = not (state.ledger.is_race or state.ledger.is_piloting) and self._can_correct_schedules(run)
-        # Otherwise one simulator would play an episode for its length afterwards, while the others are idle.
-        awaits_episode = run.waits and not state.ledger.episode_steps
+        # A restart executes the open episodes again.
+        may_correct &= state.ledger.episode_steps * state.ledger.step_seconds < MAX_MISS * seconds
+        least_seconds = MIN_BURSTY_SECONDS if get_race_profile(run).learns_on_one_core else MIN_MEASURED_SECONDS
+        awaits_episode = self.awaits_episode
 
         def should_stop(steps: int, mean_return: float) -> str:
             meter.note(steps)
             if reason := training.should_stop(steps, mean_return):
                 return reason
             left = end - state.now
-            if may_correct and meter.seconds > max(MIN_MEASURED_SECONDS, MEASURED_FRACTION * seconds):
+            if may_correct and meter.seconds > max(least_seconds, MEASURED_FRACTION * seconds):
                 miss = abs(run.total_steps - steps - timetable.SAFETY * meter.speed * left)
                 if miss > MAX_MISS * (steps + meter.speed * left) and left > MIN_CORRECTED_SECONDS:
                     return StopCause.SPEED_IS_KNOWN
             is_measured = meter.seconds >= measured_seconds
             if awaits_episode and math.isnan(mean_return):
                 is_measured &= meter.seconds >= EPISODE_FRACTION * state.ledger.seconds
-            return StopCause.SPEED_IS_KNOWN if is_measured else ""
+            return StopCause.SPEED_IS_KNOWN if is_measured or should_pause() else ""
 
         callbacks = *training.callbacks, Callbacks(on_update=meter.skip_start)
         return replace(training, should_stop=should_stop, callbacks=callbacks)
@@ -214,7 +239,7 @@ class Trainer:
             return round_steps(
                 sum(each.seconds * estimate_speed(run, facts.step_seconds, each.cores) for each in slices)
             )
-        return timetable.estimate_steps(ledger, trial, slices)
+        return timetable.estimate_steps(ledger, trial, slices, state.find_profile(trial))
 
     def _plan_total_steps(self, trial: TrialRecord, slices: Sequence[TimeSlice]) -> int:
         """Return the step at which a trial's schedules are to end."""
@@ -256,7 +281,7 @@ class Trainer:
             f"trial {trial.number}",
             replace(run, total_steps=self._plan_total_steps(trial, order.slices)),
             place,
-            add_step_log(state, trial.number),
+            add_step_log(state, trial.number, run),
             record_progress,
             (self.callbacks, own),
             state.begun + order.end,
@@ -265,9 +290,17 @@ class Trainer:
             changes,
         )
 
-    def _choose_derived_steps(self, trial: TrialRecord, total: int) -> int:
+    def _choose_derived_steps(self, trial: TrialRecord, slices: Sequence[TimeSlice]) -> int:
         """Choose the steps for which the options are derived. Those of a long run may make the run a long one."""
-        if self.state.has_fixed_steps or not self.state.find_profile(trial).has_faster_long_runs:
+        state = self.state
+        total = self._plan_total_steps(trial, slices)
+        profile = state.find_profile(trial)
+        if state.has_fixed_steps:
+            return total
+        if profile.learns_on_one_core and state.ledger.step_seconds:  # a short run's options would only cost it data
+            seconds = STEPPING_FRACTION * sum(each.seconds for each in slices)
+            return max(total, round_steps(seconds / state.ledger.step_seconds))
+        if not profile.has_faster_long_runs:
             return total
         factor = LONG_RUN_SPEED_UP
         if trial.options:

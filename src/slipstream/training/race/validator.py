@@ -21,7 +21,7 @@ from slipstream.errors import SlipstreamError, format_one_line
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.validation import Validation, ValidationSet
 from slipstream.training.race.reserve import reserve_verdict_seconds
-from slipstream.training.race.scheduling.messages import BEST_CHECKPOINT, Validate, Validated
+from slipstream.training.race.scheduling.messages import BEST_CHECKPOINT, Returns, Validate, Validated
 from slipstream.training.race.sharing import add_step_log
 from slipstream.training.race.state import BudgetState
 from slipstream.training.session.stop_signals import is_kill_near
@@ -61,20 +61,22 @@ class Validator:
         violation = measure_violation(read_yardstick(finished.run), episodes, of_controller)
         values = {metric.name: list_values(metric, episodes) for metric in list_metrics(finished.run)}
         ended = state.now
-        rules = self._play_rules(finished) if order.with_rules and not state.is_stopping else {}
+        has_repeated = state.cost_class > CostClass.NEGLIGIBLE and is_one_episode(episodes)
+        rules = self._play_rules(finished, has_repeated) if order.with_rules and not state.is_stopping else {}
         return Validated(
             order.trial,
-            [None if episode.error else float(episode.total) for episode in episodes],
+            _list_outcomes(episodes),
             ended - begun,
             self.list_burdens(finished.directory),
             is_partial=is_partial,
             is_solved=summary.get("solved_at") is not None,
-            is_one_episode=state.cost_class > CostClass.NEGLIGIBLE and len(episodes) > 1 and is_one_episode(episodes),
+            is_one_episode=has_repeated,
             verdict_seconds=reserve_verdict_seconds(state, episode_seconds),
-            rules=rules,
+            rules={name: fmean(list_returns(own)) for name, own in rules.items()},
             rule_seconds=state.now - ended,
             violation=violation,
             metrics={name: fmean(own) for name, own in values.items() if own},
+            base_returns=_list_outcomes(rules.get(next(iter(finished.rules), ""), []) if finished.run.base else []),
         )
 
     def list_burdens(self, directory: Path) -> list[str]:
@@ -151,19 +153,29 @@ class Validator:
                 self.of_controller = self._open_validation(finished).play(make, self.of_controller)
         return self.of_controller
 
-    def _play_rules(self, finished: FinishedRun) -> dict[str, float]:
-        """Score the user's players, for the display alone. The verdict reports one that cannot play."""
-        scores = {}
+    def _play_rules(self, finished: FinishedRun, has_repeated: bool) -> dict[str, list[PlayedEpisode]]:
+        """Play the user's players. The verdict reports one that cannot play."""
+        played = {}
         for name, rule in finished.rules.items():
             with suppress(SlipstreamError):
-                episodes = self._open_validation(finished).play(rule.make)
+                episodes = self._recall_episodes(finished, name, has_repeated)
+                episodes = episodes or self._open_validation(finished).play(rule.make)
                 self._tell_of_cut(episodes)
                 if returns := list_returns(episodes):
-                    scores[name] = fmean(returns)
-                    self.state.tell_standing(
-                        f"{name}: {format_figure(scores[name])} in {len(returns)} of the same episodes"
-                    )
-        return scores
+                    played[name] = episodes
+                    score = format_figure(fmean(returns))
+                    self.state.tell_standing(f"{name}: {score} in {len(returns)} of the same episodes")
+        return played
+
+    def _recall_episodes(self, finished: FinishedRun, name: str, has_repeated: bool) -> list[PlayedEpisode]:
+        """Return a player's episode of the control experiment, if the validation would only repeat it."""
+        control = self.state.control
+        if control is None or not control.holds_for(select_split(finished.run, "validation")):
+            return []
+        seems_deterministic = control.staging.seeds_begin_alike and self._get_episodes().episodes == 1
+        if not (has_repeated or self.ledger.is_one_episode or seems_deterministic):
+            return []
+        return [episode for episode in control.episodes.get(name, []) if not episode.cut]
 
     def _has_early_cuts(self, episodes: list[PlayedEpisode]) -> bool:
         return any(each.cut and each.length != self.state.plan.run.evaluate_time_limit for each in episodes)
@@ -176,3 +188,7 @@ class Validator:
                 f"warning: validation cuts episodes after {steps:,} steps, so later rewards do not rank the trials; "
                 "a larger time_budget plays longer ones"
             )
+
+
+def _list_outcomes(episodes: list[PlayedEpisode]) -> Returns:
+    return [None if episode.error else float(episode.total) for episode in episodes]

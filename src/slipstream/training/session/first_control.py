@@ -37,7 +37,9 @@ def control_before_training(
     opponents = Opponents(run, objects)
     if not opponents or find_refusal(run, objects) or (plan.facts is not None and plan.facts.game):
         return None
-    episode_seconds = max(MIN_EPISODE_SECONDS, EPISODE_FRACTION * min(seconds, get_time_limit(run)))
+    episode_seconds = max(
+        MIN_EPISODE_SECONDS, EPISODE_FRACTION * (get_time_limit(run) if math.isinf(seconds) else seconds)
+    )
     if math.isinf(episode_seconds):
         training_seconds = run.total_steps * (plan.facts.step_seconds if plan.facts else 0.0) / plan.machine.cores
         episode_seconds = max(EPISODE_FRACTION * training_seconds, UNTIMED_EPISODE_SECONDS)

@@ -39,6 +39,22 @@ class PlantData:
         self._drop_oldest(~self.is_excited, min(len(self.ages) - most, int((~self.is_excited).sum()) - most // 3))
         self._drop_oldest(np.ones(len(self.ages), bool), len(self.ages) - most)
 
+    def prepend(self, episodes: list[Array]) -> PlantData:
+        """Return these data after the newest of other episodes, of which they take at most as many rows."""
+        room = min(len(self.ages), count_kept_rows(self.rows.shape[1]) - len(self.ages))
+        taken = []
+        for rows in reversed(episodes):
+            if room > 1:
+                taken.append(rows[:room])
+            room -= len(rows)
+        other = PlantData.make_empty(self.rows.shape[1])
+        other.add(taken[::-1], is_excited=False)
+        return PlantData(
+            np.concatenate([other.rows, self.rows]),
+            np.concatenate([other.ages, self.ages]),
+            np.concatenate([other.is_excited, self.is_excited]),
+        )
+
     def count_following_rows(self) -> Array:
         """Count the rows that follow each row in its episode."""
         ends = np.flatnonzero(np.append(self.ages[1:] == 0, True))

@@ -64,6 +64,7 @@ class Identification:
 
     Attributes:
         designed: the incumbent's model with its `gain` and its `errors` on later episodes, as plain arrays.
+        shared: the episodes of a time budget's other trials.
     """
 
     PARTS = ("progress", "incumbent", "data", "fitted", "contest", "designed", "main", "test")
@@ -80,6 +81,7 @@ class Identification:
         self.fitted = PlantData.make_empty(sizes.features + sizes.actions + 1)
         self.contest = Contest()
         self.designed = Designed()
+        self.shared: list[Array] = []
         self.fits: dict[float, Fit] = {}
         self.test: EpisodeBatch | None = None
         self._begin_round()
@@ -140,7 +142,7 @@ class Identification:
             self._begin_round()
             return News()
         progress.fits += 1
-        self.fitted = PlantData(self.data.rows, self.data.ages, self.data.is_excited)
+        self.fitted = self.data.prepend(self.shared)
         self.fits = {}
         room = int(np.clip((progress.end - progress.steps) / (4 * progress.longest), MIN_RIVALS, self.run.algo.rivals))
         designs = self._design_rivals(min(room, self.run.algo.rivals))

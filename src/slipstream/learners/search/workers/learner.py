@@ -15,7 +15,7 @@ from slipstream.config.metrics import list_metrics
 from slipstream.config.values import METRICS_KEY, Json
 from slipstream.learners.search import state
 from slipstream.learners.search.batches import News, Purpose, Results
-from slipstream.learners.search.parts import BoardShape, make_director
+from slipstream.learners.search.parts import BoardShape, make_director, share_steps
 from slipstream.learners.search.workers.dispatcher import Dispatcher
 from slipstream.learners.search.workers.exchange import JobBoard, ResultRing
 from slipstream.rollout import Array, Saved
@@ -45,6 +45,7 @@ class SearchLearner:
         env = get_description(run, context.objects)
         self.director = make_director(run, env, store.current.weights)
         state.restore_state(self.director, store.current.optimizer[state.NAME])
+        share_steps(self.director, env, context.home)
         self.metrics = list_metrics(run)
         self.shape = BoardShape.from_run(run, env)
         self.dispatcher = Dispatcher(self.shape, store.tick)

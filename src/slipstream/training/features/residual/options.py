@@ -8,12 +8,12 @@ from dataclasses import replace
 from slipstream.config.facts import BaseFacts, Facts, TableFacts
 from slipstream.config.options import Residual
 from slipstream.config.run import Run
-from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
 from slipstream.envs.residual.noise import NOISES_IN_SPAN
 from slipstream.envs.tables.layout import MAX_FURTHER_ACTIONS
 from slipstream.errors import ConfigError
 from slipstream.planning.learner_kind import ExplorationNoise, find_learner
+from slipstream.planning.portfolio import DEFAULT, FIRST_VARIANT, insert_candidates
 
 NOISES_IN_SQUASHED_SPAN = 2  # the first actions of SAC and its relatives fill their whole range
 MAX_SPAN = 2.0  # half ranges, which reach every action from every other
@@ -22,6 +22,7 @@ INPUT_NOISE, INPUT_SPAN = 0.1, 2.0  # in standard deviations of a feature
 MAX_RAW_NOISE = 0.5
 EXCITATION_TO_NOISE = 3  # the largest noise of an identification, whose episodes then have `noise` as their RMS
 FINAL_EPSILON_FRACTION = 0.2
+CORRECTION_NOISE_RANGE = 100.0  # a controller holds the plant near its optimum, which only little noise shows
 
 
 def _find_corrected_table(facts: Facts) -> int | None:
@@ -106,6 +107,9 @@ def _choose_exploration(run: Run, noise: float, is_discrete: bool, limit_to_unit
         if learner.noise is ExplorationNoise.ACTIONS:
             factor = 1 if run.residual.noise else EXCITATION_TO_NOISE
             hyper["noise"] = round(min(MAX_RAW_NOISE, factor * noise / span), 6)
+            hyper |= {"noise_range": CORRECTION_NOISE_RANGE, "anneal_imagined_noise": True}
+            if not (run.residual.noise or run.exclusive):
+                hyper["noise"] = max(hyper["noise"], learner.least_excitation)
         elif learner.samples_actions and not run.traits.critics:
             chosen["net.log_std"] = round(math.log(min(MAX_RAW_NOISE, noise / span)), 2)
     return chosen | {f"algo.{name}": value for name, value in hyper.items() if name in vars(run.algo)}
@@ -137,30 +141,20 @@ def check_inherited_noise(run: Run, source_noise: float) -> None:
 
 
 def list_base_candidates(portfolio: Json, facts: Facts) -> Json:
-    """Put the forms, a second level of noise and a trial from scratch among the first candidates."""
+    """Add trials from scratch, which no poor controller holds back, the other form, and a second level of noise."""
     assert facts.base is not None
     noise = facts.base.noise
-    other = {"residual.noise": round(3 * noise if noise < 0.3 else noise / 3, 3)}
-    name = "more noise" if other["residual.noise"] > noise else "less noise"
+    other_noise = round(3 * noise if noise < 0.3 else noise / 3, 3)
     scratch = {"residual.form": "none"}
-    if facts.cost_class > CostClass.NEGLIGIBLE:
-        learner = portfolio["off-policy"]
-        leading = ["default", "LQR", "MBPG", "no horizon", "off-policy"]
-        own = {
-            "MBPG from scratch": {"continuous": scratch | portfolio["MBPG"]["continuous"]},
-            f"off-policy with {name}": learner | {"any": other},
-            "corrected input": {"any": {"residual.form": "input"} | learner["continuous"]},
-            "from scratch": (learner if facts.bounded else {}) | {"any": scratch},
-        }
-    else:
-        leading = ["default", "LQR", "evolution strategy"]
-        own = {
-            "corrected input": {"any": {"residual.form": "input", "algorithm": "cmaes"}},
-            name: {"any": other},
-            "from scratch": {"any": scratch},
-        }
-    first = {key: portfolio[key] for key in leading}
-    rest = {key: sections for key, sections in portfolio.items() if key not in first and key != "less noise"}
-    for sections in rest.values():  # the calibration has chosen the noise
+    for sections in portfolio.values():  # the calibration has chosen the noise
         sections.get("continuous", {}).pop("net.log_std", None)
-    return first | own | rest
+    of_model = {"continuous": scratch | portfolio["MBPG"]["continuous"]}
+    variants = {
+        "corrected input": {"any": {"residual.form": "input", "algorithm": "cmaes"}},
+        "more noise" if other_noise > noise else "less noise": {"any": {"residual.noise": other_noise}},
+    }
+    portfolio = insert_candidates(portfolio, "LQR", {"MBPG from scratch": of_model})
+    # A policy gradient's corrections of continuous actions seldom beat the controller.
+    follower = "off-policy" if facts.discrete else DEFAULT
+    portfolio = insert_candidates(portfolio, follower, {"from scratch": {"any": scratch}})
+    return insert_candidates(portfolio, FIRST_VARIANT, variants)

@@ -137,6 +137,7 @@ class Ledger:
         validated_episodes: the most that any validation was to play.
         is_one_episode: every seed gives the same episode.
         interruption: what has stopped the last call, if that was a signal.
+        base_returns: of the controller of `base` in the validation episodes.
     """
 
     request: Json
@@ -167,6 +168,7 @@ class Ledger:
     validated_episodes: int = 0
     is_one_episode: bool = False
     interruption: str = ""
+    base_returns: Returns = field(default_factory=list)
 
     def add_work(self, kind: str, core_seconds: float) -> None:
         """Account for the time of some work."""

@@ -20,12 +20,16 @@ class Candidate:
     Attributes:
         learner: the name of its `RaceProfile`.
         wider: the hidden layers of its variants, each twice as wide as the last.
+        family: it is a variant of the first candidate that has the same; empty: it stands alone.
+        least_steps: that it needs, if its learner needs fewer.
     """
 
     name: str
     options: Json
     learner: str
     wider: list[list[int]] = field(default_factory=list)
+    family: str = ""
+    least_steps: int = 0
 
 
 @dataclass(frozen=True)
@@ -34,11 +38,10 @@ class Setting:
 
     Attributes:
         candidates: the most promising first.
-        profiles: by their names; the first is that of the default configuration.
+        profiles: by their names; the first is that of the default configuration, which has no options.
         node_cores: the most that one trial can have.
         end: of training, unless the verdict turns out to need more time.
         fixed_steps: of every trial, if the user has given them.
-        has_scarce_steps: a step is not negligible beside learning.
         refiner: the candidate that can refine a policy, if there is one.
     """
 
@@ -49,7 +52,6 @@ class Setting:
     end: float
     seed: int = 0
     fixed_steps: int = 0
-    has_scarce_steps: bool = False
     refiner: Candidate | None = None
 
 
@@ -128,6 +130,7 @@ class Validated:
         rules, rule_seconds: the scores of the user's players, and the further time that they took.
         violation: of the constraints; 0 for a feasible policy, and 0.5 at twice a limit.
         metrics: the means of the user's.
+        base_returns: of the controller of `base`, if the user's players have played.
     """
 
     trial: int
@@ -142,6 +145,7 @@ class Validated:
     rule_seconds: float = 0.0
     violation: float = 0.0
     metrics: dict[str, float] = field(default_factory=dict)
+    base_returns: Returns = field(default_factory=list)
 
 
 @dataclass(frozen=True)

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from itertools import combinations
+from itertools import chain, combinations
 from typing import TYPE_CHECKING
 
 from slipstream.training.race.scheduling.ledger import Bracket, TrialRecord
 from slipstream.training.race.scheduling.messages import Candidate, TimeSlice
-from slipstream.training.race.scheduling.standings import is_from_scratch, rank_trials
-from slipstream.training.race.scheduling.timetable import MAX_USEFUL_CORES, Timetable, estimate_steps
+from slipstream.training.race.scheduling.standings import is_near_lead, rank_trials
+from slipstream.training.race.scheduling.timetable import MAX_USEFUL_CORES, Timetable, estimate_steps, scale_speed
 
 if TYPE_CHECKING:
     from slipstream.config.values import Json
 
 USUAL_TRIALS = 8  # of a bracket, unless more can run at the same time
 CONTINUED_FRACTION = 0.25  # of those; their head start would keep new trials out of the later rounds
-MIN_OWN_STEPS = 0.5  # of the judged steps of a learner that starts slowly; other trials give it the rest
 SEED_STRIDE = 1_000  # so that budgets with neighbouring seeds share none
 
 
@@ -36,7 +35,7 @@ class Proposer:
         self.skipped: list[str] = []
 
     def fill_bracket(self, bracket: Bracket) -> None:
-        """Admit the trials whose first time slices fit into the first round. The first one always has a place."""
+        """Admit the trials whose first time slices fit into the first round, or else a single one."""
         ledger = self.ledger
         window = self.timetable.size_first_round(bracket)
         most = self._count_most_trials()
@@ -56,20 +55,46 @@ class Proposer:
             if len(bracket.numbers) >= most:
                 return
             is_candidate = any(each.name == trial.name for each in self.setting.candidates)
-            if not (is_candidate or ledger.last_bracket_seconds or len(bracket.numbers) < max(2, ledger.slots)):
+            has_free_slot = len(bracket.numbers) < max(2, ledger.slots)
+            if not (is_candidate or ledger.last_bracket_seconds or has_free_slot):
                 return
+            if self._is_variant(trial) and not (ledger.last_bracket_seconds or has_free_slot):
+                continue  # `add_variant` knows the first scores
             seconds = window - loads[0]
-            is_favoured = self.setting.has_scarce_steps and self.setting.profiles[trial.learner].starts_slowly
-            if is_candidate and is_favoured and len(bracket.numbers) < ledger.slots and not self.setting.fixed_steps:
-                seconds = self.timetable.get_length(bracket) / MIN_OWN_STEPS
-            elif is_candidate and len(bracket.numbers) < ledger.slots // 2:
+            if is_candidate and ledger.slots > 2 and len(bracket.numbers) < ledger.slots // 2:
                 seconds = self.timetable.get_length(bracket)  # on spare cores it may be ranked only at the end
             elif loads[-1] > window + validation and not self.setting.fixed_steps:
                 seconds = 0.0  # a trial that is short of time needs the other cores
-            if not bracket.numbers or self._fits(bracket, trial, seconds):
+            if self._fits(bracket, trial, seconds):
                 admit(trial)
             elif is_candidate:
                 self.skipped.append(trial.name)
+        if not bracket.numbers and (only := self._make_only_trial(bracket)):
+            self.skipped = [name for name in self.skipped if name != only.name]
+            admit(only)
+
+    def add_variant(self, bracket: Bracket, now: float) -> TrialRecord | None:
+        """Add a variant of a family that is near the lead, if the first round has the time for it."""
+        if len(bracket.numbers) >= self._count_most_trials():
+            return None
+        seconds = bracket.begin + self.timetable.size_first_round(bracket) - now
+        trials = self._make_trials(bracket, filter(self._is_near_lead, self.setting.candidates))
+        return self._add_first_fitting(bracket, filter(self._is_variant, trials), seconds)
+
+    def choose_only_candidate(self, seconds: float) -> Candidate:
+        """Choose for a time in which no trials are compared: a frugal learner that gets its needs, or the default."""
+        slices = [TimeSlice(self.setting.cores, seconds)]
+        for candidate in self.setting.candidates:
+            is_frugal = self.setting.profiles[candidate.learner].is_frugal
+            if not candidate.options or (is_frugal and self._gets_its_needs(self.make_trial(candidate), slices)):
+                return candidate
+        return self.setting.candidates[0]
+
+    def can_rank_default(self, now: float) -> bool:
+        """Tell whether the default configuration would have a score after the first round."""
+        bracket = self.timetable.plan_bracket(now)
+        trial = self.make_trial(Candidate("", {}, self.default.name))
+        return self.timetable.size_first_slice(bracket, trial) <= self.timetable.size_first_round(bracket)
 
     def is_worth_a_race(self, now: float) -> bool:
         """Fill a first bracket, and tell whether it has two candidates, or variants in a large budget."""
@@ -82,11 +107,7 @@ class Proposer:
 
     def add_substitute(self, bracket: Bracket, seconds: float) -> TrialRecord | None:
         """Add a trial for an idle slot, if one can show its worth in this time."""
-        trial = next((each for each in self._make_trials(bracket) if self._fits(bracket, each, seconds)), None)
-        if trial is not None:
-            self.add_trial(bracket, trial)
-            bracket.waiting.append(trial.number)
-        return trial
+        return self._add_first_fitting(bracket, self._make_trials(bracket), seconds)
 
     def add_refinement(self, bracket: Bracket, parent: TrialRecord) -> TrialRecord:
         """Add a search that starts from a trial's policy."""
@@ -123,14 +144,33 @@ class Proposer:
     def make_trial(self, candidate: Candidate) -> TrialRecord:
         """Make the record of the next trial, with a speed that is estimated from the default's."""
         ledger = self.ledger
-        learning = max(0.0, self.setting.profiles[candidate.learner].step_seconds - self.default.step_seconds)
-        speed = 1 / (1 / ledger.speed + learning / ledger.speed_cores)
+        profile = self.setting.profiles[candidate.learner]
+        learning = max(0.0, profile.step_seconds - self.default.step_seconds)
+        cores = 1 if profile.learns_on_one_core else ledger.speed_cores
+        speed = 1 / (1 / scale_speed(ledger.speed, ledger.speed_cores, cores, ledger.speed_cores) + learning / cores)
         number = len(ledger.trials) + 1
         options = dict(candidate.options)
-        return TrialRecord(number, candidate.name, options, ledger.speed_cores, learner=candidate.learner, speed=speed)
+        return TrialRecord(number, candidate.name, options, cores, learner=candidate.learner, speed=speed)
+
+    def find_place(self, trial: TrialRecord) -> int:
+        """Find the index of a trial's candidate in the portfolio."""
+        candidate = self._find_candidate(trial)
+        candidates = self.setting.candidates
+        return len(candidates) if candidate is None else candidates.index(candidate)
 
     def _count_most_trials(self) -> int:
         return len(self.setting.candidates) if self.setting.fixed_steps else max(USUAL_TRIALS, self.ledger.slots)
+
+    def _add_first_fitting(self, bracket: Bracket, trials: Iterable[TrialRecord], seconds: float) -> TrialRecord | None:
+        trial = next((each for each in trials if self._fits(bracket, each, seconds)), None)
+        if trial is not None:
+            self.add_trial(bracket, trial)
+            bracket.waiting.append(trial.number)
+        return trial
+
+    def _make_only_trial(self, bracket: Bracket) -> TrialRecord | None:
+        first = self.choose_only_candidate(self.timetable.get_length(bracket))
+        return next(self._make_trials(bracket, chain([first], self._list_proposals())), None)
 
     def _fits(self, bracket: Bracket, trial: TrialRecord, seconds: float) -> bool:
         """Tell whether a trial can be ranked after so many seconds, and would get enough steps as the winner."""
@@ -138,11 +178,35 @@ class Proposer:
         profile = setting.profiles[trial.learner]
         if self.timetable.size_first_slice(bracket, trial) > seconds:
             return False
-        if profile == self.default or (setting.has_scarce_steps and profile.is_frugal):
-            return True
         if setting.fixed_steps:  # a slow learner is short of time, not of steps
-            return bool(profile.step_seconds) or setting.fixed_steps >= profile.least_steps
-        return estimate_steps(self.ledger, trial, self.list_slices_of_winner(bracket, trial)) >= profile.least_steps
+            return profile == self.default or bool(profile.step_seconds) or setting.fixed_steps >= profile.least_steps
+        return self._gets_its_needs(trial, self.list_slices_of_winner(bracket, trial))
+
+    def _gets_its_needs(self, trial: TrialRecord, slices: list[TimeSlice]) -> bool:
+        """The learner that the user or the planner has chosen needs nothing."""
+        profile = self.setting.profiles[trial.learner]
+        candidate = self._find_candidate(trial)
+        steps = estimate_steps(self.ledger, trial, slices, profile)
+        if candidate is not None and steps < candidate.least_steps:
+            return False
+        seconds = sum(each.seconds for each in slices)
+        return profile == self.default or (steps >= profile.least_steps and seconds >= profile.least_seconds)
+
+    def _get_family(self, trial: TrialRecord) -> str:
+        candidate = self._find_candidate(trial)
+        return "" if candidate is None else candidate.family
+
+    def _is_variant(self, trial: TrialRecord) -> bool:
+        """Tell whether a candidate's family has another trial. Whole runs are not chosen by scores."""
+        family = self._get_family(trial)
+        others = [each for each in self.ledger.trials if each.number != trial.number and not each.failure]
+        return bool(family) and not self.setting.fixed_steps and family in map(self._get_family, others)
+
+    def _is_near_lead(self, candidate: Candidate) -> bool:
+        validated = rank_trials([trial for trial in self.ledger.trials if trial.score is not None])
+        leaders = {self._get_family(trial): trial for trial in reversed(validated)}
+        leaders.pop("", None)
+        return is_near_lead(candidate.family, leaders)
 
     def _list_continued_trials(self, places: int) -> list[TrialRecord]:
         unfinished = [trial for trial in self.ledger.trials if not (trial.done or trial.parent)]
@@ -151,8 +215,8 @@ class Proposer:
         last_survivors_first = sorted(rank_trials(unfinished), key=lambda trial: not trial.last)
         return last_survivors_first[: max(1, int(CONTINUED_FRACTION * places))]
 
-    def _make_trials(self, bracket: Bracket) -> Iterator[TrialRecord]:
-        for candidate in self._list_proposals():
+    def _make_trials(self, bracket: Bracket, proposals: Iterable[Candidate] = ()) -> Iterator[TrialRecord]:
+        for candidate in proposals or self._list_proposals():
             known = [trial for trial in self.ledger.trials if _drop(trial.options, "total_steps") == candidate.options]
             if not known:
                 yield self.make_trial(candidate)
@@ -168,7 +232,7 @@ class Proposer:
             yield from self._propose_wider_network(leader)
             yield self._propose_other_seed(leader)
         yield from self._propose_combination()
-        yield from self._order_candidates()
+        yield from filter(self._is_near_lead, self.setting.candidates)
         parents = self._list_parents()
         for parent in parents:
             yield from self._propose_wider_network(parent)
@@ -177,12 +241,6 @@ class Proposer:
             yield from map(self._propose_other_seed, parents)
             if len(self.ledger.trials) == known:
                 return
-
-    def _order_candidates(self) -> list[Candidate]:
-        """A trial from scratch follows the default, so that a poor controller cannot hold back the whole race."""
-        candidates = self.setting.candidates
-        first = next((each for each in candidates[1:] if is_from_scratch(each.options)), None)
-        return candidates[:1] + sorted(candidates[1:], key=lambda each: each is not first)
 
     def _list_parents(self) -> list[TrialRecord]:
         return rank_trials([trial for trial in self.ledger.trials if not (trial.failure or trial.parent)])

@@ -126,6 +126,7 @@ class Scheduler:
         ledger.busy_seconds += event.seconds + event.rule_seconds
         ledger.add_work("validation", event.seconds + event.rule_seconds)
         ledger.rules |= event.rules
+        ledger.base_returns = event.base_returns or ledger.base_returns
         ledger.is_one_episode |= event.is_one_episode
         if event.trial == BEST_CHECKPOINT:
             if len(event.returns) >= len(ledger.best_checkpoint.returns):
@@ -173,7 +174,7 @@ class Scheduler:
         timetable = self.timetable
         left = timetable.get_end(bracket) - now - timetable.size_shortest_slice(bracket)
         allowed = timetable.size_first_round(bracket) - trial.allotted
-        missing = timetable.estimate_missing_seconds(trial)
+        missing = timetable.estimate_missing_seconds(bracket, trial)
         if missing > timetable.size_first_round(bracket):  # it is far too slow for this bracket
             return 0.0
         return min(missing, allowed, left)
@@ -231,6 +232,8 @@ class Scheduler:
                 return self._give_first_slice(bracket, trial, now, idle_cores)
         if not (has_time and self.ledger.best):
             return None
+        if not bracket.round and (variant := self.proposer.add_variant(bracket, now)):
+            return self._give_first_slice(bracket, variant, now, idle_cores)
         if not bracket.round or bracket.round_end - now < shortest:
             following = self._plan_next_round(bracket, now)
             is_score_due = bool(self.due) and abs(now - bracket.round_end) < GRACE_SECONDS
@@ -278,7 +281,9 @@ class Scheduler:
     def _rank(self, bracket: Bracket) -> list[TrialRecord]:
         """Rank the trials that have had their first validation, and can go on."""
         trials = self.ledger.get_trials(bracket.numbers)
-        return standings.rank_trials([each for each in trials if not (each.done or each.number in bracket.waiting)])
+        ranked = standings.rank_trials([each for each in trials if not (each.done or each.number in bracket.waiting)])
+        of_base = self.ledger.base_returns
+        return standings.rank_beside_base(ranked, of_base, self.proposer.find_place, self.strategy.optimism)
 
     def _list_improving(self, bracket: Bracket) -> list[TrialRecord]:
         return [each for each in self._rank(bracket) if each.number in self.due or not self.has_stalled(each)]

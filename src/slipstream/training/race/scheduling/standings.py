@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from statistics import fmean
 
 from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
@@ -11,8 +11,8 @@ from slipstream.training.race.scheduling.messages import Returns, Validated
 from slipstream.verdict.statistics.intervals import ROUNDING, Interval, estimate_margin, estimate_rate
 
 ASSUMED_MARGIN = 0.25  # of a score from too few episodes for an interval
-BEST_CHECKPOINT_MARGIN = 0.25  # of the 95 % margin, so about half a standard error
-MAX_UNDECIDED_EPISODES = 4
+TOLERANCE = 0.5  # standard errors, within which two checkpoints count as equal
+LEADING_FAMILIES = 2
 PASSING_VIOLATION = 0.5  # a multiplier oscillates around its limit, so less does not cost a trial its further training
 LONGER_TRAINING = 1.25  # times the best checkpoint's, from which a challenger is preferred
 
@@ -21,7 +21,7 @@ def record_score(ledger: Ledger, trial: TrialRecord, returns: Returns, now: floa
     """Score a trial. If the time has allowed fewer episodes than before, the others are scored on as few."""
     gain = subtract_returns(returns, trial.returns)
     trial.gain = None if gain is None else gain.mean
-    if gain is None or gain.mean > BEST_CHECKPOINT_MARGIN * gain.margin:
+    if gain is None or gain.mean > _measure_tolerance(returns, trial.returns):
         trial.improved_at = trial.core_seconds
     trial.returns = returns
     for each in ledger.trials:
@@ -49,9 +49,7 @@ def is_new_best_checkpoint(ledger: Ledger, event: Validated) -> bool:
         return event.violation < best.violation
     is_preferred = trial is holder or event.is_solved or trial.core_seconds > LONGER_TRAINING * best.core_seconds
     burden = 0 if event.is_solved else compare_burdens(trial.burdens, holder.burdens)
-    if beats_best_checkpoint(event.returns, best.returns, is_preferred, burden):
-        return True
-    return is_preferred and burden <= 0 and not ledger.is_one_episode and is_undecided(event.returns, best.returns)
+    return beats_best_checkpoint(event.returns, best.returns, is_preferred, burden)
 
 
 def score_trial(trial: TrialRecord, episodes: int) -> None:
@@ -114,24 +112,23 @@ def beats_best_checkpoint(challenger: Returns, best_checkpoint: Returns, is_pref
         return difference.low > 0 or _wins_every_episode(challenger, best_checkpoint)
     if burden < 0:
         return difference.high >= 0 and not _wins_every_episode(best_checkpoint, challenger)
-    if is_preferred:
-        return difference.mean >= -BEST_CHECKPOINT_MARGIN * difference.margin
-    return difference.mean > BEST_CHECKPOINT_MARGIN * difference.margin
+    tolerance = _measure_tolerance(challenger, best_checkpoint)
+    return difference.mean >= -tolerance if is_preferred else difference.mean > tolerance
+
+
+def _measure_tolerance(first: Returns, second: Returns) -> float:
+    """A part of the 95 % interval would not do: that of two episodes spans 25 standard errors."""
+    differences = [a - b for a, b in _list_pairs(first, second)]
+    if len(differences) < 2:
+        return 0.0
+    mean = fmean(differences)
+    variance = sum((each - mean) * (each - mean) for each in differences) / (len(differences) - 1)
+    return TOLERANCE * math.sqrt(variance / len(differences)) if math.isfinite(variance) else 0.0
 
 
 def _wins_every_episode(first: Returns, second: Returns) -> bool:
     """Tell a wide lead that an interval misses, as few episodes or diverged ones make that wide."""
     return all(a - b > ASSUMED_MARGIN * abs(b) for a, b in _list_pairs(first, second))
-
-
-def is_undecided(challenger: Returns, best_checkpoint: Returns) -> bool:
-    """Tell whether so few episodes have been played that a small loss of the challenger is no evidence."""
-    difference = subtract_returns(challenger, best_checkpoint)
-    if difference is None or len(challenger) > MAX_UNDECIDED_EPISODES or None in challenger:
-        return False
-    usual = abs(fmean(value for value in best_checkpoint if value is not None))
-    margin = difference.margin / 2 if len(challenger) > 1 else math.inf
-    return -difference.mean <= min(margin, ASSUMED_MARGIN * usual)
 
 
 def rank_trials(trials: list[TrialRecord]) -> list[TrialRecord]:
@@ -167,31 +164,52 @@ def is_outclassed(trial: TrialRecord, by: TrialRecord, optimism: float) -> bool:
     return trial.gain is not None and least_gap > optimism * max(0.0, trial.gain)
 
 
-def choose_contenders(ranked: list[TrialRecord], places: int, optimism: float) -> list[TrialRecord]:
-    """Choose the best for a round. If all learn alike, the last place goes to another trial that could catch up.
+def rank_beside_base(
+    ranked: list[TrialRecord], of_base: Returns, get_place: Callable[[TrialRecord], int], optimism: float
+) -> list[TrialRecord]:
+    """Put the trials that could still beat the controller in the portfolio's order, after the last that has.
 
-    Early scores favour some kinds of learner, and every correction of a controller over a trial from scratch.
+    Their scores would favour the corrections that change the least.
+    """
+    if not of_base or any(trial.violation or trial.failed_episodes for trial in ranked):
+        return ranked
+    base = TrialRecord(0, "", {}, 0, returns=of_base, score=0.0)
+    count = max((place for place, each in enumerate(ranked, 1) if is_clearly_better(each.returns, of_base)), default=0)
+    others = ranked[count:]
+    hopeful = [trial for trial in others if not is_outclassed(trial, base, optimism)]
+    return ranked[:count] + sorted(hopeful, key=get_place) + [trial for trial in others if trial not in hopeful]
+
+
+def choose_contenders(ranked: list[TrialRecord], places: int, optimism: float) -> list[TrialRecord]:
+    """Choose the best for a round. The last place may go to a trial that starts more slowly, but could catch up.
+
+    That is the leader's learner from scratch if all correct a controller, or another learner if all learn alike.
     """
     chosen = ranked[:places]
-    for get_kind in (_get_start, _get_learner):
-        kinds = set(map(get_kind, chosen))
-        other = next((each for each in ranked[places:] if get_kind(each) not in kinds), None)
-        if len(kinds) == 1 < places and other is not None and not is_outclassed(other, chosen[-1], optimism):
-            return [*chosen[:-1], other]
-    return chosen
+    if len(chosen) < 2:
+        return chosen
+    others = []
+    if not any(map(_is_from_scratch, chosen)):
+        others += [each for each in ranked[places:] if _is_from_scratch(each) and each.learner == chosen[0].learner]
+    if len({(each.learner, _is_from_scratch(each)) for each in chosen}) == 1:
+        others += [each for each in ranked[places:] if each.learner != chosen[0].learner][:1]
+    other = next((each for each in others if not is_outclassed(each, chosen[-1], optimism)), None)
+    return chosen if other is None else [*chosen[:-1], other]
 
 
-def is_from_scratch(options: Mapping[str, object]) -> bool:
-    """Tell whether a trial does without the controller that the others correct."""
-    return options.get("residual.form") == "none"
+def _is_from_scratch(trial: TrialRecord) -> bool:
+    return trial.options.get("residual.form") == "none"
 
 
-def _get_start(trial: TrialRecord) -> str:
-    return "scratch" if is_from_scratch(trial.options) else "given"
-
-
-def _get_learner(trial: TrialRecord) -> str:
-    return trial.learner
+def is_near_lead(family: str, leaders: Mapping[str, TrialRecord]) -> bool:
+    """Tell whether few other families have clearly beaten one. `leaders` has the best validated trial of each."""
+    if family not in leaders:
+        return True
+    ranked = rank_trials(list(leaders.values()))
+    own = leaders[family]
+    ahead = ranked[: ranked.index(own)]
+    is_beaten_by = [each.violation < own.violation or is_clearly_better(each.returns, own.returns) for each in ahead]
+    return sum(is_beaten_by) < LEADING_FAMILIES
 
 
 def _estimate_failure_rate(returns: Returns) -> Interval:

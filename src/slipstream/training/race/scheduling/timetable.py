@@ -10,10 +10,13 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import fmean
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from slipstream.training.race.scheduling.ledger import Bracket, Ledger, TrialRecord
 from slipstream.training.race.scheduling.messages import Setting, TimeSlice
+
+if TYPE_CHECKING:
+    from slipstream.planning.race_profile import RaceProfile
 
 BRACKET_GROWTH = 4
 MIN_BRACKET_SECONDS = 90.0  # of the first of several
@@ -75,11 +78,13 @@ def scale_speed(speed: float, measured_cores: int, cores: int, useful_cores: int
     return float(speed * (min(cores, most) / min(measured_cores, most)) ** SCALING_EXPONENT)
 
 
-def estimate_steps(ledger: Ledger, trial: TrialRecord, slices: Sequence[TimeSlice]) -> int:
+def estimate_steps(ledger: Ledger, trial: TrialRecord, slices: Sequence[TimeSlice], profile: RaceProfile) -> int:
     """Estimate the steps that a trial makes in some time slices."""
+    learning = trial.cores / trial.speed - ledger.step_seconds if profile.learns_on_one_core else 0.0
+    fastest = max(trial.speed, 1 / learning) if learning > 0 else math.inf
     steps = 0.0
     for cores, seconds in slices:
-        speed = scale_speed(trial.speed, trial.cores, cores, ledger.speed_cores)
+        speed = min(fastest, scale_speed(trial.speed, trial.cores, cores, ledger.speed_cores))
         steps += speed * max(seconds / 2, seconds - ledger.overhead)
     return round_steps(SAFETY * steps)
 
@@ -133,14 +138,26 @@ class Timetable:
             return self.get_end(bracket) - seconds
         return self.get_end(bracket)
 
-    def estimate_missing_seconds(self, trial: TrialRecord) -> float:
-        """Estimate the training that a trial needs before a validation can rank it."""
+    def estimate_missing_seconds(self, bracket: Bracket, trial: TrialRecord) -> float:
+        """Estimate the training that a trial needs before a validation can rank it.
+
+        A frugal learner makes do with the steps of its part of the first round, if that holds its updates and episodes.
+        """
         ledger = self.ledger
         profile = self.setting.profiles[trial.learner]
-        steps = max(profile.judged_steps, profile.judged_episodes * ledger.episode_steps)
-        missing = (self.setting.fixed_steps or self.strategy.judged_steps * steps) - trial.steps
         speed = scale_speed(trial.speed or ledger.speed, trial.cores, self.slot_cores, ledger.speed_cores)
-        return max(0.0, missing / speed)
+        if self.setting.fixed_steps:
+            return max(0.0, (self.setting.fixed_steps - trial.steps) / speed)
+        steps = self.strategy.judged_steps * profile.judged_steps
+        for_steps = (steps - trial.steps) / speed
+        for_episodes = (
+            self.strategy.judged_steps * profile.judged_episodes * ledger.episode_steps - trial.steps
+        ) / speed
+        if profile.is_frugal:
+            part = self.size_first_round(bracket) * min(1.0, ledger.slots / 2)
+            part -= ledger.overhead + self.estimate_validation_seconds(bracket)
+            for_steps = min(for_steps, max(part, steps * profile.step_seconds) - trial.seconds)
+        return max(0.0, for_steps, for_episodes)
 
     def size_first_slice(self, bracket: Bracket, trial: TrialRecord) -> float:
         """Return the seconds that a trial should train in the first round."""
@@ -149,7 +166,7 @@ class Timetable:
             least = max(MIN_SLICE_SECONDS, self.strategy.first_slice * self.get_length(bracket))
             worth_a_validation = self.strategy.first_validations * self._guess_validation_seconds(bracket)
             least = max(least, min(worth_a_validation, self.size_first_round(bracket)))
-        return max(least, self.estimate_missing_seconds(trial) + self.ledger.overhead)
+        return max(least, self.estimate_missing_seconds(bracket, trial) + self.ledger.overhead)
 
     def size_first_round(self, bracket: Bracket) -> float:
         """Return the most seconds of the first round. With fixed steps it is the only one."""
