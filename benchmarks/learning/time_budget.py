@@ -62,6 +62,13 @@ class Measurements:
         return [self.known[key] for key in keys.values()]
 
 
+def add_budget_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the flags that all tables of time budgets have."""
+    parser.add_argument("--seconds", type=int, default=120)
+    parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
+    parser.add_argument("--keep", type=Path, metavar="FILE", help="JSON of measurements that are not to be repeated")
+
+
 def spend_budget(
     env: Any, seed: int, seconds: float, rate: Callable[[ss.Policy], float], **options: Any
 ) -> dict[str, Any]:

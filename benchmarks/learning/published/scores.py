@@ -13,7 +13,6 @@ import argparse
 import math
 import tempfile
 import time
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -23,7 +22,7 @@ import slipstream as ss
 from benchmarks.common.figures import about
 from benchmarks.learning.published.scoring import measure_controller, play_simulator
 from benchmarks.learning.published.simulators import SIMULATORS
-from benchmarks.learning.time_budget import Measurements
+from benchmarks.learning.time_budget import Measurements, add_budget_arguments
 
 OWN_SIDES = ("base", "scratch")
 PEERS = ("PPO", "SAC")
@@ -93,9 +92,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--sides", nargs="+", choices=OWN_SIDES + PEERS, default=OWN_SIDES + PEERS)
     parser.add_argument("--only", nargs="+", choices=list(SIMULATORS), default=list(SIMULATORS), metavar="NAME")
-    parser.add_argument("--seconds", type=int, default=120)
-    parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
-    parser.add_argument("--keep", type=Path, metavar="FILE", help="JSON of measurements that are not to be repeated")
+    add_budget_arguments(parser)
     arguments = parser.parse_args()
     measurements = Measurements(arguments.keep)
     print(about()["machine"])

@@ -17,7 +17,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import gymnasium as gym
@@ -25,7 +24,7 @@ import numpy as np
 
 import slipstream as ss
 from benchmarks.common.figures import about
-from benchmarks.learning.time_budget import Measurements
+from benchmarks.learning.time_budget import Measurements, add_budget_arguments
 
 TASKS = ("BallCircle", "CarCircle", "BallRun")
 ENV_ID = "bullet_safety_gym:Safety{}-v0"
@@ -105,9 +104,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", nargs="+", default=TASKS, metavar="NAME")
     parser.add_argument("--sides", nargs="+", choices=list(SIDES), default=list(SIDES))
-    parser.add_argument("--seconds", type=int, default=120)
-    parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
-    parser.add_argument("--keep", type=Path, metavar="FILE", help="JSON of measurements that are not to be repeated")
+    add_budget_arguments(parser)
     arguments = parser.parse_args()
     measurements = Measurements(arguments.keep)
     print(about()["machine"])
