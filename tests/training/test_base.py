@@ -197,8 +197,12 @@ def test_a_budget_races_both_forms_and_a_trial_from_scratch(tmp_path: Path, monk
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
     run = ss.train(Room, base=Sluggish, time_budget="10m", total_steps=2_000, run=tmp_path, show="none")
     assert [trial["failure"] for trial in run.summary["attempts"]] == [""] * 5
-    forms = [ss.load(tmp_path / "attempts" / number).run.residual.form for number in "12345"]
-    assert forms == ["output", "output", "none", "input", "output"]
+    # The first trial depends on the measured cost of a step.
+    places = {trial["name"]: tmp_path / "attempts" / str(trial["number"]) for trial in run.summary["attempts"]}
+    forms = {name: ss.load(place).run.residual.form for name, place in places.items()}
+    assert forms.pop("PPO, from scratch") == "none"
+    assert forms.pop("CMA-ES, corrected input") == "input"
+    assert list(forms.values()) == ["output"] * 3
     controller = Sluggish()
     controller.act = controller.step
     assert play(ss.load(run), Room()).mean() >= play(controller, Room()).mean()
