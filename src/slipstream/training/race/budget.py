@@ -117,7 +117,7 @@ class TimeBudget:
         state = self.state
         ledger = self.ledger
         if not pilot.can_fly_beside_control(state):
-            state.runner.call(self._run_control, state.poll)
+            state.runner.map(operator.call, [self._run_control, self._resolve_candidates], state.poll)
             return
         ledger.slots = count_slots(state)
         pilot.estimate_costs(state)
@@ -136,6 +136,12 @@ class TimeBudget:
                 pilot.fly_beside_control(state, self.trainer, trial, is_over.is_set)
 
         state.runner.map(operator.call, [run_control, fly_pilot], state.poll)
+
+    def _resolve_candidates(self) -> None:
+        """This takes seconds, in which the control experiment only waits for a worker process."""
+        if self.plan.run.backend == "process" and not self.ledger.trials:
+            for options in self._list_candidates().values():
+                self.state.resolve_candidate(options)
 
     def _run_control(self, is_beside_pilot: bool = False) -> None:
         """Measure the user's own players, and reserve the time of their test. A new budget refuses an unfair one."""

@@ -7,7 +7,6 @@ from slipstream.config.values import Json
 from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.plan import Plan
 from slipstream.planning.portfolio import label_candidate, list_wider_networks, load_least_steps, name_family
-from slipstream.planning.resolver import resolve_again
 from slipstream.training.race.refinement import find_refiner
 from slipstream.training.race.scheduling.messages import Candidate, Setting
 from slipstream.training.race.state import BudgetState
@@ -28,7 +27,7 @@ def describe_setting(state: BudgetState, portfolio: dict[str, Json]) -> Setting:
     least_steps = load_least_steps()
     candidates = []
     for key, options in portfolio.items():
-        run = resolve_again(plan, options, cores=1).run  # a large machine's layout is slow to find
+        run = state.resolve_candidate(options)
         profile = get_race_profile(run)
         profiles.setdefault(profile.name, profile)
         name = name_candidate(plan, key, options)

@@ -67,6 +67,7 @@ class BudgetState:
         self.control: Control | None = None
         self.progress: dict[int, tuple[int, float]] = {}
         self.next_progress = self.now + PROGRESS_SECONDS * (self.board is None)
+        self._candidates: dict[str, Run] = {}
 
     @property
     def now(self) -> float:
@@ -87,6 +88,13 @@ class BudgetState:
         """Count the nodes that have been lost in this call."""
         nodes = find_other_nodes(self.objects)
         return 0 if nodes is None else nodes.count_losses()
+
+    def resolve_candidate(self, options: Json) -> Run:
+        """Return a candidate's run on one core, as a large machine's layout is slow to find."""
+        key = repr(options)
+        if key not in self._candidates:
+            self._candidates[key] = resolve_again(self.plan, options, cores=1).run
+        return self._candidates[key]
 
     def find_profile(self, trial: TrialRecord) -> RaceProfile:
         """Find the profile of a trial's learner."""
