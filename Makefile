@@ -133,7 +133,7 @@ PUBLISHED_INSTALL := UV_FIND_LINKS="$${UV_FIND_LINKS-$$PIP_FIND_LINKS}" $(BIN)/u
 published: $(VENV)/.core
 	test -x $(PUBLISHED)/bin/python || $(PYTHON) -m venv $(PUBLISHED)
 	VENV='$(PUBLISHED)' TORCH='$(TORCH)' sh .ci/environment.sh torch
-	$(PUBLISHED_INSTALL) -e '.[bench,mujoco,video]' jax flax chex scipy pandas matplotlib h5py seaborn pygame tqdm decorator python-dotenv imageio-ffmpeg \
+	$(PUBLISHED_INSTALL) -e '.[bench,mujoco,video,search]' jax flax chex scipy pandas matplotlib h5py seaborn pygame tqdm decorator python-dotenv imageio-ffmpeg \
 	  pybullet scikit-learn simplejson numba tensorboard wandb pettingzoo
 	$(PUBLISHED_INSTALL) --no-deps -r benchmarks/learning/published/requirements.txt
 

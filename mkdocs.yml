@@ -43,6 +43,7 @@ nav:
       - guides/verdict.md
       - guides/yardstick.md
       - guides/controllers.md
+      - guides/controller-tuning.md
       - guides/published-simulator.md
       - guides/external-simulators.md
       - guides/environments.md

@@ -71,6 +71,7 @@ LATER = {
     "race.jsonl",
     "sources.json",
     "attempts/",
+    "tuning/",
     "cloning.safetensors",
     "evaluation.json",
     "videos/",

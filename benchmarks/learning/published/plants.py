@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 import gymnasium as gym
@@ -119,6 +120,19 @@ class PID:
     def act(self, obs: np.ndarray) -> np.ndarray:
         compute = self.pid if callable(self.pid) else self.pid.step
         return np.atleast_1d(np.asarray(compute(obs), np.float32))
+
+
+def list_gains(name: str) -> list[str]:
+    """Name the gains of a plant's `PID` that are not zero, as `tune` takes them."""
+
+    def walk(owner: object, path: str) -> Iterator[str]:
+        for key, value in vars(owner).items():
+            if re.match("[Kk][pid_]", key) and np.any(value):
+                yield f"{path}.{key}"
+            elif type(value).__module__.startswith("target_gym"):
+                yield from walk(value, f"{path}.{key}")
+
+    return list(walk(PID(name).pid, "pid"))
 
 
 def measure_gain(name: str, player: Any) -> float:

@@ -16,7 +16,7 @@ from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
 from slipstream.nets.policy_file import PolicyFile, Usage
 from slipstream.nets.program import Translator, Value
-from slipstream.rollout import Environment
+from slipstream.rollout import Array, Environment
 
 if TYPE_CHECKING:
     from torch import nn
@@ -73,10 +73,18 @@ class PolicyKind(ABC):
         """Tell whether the controller takes part in its actions."""
         return False
 
+    def is_controller_alone(self, usage: Usage) -> bool:
+        """Tell whether the controller acts without any network."""
+        return False
+
+    def read_parameters(self, env: Description, weights: Array, usage: Usage) -> Json:
+        """Return the values with which the controller acts, by the names of `tune`."""
+        return {}
+
     def check_controller(self, objects: UserObjects, env: Description, usage: Usage) -> None:
         """Raise ConfigError if that is not the controller of training."""
 
-    def begin_episode(self, objects: UserObjects, env: Description, usage: Usage) -> object:
+    def begin_episode(self, objects: UserObjects, env: Description, usage: Usage, parameters: Json) -> object:
         """Make the controller's part of an episode: a `CorrectedEpisode`, which is of a higher layer."""
         raise ConfigError("base: this policy was trained without one, so it corrects no controller")
 

@@ -9,7 +9,7 @@ from typing import Literal
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
 from slipstream.config.argument_types import RunPath
-from slipstream.exporting.export import TOLERANCE, export
+from slipstream.exporting.export import OF_VALUES, TOLERANCE, export
 from slipstream.watch.wrapping import print_wrapped
 
 
@@ -19,9 +19,10 @@ class ExportArguments:
 
     run: RunPath
     """A run directory, a checkpoint in it, or a policy file."""
-    format: Literal["onnx", "torchscript", "torch.export", "numpy", "c", "policy"] | None = None
+    format: Literal["onnx", "torchscript", "torch.export", "numpy", "c", "policy", "json", "yaml"] | None = None
     """File format; default: by the suffix of --out, or else onnx. numpy and c take no convolutions;
-    policy is the file that Slipstream itself loads."""
+    policy is the file that Slipstream itself loads; json and yaml hold the values of --tune, and json is the default
+    for a tuned controller."""
     out: str | None = None
     """The file; default: exports/<env>-step<steps> with the format's suffix in the run directory."""
     tolerance: float = TOLERANCE
@@ -44,7 +45,9 @@ def run_command(arguments: list[str]) -> int:
         put(e.to_dict())
         return 0
     print(f"{e.file}: {e.bytes / 1024:,.0f} KiB, {e.format}, checkpoint {e.checkpoint} ({e.steps:,} steps)")
-    if e.format == "policy":
+    if e.format in OF_VALUES and e.deployment:
+        print_wrapped(f"  {e.deployment}", sys.stdout)
+    if e.format in ("policy", *OF_VALUES):
         return 0
     for file, agents in e.files.items():
         print(f"  {file} is for {', '.join(agents[:8])}{', ...' if len(agents) > 8 else ''}")

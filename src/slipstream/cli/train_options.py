@@ -14,7 +14,7 @@ import tyro
 
 from slipstream.cli.train_help import format_help
 from slipstream.config import hints
-from slipstream.config.argument_types import Mapping, OptionalEnvName, ScenarioLists
+from slipstream.config.argument_types import Mapping, OptionalEnvName, ScenarioLists, TunedNames
 from slipstream.config.facts import Access
 from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import read_request
@@ -53,7 +53,28 @@ def parse(options: Run, arguments: list[str], prog: str) -> Any:
     check_flags(arguments, options, prog)
     values = {f.name: getattr(options, f.name) for f in dataclasses.fields(Run)}
     default = cls(**values, **OF_THE_COMMAND)
-    return tyro.cli(cls, default=default, args=_spell_booleans(_normalize_none_values(arguments), cls), prog=prog)
+    arguments = _normalize_none_values(_join_tuned_names(arguments))
+    return tyro.cli(cls, default=default, args=_spell_booleans(arguments, cls), prog=prog)
+
+
+def _join_tuned_names(arguments: list[str]) -> list[str]:
+    """Make one value of the words of all `--tune`. The name of an environment has a colon or a dash, so it is none."""
+    others: list[str] = []
+    names: list[str] = []
+    is_in_tune = False
+    for argument in arguments:
+        flag, _, value = argument.partition("=")
+        if flag == "--tune":
+            is_in_tune = True
+            names.append(value)
+        elif is_in_tune and (re.fullmatch(r"[\w.,]+", flag) or not (argument.startswith("--") or any(names))):
+            names.append(argument)
+        else:
+            is_in_tune = False
+            others.append(argument)
+    if names and not any(names):
+        raise ConfigError("--tune: needs the names of the controller's parameters, as in --tune kp=0.1:20 ki")
+    return [*others, "--tune", " ".join(names).strip()] if names else others
 
 
 def _make_options_class(hyper: type) -> type:
@@ -71,6 +92,7 @@ def _make_options_class(hyper: type) -> type:
         "scenarios": ScenarioLists,
         "metrics": Mapping,
         "constraints": Mapping,
+        "tune": TunedNames,
         "algo": hyper,
         "preset": bool,
         "run": str | None,
@@ -224,6 +246,7 @@ def _draft_for_parser(env: str | None, arguments: list[str]) -> Run:
 def parse_train_arguments(arguments: list[str], prog: str = "slipstream train") -> Asked:
     """Parse the arguments of `slipstream train`."""
     env, arguments = split_env_argument([expand_alias(a) for a in arguments])  # as other tools have it
+    arguments = _join_tuned_names(arguments)
     file = _find_option_value(arguments, "--config")
     if env is None:
         try:

@@ -7,6 +7,7 @@ import tyro
 
 from slipstream.config.arguments import to_stored_form
 from slipstream.config.scenario_lists import normalize_scenarios
+from slipstream.config.tuning import normalize_tune
 from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError, abbreviate_value
 
@@ -52,5 +53,21 @@ ScenarioLists = Annotated[
         instance_from_str=lambda texts: normalize_scenarios(parse_scenarios(texts[0])),
         is_instance=lambda lists: isinstance(lists, dict),
         str_from_instance=lambda lists: [json.dumps(to_stored_form(lists))],
+    ),
+]
+
+
+def _parse_tune(text: str) -> dict[str, Any]:
+    return normalize_tune(parse_yaml(text, "tune") if text.lstrip().startswith(("[", "{")) else text)
+
+
+TunedNames = Annotated[
+    dict[str, Any],
+    tyro.constructors.PrimitiveConstructorSpec(
+        nargs=1,
+        metavar="NAME[=LOW:HIGH] ...",
+        instance_from_str=lambda texts: _parse_tune(texts[0]),
+        is_instance=lambda tune: isinstance(tune, dict),
+        str_from_instance=lambda tune: [json.dumps(tune)],
     ),
 ]

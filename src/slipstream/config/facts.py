@@ -90,6 +90,7 @@ class BaseFacts:
         is_tuple: the observation is a Tuple.
         limit_to_units: the largest ratio of an action's range to its unit.
         sample: the fields of its `ControllerSample`.
+        parameters: `Residual.parameters`.
     """
 
     noise: float = 0.0
@@ -102,6 +103,7 @@ class BaseFacts:
     is_tuple: bool = False
     limit_to_units: float = 2.0
     sample: tuple[str, ...] = field(default=(), repr=False)
+    parameters: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -206,10 +206,10 @@ class Net:
 class Residual:
     """Residual RL: how the network corrects the controller of `base`."""
 
-    form: Literal["output", "input", "none"] = "output"
+    form: Literal["output", "input", "none", "parameters"] = "output"
     """output: it adds to a continuous action, and follows or overrules a discrete one. input: it shifts what the
     controller observes, which can defeat a safety check there. none: it acts alone. A time budget tries all three,
-    unless one is given."""
+    unless one is given. parameters: there is no network, and the run only searches for the values of `tune`."""
     noise: float = option(0.0, FRACTION)
     """Initial exploration: the probability of a random choice, or a standard deviation in half ranges of an action (at
     most ten times the controller's largest action) or in standard deviations of an observation. 0: the most that costs
@@ -224,6 +224,10 @@ class Residual:
     """The size of each corrected number: see `noise`."""
     table: str = option("", documented=False)
     """The table that is shifted, or whose rows get the controller's actions as a column."""
+    parameters: tuple[str, ...] = option((), documented=False)
+    """Those of `tune`, each as JSON with the controller's own value and its range."""
+    values: tuple[float, ...] = option((), documented=False)
+    """Their flat elements, as a time budget has tuned them before its race."""
 
 
 @dataclass(frozen=True)

@@ -15,6 +15,7 @@ from slipstream.config.metrics import normalize_constraints, normalize_metrics
 from slipstream.config.registry import expand_a2c, get_hyperparameter_class, get_import_name, list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import normalize_scenarios
+from slipstream.config.tuning import list_implied_options, normalize_tune
 from slipstream.config.values import KWARGS, Json, coerce, flatten_options, nest_options, replace_aliases
 from slipstream.config.yaml_files import SEARCH_HEADING
 from slipstream.errors import ConfigError, abbreviate_value
@@ -92,6 +93,8 @@ def expand_aliases(settings: Mapping[str, object], folder: Path = Path()) -> Jso
         options["metrics"] = normalize_metrics(options["metrics"], folder)
     if "constraints" in options:
         options["constraints"] = normalize_constraints(options["constraints"])
+    if "tune" in options:
+        options["tune"] = normalize_tune(options["tune"])
     if algorithm:
         options["algorithm"] = get_import_name(algorithm) if isinstance(algorithm, ModuleType) else algorithm
         options["algorithm"] = coerce(options["algorithm"], str, "algorithm")
@@ -145,6 +148,7 @@ def read_request(
             stored = _find_start(run_from_dict(nest_options(file)), Path(path).parent)
             config, file = _load_large_arguments(stored, Path(path).parent), {}
     named = coerce(file.pop("env", config.env if config else Run.env), str, "env")
+    arguments |= list_implied_options(file | arguments, config)
     return Request(env or named, arguments, file, config, preset)
 
 

@@ -145,6 +145,17 @@ class Run(Compatibility):
     )
     """Your controller (`file.py:NAME`, or a function, class or object in Python), which stays in the policy while a
     network learns to correct it. It is delivered unchanged unless a paired test shows the correction to be better."""
+    tune: dict[str, Any] = option(
+        {},
+        needs=(
+            requires("run.base", "names parameters of your controller; give that as base"),
+            excludes("run.init", "starts from the controller's own values, so it is incompatible with init"),
+        ),
+        fixed=True,
+        kw_only=True,
+    )
+    """Parameters of the controller of `base` to tune, as in `kp=0.1:20 ki inner.kd`: arguments of its class or
+    function, or dotted attributes. Without a range, within a factor of 100. A time budget then also trains networks."""
     teacher: Literal["controller", "log"] | None = option(None, documented=False, kw_only=True)
     """What `init` names, if that is cloned."""
     cloning_steps: int = option(0, documented=False, kw_only=True)
@@ -434,6 +445,16 @@ class Run(Compatibility):
     def starts_near_policy(self) -> bool:
         """Whether its initial weights already make a useful policy."""
         return bool(self.init or (self.base and self.residual.form != "none"))
+
+    @property
+    def only_tunes(self) -> bool:
+        """Whether its policy is the controller with other values, and has no network."""
+        return self.residual.form == "parameters"
+
+    @property
+    def awaits_tuning(self) -> bool:
+        """Whether it is a time budget that has yet to tune the controller for its networks."""
+        return bool(self.tune) and not (self.only_tunes or self.residual.values)
 
     @property
     def first_step(self) -> int:

@@ -119,12 +119,14 @@ class HierarchyOptions(TypedDict, total=False):
 class ResidualOptions(TypedDict, total=False):
     """The options of `residual`."""
 
-    form: Literal["output", "input", "none"]
+    form: Literal["output", "input", "none", "parameters"]
     noise: float
     limit: float
     span: float
     units: Sequence[float]
     table: str
+    parameters: Sequence[str]
+    values: Sequence[float]
 
 
 class LimitsOptions(TypedDict, total=False):
@@ -271,6 +273,7 @@ class TrainOptions(TypedDict, total=False):
     seed: int
     init: object
     base: object
+    tune: Mapping[str, object]
     critic_steps: int
     relative_noise: float
     total_steps: int

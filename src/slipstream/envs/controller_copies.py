@@ -60,6 +60,12 @@ def list_owners(controller: Any) -> list[object]:
     return [controller]
 
 
+def name_helpers(function: Any) -> dict[str, object]:
+    """Return those of a function's variables of which each episode has its own copy."""
+    variables = _read_globals(function) | _read_closure(function)
+    return {name: value for name, value in variables.items() if _find_helpers([value])}
+
+
 def list_controller_generators(controller: Any) -> list[Generator]:
     """List the random generators that a controller holds, or that its own code names."""
     function = controller.func if isinstance(controller, functools.partial) else controller

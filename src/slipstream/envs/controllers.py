@@ -21,6 +21,7 @@ from slipstream.envs import factories
 from slipstream.envs.columns import split_leaves
 from slipstream.envs.controller_calls import Call
 from slipstream.envs.controller_copies import copy_controller, is_environment, list_owners
+from slipstream.envs.controller_parameters import bind_arguments, set_attributes
 from slipstream.envs.core.instances import Instance
 from slipstream.envs.core.spaces import Actions, is_integer_box, nest_values
 from slipstream.envs.episode_context import CONTROLLED, bind_to_episodes
@@ -146,42 +147,54 @@ def check_controller(controller: Controller) -> None:
 
 
 def make_episode_controller(
-    controller: Any, values: Mapping[str, object] = {}, must_reset: bool = False
+    controller: Any, values: Mapping[str, object] = {}, must_reset: bool = False, parameters: Mapping[str, object] = {}
 ) -> Callable[..., Any]:
     """Construct or copy a controller, call its `reset` if it has one, and return what computes its actions.
 
     Any object with `act` will do. Constructor and `reset` get those `values` that their parameters name. An object that
-    cannot be copied is reset and used itself; `is_copyable` tells whether that is so.
+    cannot be copied is reset and used itself; `is_copyable` tells whether that is so. `parameters` are tuned values.
 
     Raises:
         ConfigError: its constructor or its `reset` raises, a `reset` that `must_reset` lacks `env` or `info`, or
             it has no method for actions.
     """
     name = name_controller(controller)
-    if _is_factory(controller):
-        try:
-            instance = _call_with(Call(controller, is_action=False), values, name)
-        except ConfigError:
-            raise
-        except USER_ERRORS as error:
-            raise ConfigError(f"controller: {name}() {_describe_error(error)}") from error
-        owners = [instance]
-    else:
-        try:
-            instance, owners = copy_controller(controller)
-        except Exception:
-            instance = controller
-            owners = list_owners(controller)
+    controller, attributes = bind_arguments(controller, parameters)
+    instance, owners = _make_instance(controller, values)
     if not callable(instance) and not hasattr(instance, "act"):
         raise ConfigError(f"controller: the class {name} needs a method __call__(self, obs) or act")
+    other = controller
+    if _is_factory(controller) and any("." in attribute for attribute in attributes):
+        other, _ = _make_instance(controller, values)  # it shows which parts all instances share
+    if attributes and instance is controller:
+        raise ConfigError(f"tune: {name} cannot be copied, and your own object is never changed; give its class")
+    set_attributes(instance, other, attributes, may_lack=True)
     token = CONTROLLED.set(values.get("env"))
     try:
         for owner in owners:
             _reset_owner(owner, name, values, must_reset)
     finally:
         CONTROLLED.reset(token)
+    set_attributes(instance, other, attributes)  # `reset` may have made new parts
     function: Callable[..., Any] = instance if callable(instance) else instance.act
     return function
+
+
+def _make_instance(controller: Any, values: Mapping[str, object]) -> tuple[Any, list[object]]:
+    """Return it with the objects that hold its state."""
+    if not _is_factory(controller):
+        try:
+            return copy_controller(controller)
+        except Exception:
+            return controller, list_owners(controller)
+    name = name_controller(controller)
+    try:
+        instance = _call_with(Call(controller, is_action=False), values, name)
+    except ConfigError:
+        raise
+    except USER_ERRORS as error:
+        raise ConfigError(f"controller: {name}() {_describe_error(error)}") from error
+    return instance, [instance]
 
 
 def _call_with(call: Call, values: Mapping[str, object], name: str) -> Any:
@@ -218,8 +231,15 @@ class ControlledEpisode:
         has_clipped: an action has exceeded the bounds.
     """
 
-    def __init__(self, controller: Callable[..., Any], decoder: Actions, must_reset: bool = False) -> None:
-        """For `must_reset`, see `make_episode_controller`."""
+    def __init__(
+        self,
+        controller: Callable[..., Any],
+        decoder: Actions,
+        must_reset: bool = False,
+        parameters: Mapping[str, object] = {},
+    ) -> None:
+        """For `must_reset` and `parameters`, see `make_episode_controller`."""
+        self.parameters = parameters
         self.controller = controller
         self.must_reset = must_reset
         self.decoder = decoder
@@ -241,7 +261,7 @@ class ControlledEpisode:
     def begin(self, situation: Situation) -> Callable[..., Any]:
         """Make the episode's instance, and return what computes its actions; raises as `make_episode_controller`."""
         values = {"obs": situation.obs, "info": situation.info, "env": situation.env, "action_mask": None}
-        function = make_episode_controller(self.controller, values, self.must_reset)
+        function = make_episode_controller(self.controller, values, self.must_reset, self.parameters)
         self.call = Call(function, is_action=True, has_masks=bool(self.decoder.head.choices))
         self.takes_mask = "action_mask" in self.call.names
         return function

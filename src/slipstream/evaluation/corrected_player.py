@@ -61,7 +61,7 @@ class CorrectedPlayer(Player):
         situations = {row: self.values.get_situation(row, obs, mask) for row in np.flatnonzero(acting).tolist()}
         for row in situations.keys() - self.episodes.keys():
             self.episodes[row] = self.policy.begin_corrected_episode()
-        if self.policy.usage.follows_base:
+        if self.policy.is_controller_alone:
             actions = {row: self.episodes[row].controller.ask(situation) for row, situation in situations.items()}
         else:
             actions = self._correct(situations, len(obs))

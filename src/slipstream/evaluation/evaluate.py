@@ -232,7 +232,7 @@ def evaluate(
     if theirs is not None:
         unchanged = [side.name for side in (ours, theirs) if side.policy and side.policy.usage.follows_base]
         warnings += [f"the figures of {name} are those of its unchanged controller" for name in unchanged]
-    if policy and data == "training" and not policy.usage.follows_base:
+    if policy and data == "training" and not policy.is_controller_alone:
         warnings.append(
             compare_with_training(evaluation, policy.run, policy.description, policy.training_returns) or ""
         )

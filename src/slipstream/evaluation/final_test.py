@@ -24,10 +24,11 @@ from slipstream.store.delivery import read_delivery
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.choice import DELIVERIES, choose_policy
 from slipstream.verdict.episode import list_completed
-from slipstream.verdict.record import FINAL, Labels, PlayerId, TestRecord
+from slipstream.verdict.record import FINAL, PROOF, TUNED, Labels, PlayerId, TestRecord
 from slipstream.verdict.statistics.claims import MIN_EPISODES, Checks
 from slipstream.verdict.statistics.comparison import Comparison
 from slipstream.verdict.statistics.estimate import Estimate
+from slipstream.verdict.tuning import TUNED_NAME
 
 OVERTIME_FACTOR = 4  # times the planned seconds
 VALIDATION_FRACTION = 0.3  # of the time of a verdict, which it adds to that
@@ -125,7 +126,8 @@ def _play_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Played
     first = Assessment(_record_so_far(test, [DETERMINISTIC]))
     chosen = identify_player(finished, limits.chosen) if limits.chosen else choose_policy(first)
     ids = {name: identify_player(finished, name) for name in (chosen.role.value, *finished.rules, PROVEN)}
-    if ids[PROVEN] not in first.estimates:  # else that still has its test
+    others = [name for name in (PROVEN, TUNED_NAME) if ids.get(name) in first.estimates]
+    if not others:  # else those still have their test
         require_completed(played.episodes[chosen.role], "the policy")
     tested = [name for name, player in ids.items() if player in first.estimates]
     if _is_worth_more(test, [first.estimates[ids[name]] for name in tested]):
@@ -134,9 +136,9 @@ def _play_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Played
         return _play_fresh_episodes(finished, mended)
     tested = [name for name in tested if name not in played.errors]
     test.keep_common_scenarios(tested)
-    require_completed(played.episodes[PROVEN if PROVEN in tested else chosen.role], "the policy")
+    require_completed(played.episodes[next(filter(tested.__contains__, others), chosen.role)], "the policy")
     record = _record_so_far(test, tested)
-    if finished.run.scenarios and Assessment(record).needs_training_episodes([chosen, ids[PROVEN]]):
+    if finished.run.scenarios and Assessment(record).needs_training_episodes([chosen, PROOF, TUNED]):
         test.play_training_scenarios(tested)
         record = _record_so_far(test, tested)
     record = replace(

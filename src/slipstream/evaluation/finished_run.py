@@ -25,6 +25,7 @@ from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint, delivery
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.verdict.record import Trend
+from slipstream.verdict.tuning import TUNED_NAME
 
 
 class FinishedRun:
@@ -71,6 +72,14 @@ class FinishedRun:
     def final_policy(self) -> SavedPolicy:
         """The policy of the newest checkpoint."""
         return _extract_policy(self.loaded)
+
+    @property
+    def tuned_policy(self) -> SavedPolicy | None:
+        """The controller with the values that a time budget has tuned, if it plays beside the network."""
+        if TUNED_NAME not in self.rules:
+            return None
+        values = {delivery.TUNED_VALUES: list(self.run.residual.values), "returns": []}
+        return replace(self.final_policy, state=self.state | values)
 
     @property
     def has_initial_weights(self) -> bool:
@@ -136,8 +145,9 @@ class FinishedRun:
 
     @property
     def earlier_proof(self) -> SavedPolicy | None:
-        """That policy, unless it is the final one."""
-        if self.proof is None or delivery.identify_policy(self.proof) == delivery.identify_policy(self.loaded):
+        """That policy, unless it plays anyway as the final one or as the tuned controller."""
+        playing = map(delivery.identify_policy, filter(None, (self.final_policy, self.tuned_policy)))
+        if self.proof is None or delivery.identify_policy(self.proof) in playing:
             return None
         return self.proof
 

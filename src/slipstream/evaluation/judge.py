@@ -32,7 +32,8 @@ def pass_verdict(finished: FinishedRun, limits: VerdictLimits) -> Verdict:
     _store_proof(finished, decision, verdict, proven)
     delivery.write_verdict(finished.directory, verdict, finished.loaded)
     if decision.findings.player in curves and not decision.rests_on_proof:
-        opponents = {player.name: each for player, each in curves.items() if player.is_opponent}
+        others = {player: each for player, each in curves.items() if player != decision.findings.player}
+        opponents = {player.name: each for player, each in others.items() if player.is_opponent}
         keep_curves(finished.directory, {"policy": curves[decision.findings.player]} | opponents)
     return verdict
 
@@ -66,6 +67,9 @@ def _store_proof(finished: FinishedRun, decision: Decision, verdict: Verdict, pr
         delivery.keep_proof(finished.directory, before, proven or verdict, proof)
     elif not decision.rests_on_proof:
         winner = finished.final_policy
+        if decision.delivery.policy == "tuned":
+            assert finished.tuned_policy is not None
+            winner = finished.tuned_policy
         if before is not None and decision.delivery.policy == "proof":  # `eval` is to play the data of its latest test
             config = finished.state["config"]
             data = {name: config.get(name, {}) for name in ("env", "seed", *KWARGS)}

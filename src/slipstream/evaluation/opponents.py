@@ -1,4 +1,4 @@
-"""The user's own players, with which a run's policy is compared: those of `base`, `against` and `init`."""
+"""The user's own players, with which a run's policy is compared: those of `base`, `tune`, `against` and `init`."""
 
 from __future__ import annotations
 
@@ -8,14 +8,16 @@ from pathlib import Path
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.controllers import Controller, is_controller, name_controller
+from slipstream.envs.residual.parameters import read_own_values, read_tuned_values
 from slipstream.evaluation import players
 from slipstream.policies.policy import Policy
 from slipstream.verdict.record import Role
+from slipstream.verdict.tuning import TUNED_NAME
 
 
 @dataclass(frozen=True)
 class Opponent:
-    """A controller or a policy of the user's. `controller` is None for a policy."""
+    """A controller or a policy of the user's. `controller` is None for a policy, and for the tuned controller."""
 
     role: Role
     make: players.MakePlayer
@@ -46,6 +48,8 @@ class Opponents(dict[str, Opponent]):
             self._add_policy(Role.INIT, run.init, partial(players.ForeignPolicyPlayer, run.init, base=objects.base))
         elif run.teacher == "controller" and teacher != against:
             self._add_controller(Role.INIT, run.init, teacher)
+        if (values := read_tuned_values(run.residual)) and values != read_own_values(run.residual):
+            self[TUNED_NAME] = Opponent(Role.TUNED, partial(players.ControllerPlayer, base, parameters=values))
 
     def _add_policy(self, role: Role, path: str, make: players.MakePlayer) -> None:
         self[f"the policy {path}"] = Opponent(role, make)

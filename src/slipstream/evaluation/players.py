@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pickle
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 import numpy as np
@@ -130,8 +130,12 @@ def list_constant_actions(env: Description) -> dict[str, Array]:
 class ControllerPlayer(Player):
     """The user's controller, which sees and acts in the environment's own spaces."""
 
-    def __init__(self, controller: Controller, env: Environment, rng: np.random.Generator) -> None:
+    def __init__(
+        self, controller: Controller, env: Environment, rng: np.random.Generator, parameters: Mapping[str, object] = {}
+    ) -> None:
+        """`parameters` are tuned values."""
         super().__init__(env, rng)
+        self.parameters = parameters
         self.decoder = _describe_single_agent(env, "controller").decoder
         self.controller = import_controller(controller)
         if env.copies > 1 and not is_copyable(self.controller):
@@ -156,7 +160,7 @@ class ControllerPlayer(Player):
         raw = np.zeros((len(obs), *self.head.action_shape), self.head.action_dtype)
         for row in np.flatnonzero(acting).tolist():
             if row not in self.episodes:
-                self.episodes[row] = ControlledEpisode(self.controller, self.decoder)
+                self.episodes[row] = ControlledEpisode(self.controller, self.decoder, parameters=self.parameters)
             episode = self.episodes[row]
             action = episode.ask(self.values.get_situation(row, obs, mask))
             raw[row] = episode.encode(action)

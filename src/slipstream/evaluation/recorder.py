@@ -21,6 +21,7 @@ from slipstream.evaluation.corrections import summarize_corrections
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes
+from slipstream.evaluation.tuned_values import add_values, list_tunable
 from slipstream.planning.learner_kind import find_learner
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint, delivery
@@ -91,7 +92,7 @@ def record_plays(
     for name in dict.fromkeys([*names, *([players.RANDOM_PLAY] if finished.random_returns else [])]):
         player = identify_player(finished, name)
         episodes = played.episodes.get(name, [])
-        play = _describe_player(finished, player)
+        play = add_values(_describe_player(finished, player), finished, player.role)
         is_comparable = not (finished.has_test_data or (player.is_baseline and run.time_limit))
         plays[player] = replace(
             play,
@@ -109,7 +110,7 @@ def record_untested_plays(finished: FinishedRun) -> dict[PlayerId, Play]:
     ids = [FINAL, *(PlayerId(rule.role, name) for name, rule in finished.rules.items())]
     random = PlayerId(Role.RANDOM, players.RANDOM_PLAY)
     ids += [random, PlayerId(Role.CONSTANT, "constant actions")] if finished.clone is None else [CLONE]
-    plays = {player: _describe_player(finished, player) for player in ids}
+    plays = {player: add_values(_describe_player(finished, player), finished, player.role) for player in ids}
     if random in plays and finished.run.divergence_limit:  # it has cut the episodes of training alone
         plays[random] = Play()
     return plays
@@ -139,6 +140,7 @@ def complete_record(record: TestRecord, finished: FinishedRun, scenarios: Scenar
         record,
         yardstick=read_yardstick(run),
         weights=delivery.identify_policy(finished.loaded),
+        tuned_weights=delivery.identify_policy(finished.tuned_policy) if finished.tuned_policy else "",
         conditions=_describe_conditions(record, finished),
         scenarios=conditions.identify_scenarios(run, finished.objects),
         has_list=bool(run.scenarios),
@@ -212,6 +214,7 @@ def _label_test(finished: FinishedRun, scenarios: Scenarios, known: Labels) -> L
         split=scenario_lists.find_split(run, "test"),
         choice_split=scenario_lists.find_split(run, "validation"),
         leaked_scenario=scenario_lists.find_leaked_scenario(run, objects, _list_former_scenarios(finished)),
+        tunable=list_tunable(run, objects),
     )
 
 

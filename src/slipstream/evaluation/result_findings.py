@@ -48,7 +48,7 @@ def record_evaluation(
     plays |= {player: Play(record_episodes(episodes, units)) for player, episodes in baselines.items()}
     training = Training()
     if home is not None and ours.policy is not None:
-        summary = {} if ours.policy.usage.follows_base else read_json(home / "summary.json")
+        summary = {} if ours.policy.is_controller_alone else read_json(home / "summary.json")
         training = Training(extremes=summary.get(EXTREMES, {}), occurred=list_logged_metrics(run, home, plays.values()))
     control = schedule.control
     is_declared = schedule.max_steps == read_declared_horizon(home, run)

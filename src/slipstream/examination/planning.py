@@ -220,7 +220,8 @@ def _make_probe_run(request: Request, access: Access) -> Run:
     copies = min(run.copies, access.most_copies or run.copies)
     # The environment is examined without the controller around it, and gets no noise that training will not have.
     has_output_noise = run.residual.form == "output"
-    residual = Residual("none", run.residual.noise if has_output_noise else UNUSED_NOISE, run.residual.limit)
+    noise = run.residual.noise if has_output_noise else UNUSED_NOISE
+    residual = Residual("none", noise, run.residual.limit, parameters=run.residual.parameters)
     return replace(run, copies=copies, observation_offset=(), observation_scale=(), residual=residual)
 
 

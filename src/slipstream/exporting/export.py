@@ -32,11 +32,16 @@ KIND_BY_SUFFIX = {
     ".npz": "numpy",
     ".h": "c",
     SUFFIX: "policy",
+    ".json": "json",
+    ".yaml": "yaml",
+    ".yml": "yaml",
 }
-KINDS = tuple(KIND_BY_SUFFIX.values())
+KINDS = tuple(dict.fromkeys(KIND_BY_SUFFIX.values()))
+OF_VALUES = ("json", "yaml")
 OBSERVATIONS = 1000  # used to verify the file
 TOLERANCE = 1e-4
 LOWEST_OPSET = 13
+NEEDS_CORRECTION = "these are the values that the correction needs; the verdict is of both together"
 
 
 @dataclass(frozen=True)
@@ -97,7 +102,8 @@ def export(
     Args:
         run: a run directory, a checkpoint in it, a policy file, or the result of `train`.
         format: `onnx`, `torchscript`, `torch.export`, `numpy` or `c`; `policy` is the file of `Policy.save`.
-            Default: the format that the suffix of `out` names, or else `onnx`.
+            `json` and `yaml` hold the values of `tune`. Default: the format that the suffix of `out` names, or else
+            `onnx`, and `json` for a tuned controller.
         out: the file; default `exports/<env>-step<steps>` with the format's suffix in the run directory.
         tolerance: the largest difference from the original on 1,000 observations, relative to numbers above 1.
         env: the environment's factory, for a run trained with a callable.
@@ -111,29 +117,29 @@ def export(
         RunFailed: the file differs from the original; it is not kept.
     """
     if format is None:
-        format = KIND_BY_SUFFIX.get(Path(out or "").suffix.lower(), "onnx")
-    if format not in KINDS:
+        format = KIND_BY_SUFFIX.get(Path(out or "").suffix.lower())
+    if format is not None and format not in KINDS:
         raise unknown("format", format, KINDS)
     if not tolerance >= 0:
         raise ConfigError(f"tolerance: {tolerance} is negative")
-    if opset is not None and format != "onnx":
+    if opset is not None and format not in (None, "onnx"):
         raise ConfigError(f"opset: {opset} is for the format onnx, not for {format}")
     if opset is not None and not (isinstance(opset, int) and opset >= LOWEST_OPSET):
         raise ConfigError(f"opset: {opset!r} is not a whole number of at least {LOWEST_OPSET}")
     from slipstream.policies.loading import load
     from slipstream.policies.policy import get_artifact_path
 
-    if format == "policy":
-        policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs, base=base)
-        _warn_of_verdict(policy)
-        return _export_policy_file(
-            run, policy, Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", SUFFIX)
-        )
+    policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs, base=base)
+    if format is None:
+        format = "json" if policy.is_controller_alone and policy.parameters and opset is None else "onnx"
+    if format in ("policy", *OF_VALUES):
+        suffix = SUFFIX if format == "policy" else f".{format}"
+        file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", suffix)
+        return _export_unverified(run, format, policy, file)
     from slipstream.exporting import formats
     from slipstream.policies.standalone import explain_lack_of_module
 
     kind = formats.check(format)
-    policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs, base=base)
     if reason := explain_lack_of_module(policy):
         raise ConfigError(f"{Path(run)}: {reason}")
     file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", kind.suffix)
@@ -166,12 +172,20 @@ def _warn_of_verdict(policy: Policy) -> None:
         print(text, file=sys.stderr)
 
 
-def _export_policy_file(run: Any, policy: Policy, file: Path) -> Export:
-    """A policy file holds the weights themselves, so it needs no environment to be verified."""
-    policy.save(file)
+def _export_unverified(run: Any, format: str, policy: Policy, file: Path) -> Export:
+    """The file holds the weights or the values themselves, so it needs no environment to be verified."""
+    from slipstream.exporting.values_file import write_values
+
+    _warn_of_verdict(policy)
+    deployment = ""
+    if format == "policy":
+        policy.save(file)
+    else:
+        write_values(policy, format, file)
+        deployment = "" if policy.is_controller_alone else NEEDS_CORRECTION
     return Export(
         str(file),
-        "policy",
+        format,
         str(Path(run)),
         policy.checkpoint.name,
         policy.steps,
@@ -183,6 +197,7 @@ def _export_policy_file(run: Any, policy: Policy, file: Path) -> Export:
         differences={},
         tolerance=0.0,
         bytes=file.stat().st_size,
+        deployment=deployment,
     )
 
 

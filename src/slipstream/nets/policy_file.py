@@ -44,6 +44,7 @@ class Usage:
     Attributes:
         samples: its deterministic actions are clearly worse, so it samples by default.
         follows_base: no correction has beaten the controller of `base`, which therefore acts alone.
+        follows_tuned: it acts alone with its tuned values, which the network has not beaten.
         environments: the number that training had open, and whether their steps wait off the CPU.
     """
 
@@ -52,6 +53,7 @@ class Usage:
     environments: int = 0
     waits: bool = False
     follows_base: bool = False
+    follows_tuned: bool = False
 
     def __post_init__(self) -> None:
         if not all(isinstance(value, int) and value >= 0 for value in vars(self).values()):

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
 from slipstream.envs.controller_sample import find_changed_action, has_other_code
 from slipstream.envs.controllers import ControlledEpisode, Situation, import_controller, is_controller, name_controller
 from slipstream.envs.description import Description
@@ -63,13 +64,14 @@ def check_same_base(run: Run, objects: UserObjects, plant: Description) -> None:
 class CorrectedEpisode:
     """The controller's part of one episode, before and after the network's step."""
 
-    def __init__(self, run: Run, objects: UserObjects, plant: Description, follows_base: bool) -> None:
-        """`plant` has the environment's own spaces. A policy that `follows_base` has no use for its network."""
-        self.follows_base = follows_base
+    def __init__(self, run: Run, objects: UserObjects, plant: Description, is_alone: bool, parameters: Json) -> None:
+        """`plant` has the environment's own spaces. A controller that `is_alone` has no use for the network."""
+        self.is_alone = is_alone
         self.form = make_form(plant.observation_space, plant.action_space, run.residual)
         self.controller: Any = None  # a network that has replaced it runs without it
-        if follows_base or run.residual.form != "none":
-            self.controller = ControlledEpisode(find_base(run, objects), plant.decoder, must_reset=True)
+        if is_alone or run.residual.form != "none":
+            controller = find_base(run, objects)
+            self.controller = ControlledEpisode(controller, plant.decoder, must_reset=True, parameters=parameters)
 
     def warn_of_missing_context(self, situation: Situation) -> None:
         """After the first action, name an optional argument that the controller had in training and lacks now."""

@@ -128,7 +128,7 @@ def _describe_model(policy: Policy) -> str:
         text = "A and B are of the closed loop with the network of init, not of the plant, and u is a correction"
     if policy.kind.traits.has_linear_weights:
         text += "; K is the regulator before it was fine-tuned, so the policy's actions differ from it"
-    if policy.usage.follows_base:
+    if policy.is_controller_alone:
         text += f"; K has not beaten {controller}, which is the run's policy"
     return text
 

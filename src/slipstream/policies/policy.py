@@ -45,7 +45,7 @@ from slipstream.policies.finite import require_finite
 from slipstream.policies.resizing import ResizedPolicies
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
-from slipstream.store.delivery import read_delivery
+from slipstream.store.delivery import TUNED_VALUES, read_delivery
 from slipstream.verdict.decision import Delivery
 
 ASSUMED_EPISODE_STEPS = 1_000  # where those of training are not known
@@ -101,9 +101,20 @@ class Policy:
         """Whether the controller of `base` takes part in its actions."""
         return self.kind.needs_controller(self.usage)
 
+    @property
+    def is_controller_alone(self) -> bool:
+        """Whether it is the controller of `base` without a network, as it came or tuned."""
+        return self.kind.is_controller_alone(self.usage)
+
+    @property
+    def parameters(self) -> Json:
+        """The values with which the controller of `base` acts in it, by the names of `tune`."""
+        return self.kind.read_parameters(self.description, self.weights, self.usage)
+
     def begin_corrected_episode(self) -> CorrectedEpisode:
         """Make the controller's part of a new episode; raises ConfigError if there is no controller."""
-        return cast(CorrectedEpisode, self.kind.begin_episode(self.objects, self.description, self.usage))
+        episode = self.kind.begin_episode(self.objects, self.description, self.usage, self.parameters)
+        return cast(CorrectedEpisode, episode)
 
     def __deepcopy__(self, memo: dict[int, object]) -> Policy:
         """Build the network again, as compiled kernels hold the addresses of its arrays."""
@@ -175,6 +186,8 @@ class Policy:
             "parts": {"environment": self.description.to_dict()},
         }
         state["follows_base"] = self.usage.follows_base
+        if self.usage.follows_tuned:
+            state[TUNED_VALUES] = list(self.run.residual.values)
         arrays = {"weights": self._flat.weights.copy(), "moments": self._moments.copy()}
         return checkpoint.SavedPolicy(self.checkpoint, state, arrays)
 
@@ -329,7 +342,7 @@ class Policy:
                 situation = situation._replace(mask=infos.to_full_mask(action_mask, plant.head, plant.action_space))
         is_first = self.corrected_episode is None
         episode = self.corrected_episode or self.begin_corrected_episode()
-        if episode.follows_base:
+        if episode.is_alone:
             action = episode.controller.ask(situation)
         else:
             seen, mask = episode.observe(situation)
@@ -458,7 +471,8 @@ def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) ->
     samples = (read_delivery(loaded) or Delivery()).samples
     longest = 0 if run.time_limit else max(loaded.state.get("lengths", ()), default=0)
     follows_base = bool(loaded.state.get("follows_base"))
-    return Usage(samples, int(longest), run.worker_count * run.copies, bool(run.waits), follows_base)
+    environments = run.worker_count * run.copies
+    return Usage(samples, int(longest), environments, bool(run.waits), follows_base, TUNED_VALUES in loaded.state)
 
 
 def exists_once(run: Run, objects: UserObjects) -> bool:

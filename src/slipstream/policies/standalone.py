@@ -283,6 +283,8 @@ def explain_lack_of_module(policy: TrainedPolicy) -> str:
         return (
             f"no correction has beaten the controller, so deploy that as it is; {policy.checkpoint} has the learned one"
         )
+    if policy.kind.is_controller_alone(policy.usage):
+        return "this policy is the tuned controller, without a network; the formats json and yaml have its values"
     if policy.run.hierarchy.every:
         return "a hierarchical policy keeps subgoals; only the format policy takes it"
     if any(decoder.parts for decoder in (policy.env.decoders if described.team else [policy.env.decoder])):

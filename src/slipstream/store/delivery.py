@@ -31,6 +31,7 @@ PROOF_FOLDER = "proof"
 PROOF = f"{PROOF_FOLDER}/policy.safetensors"  # the policy that has beaten the controller of `base`, with its verdict
 FILES = VERDICT_FILE, RECORD_FILE, CHOICE_FILE, PROOF_FOLDER
 NOT_KEPT = ("files", "verdict", "proof")  # of a checkpoint's state
+TUNED_VALUES = "tuned_values"  # in the state of a policy that is the tuned controller, whose weights have no part in it
 UNREADABLE = OSError, ValueError, LookupError, TypeError
 
 
@@ -45,11 +46,15 @@ class Choice:
 
 def identify_weights(policy: Loaded | SavedPolicy) -> str:
     """Return the checksum of the weights alone, as a loaded policy has only some of the running statistics."""
+    if TUNED_VALUES in policy.state:
+        return identify_policy(policy)
     return blake2b(policy.arrays["weights"].tobytes(), digest_size=8).hexdigest()
 
 
 def identify_policy(policy: Loaded | SavedPolicy) -> str:
     """Return the checksum by which evidence is bound to a policy. It covers the normalization too."""
+    if TUNED_VALUES in policy.state:
+        return blake2b(repr(policy.state[TUNED_VALUES]).encode(), digest_size=8).hexdigest()
     return blake2b(policy.arrays["weights"].tobytes() + policy.arrays["moments"].tobytes(), digest_size=8).hexdigest()
 
 
@@ -106,7 +111,7 @@ def find_verdict_of_weights(policy: SavedPolicy) -> Verdict | None:
     if proof is not None and not _is_suspended(proof) and identify_weights(proof) == identify_weights(policy):
         return read_verdict(proof)
     verdict = read_verdict(policy)
-    return None if verdict is None or verdict.delivery == "proof" else verdict
+    return None if verdict is None or verdict.delivery in ("proof", "tuned") else verdict
 
 
 def read_last_verdict(directory: Path) -> Verdict | None:

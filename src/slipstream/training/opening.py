@@ -282,7 +282,7 @@ def _check_stored_base(directory: Path, objects: UserObjects) -> None:
     """Refuse a retuned controller. A budget or a population may have its first checkpoint in one of its runs."""
     if objects.base_sample is None:
         return
-    for place in (directory, *directory.glob("*/*/")):
+    for place in (directory, *directory.glob("*/*/"), *directory.glob("*/")):
         if checkpoint.list_checkpoints(place):
             state = checkpoint.load_newest(place).state
             env = read_description(state["parts"])

@@ -11,7 +11,7 @@ import numpy as np
 
 from slipstream.verdict.decision import Findings
 from slipstream.verdict.episode import PlayedEpisode, list_completed
-from slipstream.verdict.record import BASE, FINAL, PROOF, SAMPLED, PlayerId, Role, TestRecord
+from slipstream.verdict.record import BASE, FINAL, PROOF, SAMPLED, TUNED, PlayerId, Role, TestRecord
 from slipstream.verdict.staging import Staging
 from slipstream.verdict.statistics import claims
 from slipstream.verdict.statistics.catastrophes import get_worst
@@ -25,6 +25,7 @@ from slipstream.verdict.statistics.repeats import drop_repeats
 
 COMPARED_TRAINING_EPISODES = 20  # earlier ones are of an older policy
 LATE_TEST = 10  # a win that even this test of the same data would grant needs no further episodes
+MIN_NETWORK_GAIN = 0.01  # of the tuned controller's return, or of its lead over the controller if that is less
 HARDER_DATA = 0.5  # of the policy's loss on the test data; if the controller loses as much, that is not overfitting
 
 
@@ -62,32 +63,38 @@ class Assessment:
         if player not in self.estimates:
             return self._examine_untested(player)
         own = self.estimates[player]
-        tail = allot_tail(proven_number or test_number)
+        tail = self._allot_tail(proven_number or test_number)
         comparisons = {}
         is_incomplete = False
-        for other in self._list_rivals():
+        for other in self._list_rivals(player):
             if other in self.estimates:
                 evidence = self.gather_evidence(player, other, tail if other == BASE else allot_tail(test_number))
                 comparisons[other] = decide_comparison(evidence)
+                if comparisons[other].withheld == claims.REPEATED and test_number == 1:
+                    comparisons[other] = comparisons[other].withhold(claims.TWO_CHALLENGERS)
+                if other == TUNED and self._is_negligible_win(comparisons[other]):
+                    comparisons[other] = replace(
+                        comparisons[other].withhold(claims.NEGLIGIBLE), wins_only_episode=False
+                    )
                 is_explained = comparisons[other].is_won or not record.lacks_training_episodes
                 is_decisive = is_explained and claims.is_decisive(comparisons[other], evidence)
                 is_incomplete |= other.is_opponent and not is_decisive
             else:
                 comparisons |= self._compare_untested(own, other)
                 is_incomplete |= other.is_opponent and not (record.plays[other].error or record.plays[other].episodes)
-        metrics = self._decide_limits(player, tail)
+        metrics = self._decide_limits(player, tail, claims.REPEATED if test_number > 1 else claims.TWO_CHALLENGERS)
         notes = {result.note for result in metrics.values()}
         if record.checks.listed:  # more time adds nothing to a whole list
             notes.discard(claims.TOO_FEW)
         is_incomplete |= own.played < record.checks.listed or not notes.isdisjoint(claims.LACKS_OF_TIME)
-        infeasible, excused = self._apply_limits_to_rivals(tail)
+        infeasible, excused = self._apply_limits_to_rivals(player, tail)
         target = record.yardstick.target
         opponents = [self.estimates[other] for other in record.opponents if other in self.estimates]
         return Findings(
             player=player,
             played=own.played,
             test_number=proven_number or test_number,
-            opponents=tuple(record.opponents),
+            opponents=tuple(self._list_opponents(player)),
             comparisons=_keep_best_constant(comparisons, excused),
             infeasible=infeasible,
             excused=excused,
@@ -98,23 +105,45 @@ class Assessment:
             feasible=are_feasible(metrics),
             is_incomplete=is_incomplete,
             is_one_episode=own.is_one_episode,
-            training_mean=None if player == PROOF else self._find_distant_training_mean(own),
+            training_mean=None if player in (PROOF, TUNED) else self._find_distant_training_mean(own),
             better_checkpoint=self.find_better_checkpoint(player) or record.better_checkpoint,
         )
 
-    def _list_rivals(self) -> list[PlayerId]:
-        return [*self.record.opponents, *(player for player in self.record.plays if player.is_baseline)]
+    def _allot_tail(self, test_number: int) -> float:
+        """A network and the tuned controller are two chances of a false win, so each has half (Bonferroni)."""
+        return allot_tail(test_number) / (2 if TUNED in self.record.plays else 1)
+
+    def _is_negligible_win(self, comparison: Comparison) -> bool:
+        """A correction near zero may lead in every pair of episodes."""
+        lead = comparison.mean - self.estimates[BASE].interval.mean if BASE in self.estimates else 0.0
+        return comparison.is_won and comparison.difference < MIN_NETWORK_GAIN * min(abs(comparison.mean), lead)
+
+    def _list_opponents(self, player: PlayerId) -> list[PlayerId]:
+        """A tuned controller that could not be delivered does not stand in the network's way."""
+        is_rival = player != TUNED and self._is_tuned_controller_usable
+        return [other for other in self.record.opponents if other != TUNED or is_rival]
+
+    @cached_property
+    def _is_tuned_controller_usable(self) -> bool:
+        if TUNED not in self.estimates:
+            play = self.record.plays.get(TUNED)
+            return play is not None and not (play.error or play.episodes)  # it has only lacked time
+        has_failures = self.estimates[TUNED].failures.fraction > claims.TOLERATED_FAILURES
+        return not has_failures and are_feasible(self.summarize_metrics(TUNED)) is not False
+
+    def _list_rivals(self, player: PlayerId) -> list[PlayerId]:
+        return [*self._list_opponents(player), *(other for other in self.record.plays if other.is_baseline)]
 
     def _examine_untested(self, player: PlayerId) -> Findings:
         record = self.record
         comparisons: dict[PlayerId, Comparison] = {}
         if (own := self.estimate_untested(player)) is not None:
-            for other in self._list_rivals():
+            for other in self._list_rivals(player):
                 comparisons |= self._compare_untested(own, other)
         needs_test = bool(record.opponents or record.yardstick.constraints or record.has_list)
         return Findings(
             player,
-            opponents=tuple(record.opponents),
+            opponents=tuple(self._list_opponents(player)),
             comparisons=comparisons,
             has_failures=record.state == "failed" or bool(record.plays[player].episodes),
             feasible=False if record.yardstick.constraints else None,
@@ -167,22 +196,24 @@ class Assessment:
         controller = next(iter(self.record.opponents), BASE)
         return self._judge.summarize(self.estimates[player], self.estimates.get(controller), controller.name, tail)
 
-    def _decide_limits(self, player: PlayerId, tail: float) -> dict[str, MetricResult]:
-        """The shown intervals are always those of 95 %."""
+    def _decide_limits(self, player: PlayerId, tail: float, reason: str) -> dict[str, MetricResult]:
+        """The shown intervals are always those of 95 %. `reason` says why the tail is smaller."""
         results = self.summarize_metrics(player)
         if tail < TAIL and any(result.feasible for result in results.values()):
             for name, strict in self.summarize_metrics(player, tail).items():
                 if results[name].feasible and not strict.feasible:
-                    results[name] = replace(results[name], feasible=None, note=claims.REPEATED)
+                    results[name] = replace(results[name], feasible=None, note=reason)
         return results
 
-    def _apply_limits_to_rivals(self, tail: float) -> tuple[tuple[PlayerId, ...], tuple[PlayerId, ...]]:
+    def _apply_limits_to_rivals(
+        self, player: PlayerId, tail: float
+    ) -> tuple[tuple[PlayerId, ...], tuple[PlayerId, ...]]:
         """Return `Findings.infeasible` and `excused`. A controller's violation can give a win, so it needs the tail."""
         if not self.record.yardstick.constraints:
             return (), ()
         infeasible = []
         excused = []
-        for other in filter(self.estimates.__contains__, self._list_rivals()):
+        for other in filter(self.estimates.__contains__, self._list_rivals(player)):
             results = self.summarize_metrics(other, tail if other.is_opponent else TAIL)
             if list_violations(results):
                 infeasible.append(other)

@@ -6,7 +6,7 @@ import numpy as np
 
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.decision import Delivery
-from slipstream.verdict.record import CLONE, FINAL, PEAK, PROOF, SAMPLED, PlayerId
+from slipstream.verdict.record import CLONE, FINAL, PEAK, PROOF, SAMPLED, TUNED, PlayerId
 from slipstream.verdict.statistics.estimate import Estimate, fails_more_often
 from slipstream.verdict.statistics.feasibility import measure_violation
 
@@ -19,6 +19,7 @@ DELIVERIES = {
     CLONE: Delivery("clone"),
     PEAK: Delivery("peak"),
     PROOF: Delivery("proof"),
+    TUNED: Delivery("tuned"),
 }
 
 

@@ -11,7 +11,7 @@ from slipstream.verdict.decision import Decision, Delivery, Findings, Proof
 from slipstream.verdict.next_steps import choose_next_steps
 from slipstream.verdict.outcome import decide_outcome
 from slipstream.verdict.proof import Settlement, holds_for, settle_proof
-from slipstream.verdict.record import BASE, PROOF, Conditions, Play, PlayerId, TestRecord
+from slipstream.verdict.record import BASE, PROOF, TUNED, Conditions, Play, PlayerId, TestRecord
 from slipstream.verdict.statistics.feasibility import list_violations
 
 EARLIER_VIOLATION = "these figures are of an earlier test"
@@ -35,12 +35,18 @@ def decide(record: TestRecord, earlier: Decision | None = None) -> Decision:
         return _keep_losses(findings, earlier.findings, assessment)
 
     newer = examine(chosen, record.weights)
+    examined = {record.weights: newer}
+    weights = record.weights
+    if TUNED in record.plays:
+        tuned = examined[record.tuned_weights] = examine(TUNED, record.tuned_weights)
+        if tuned.beats_base and not newer.beats_base:
+            newer, weights = tuned, record.tuned_weights
     retest = None
     if proof is not None:
-        retest = newer if proof.weights == record.weights else examine(PROOF, proof.weights)
-    settled = settle_proof(record, newer, proof, retest)
-    is_of_proof = settled.rests_on_proof or settled.findings.player == PROOF
-    weights = proof.weights if proof is not None and is_of_proof else record.weights
+        retest = examined.get(proof.weights) or examine(PROOF, proof.weights)
+    settled = settle_proof(replace(record, weights=weights), newer, proof, retest)
+    is_of_proof = settled.rests_on_proof or settled.findings.player != newer.player
+    weights = proof.weights if proof is not None and is_of_proof else weights
     conditions = record.conditions
     if _is_same_question(earlier, weights, record):  # a player that is missing now may come back changed
         known = earlier.conditions
@@ -63,6 +69,8 @@ def _deliver(record: TestRecord, chosen: PlayerId, settled: Settlement) -> Deliv
         return DELIVERIES[chosen]
     if settled.proof is None or settled.proof.is_suspended:
         return Delivery("controller")
+    if settled.proof.weights == record.tuned_weights:
+        return DELIVERIES[TUNED]
     return DELIVERIES[chosen if settled.proof.weights == record.weights else PROOF]
 
 
@@ -72,7 +80,7 @@ def _count_test(assessment: Assessment, chosen: PlayerId, earlier: Decision) -> 
     estimates = assessment.estimates
     opponents = [player for player in record.opponents if player in estimates]
     has_question = opponents or record.yardstick.constraints or record.yardstick.target is not None
-    policies = [player for player in (chosen, PROOF) if player in estimates]
+    policies = [player for player in (chosen, PROOF, TUNED) if player in estimates]
     if not has_question or all(map(assessment.lacks_evidence, policies)):
         return earlier
     returns = [f"{value:.4g}" for player in (*policies, *opponents) for value in estimates[player].returns]

@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from enum import StrEnum, auto
 from typing import Literal
 
-from slipstream.verdict.record import BASE, FINAL, Conditions, PlayerId
+from slipstream.verdict.record import BASE, FINAL, TUNED, Conditions, PlayerId
 from slipstream.verdict.statistics import comparison
 from slipstream.verdict.statistics.comparison import Comparison
 from slipstream.verdict.statistics.metric_results import MetricResult
 
 Word = Literal["won", "lost", "undecided"]
-DeliveredPolicy = Literal["final", "clone", "peak", "proof", "controller"]
+DeliveredPolicy = Literal["final", "clone", "peak", "proof", "tuned", "controller"]
 
 
 @dataclass(frozen=True)
@@ -56,8 +56,13 @@ class Findings:
 
     @property
     def beats_base(self) -> bool:
-        """Whether it may replace the controller. It needs the higher return, unless that violates a limit."""
+        """Whether it may replace the controller. It needs the higher return, unless that violates a limit.
+
+        A network must also beat the tuned controller.
+        """
         if BASE not in self.comparisons or self.feasible is False or self.has_failures:
+            return False
+        if TUNED in self.opponents and not (TUNED in self.comparisons and self.comparisons[TUNED].is_won):
             return False
         return self.comparisons[BASE].is_won or BASE in self.infeasible
 

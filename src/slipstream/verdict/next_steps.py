@@ -44,7 +44,9 @@ class _Adviser:
 
     def advise_winner(self) -> Steps:
         steps = self._complete_test() or self._find_better_checkpoint() or self._judge_learner() or self._judge_target()
-        options: dict[str, str | int] = {"format": "policy"} if self.training.needs_policy_format else {}
+        options: dict[str, str | int] = {}
+        if self.training.needs_policy_format and not self.record.is_tuned_controller(self.findings.player):
+            options["format"] = "policy"
         return [*(steps or [self._suggest_improvement()]), NextStep(Reason.EXPORT, "export", options)]
 
     def advise_others(self) -> Steps:
@@ -86,7 +88,10 @@ class _Adviser:
             return []
         if list_violations(results) or not results:
             return [self._suggest_budget()]
-        if any(result.limit and result.note not in ("", claims.REPEATED) for result in results.values()):
+        if any(
+            result.limit and result.note not in ("", claims.REPEATED, claims.TWO_CHALLENGERS)
+            for result in results.values()
+        ):
             return [NextStep(Reason.MEASURE_LIMITS)]
         return [self._suggest_budget(), NextStep(Reason.NARROW_INTERVAL)]
 
@@ -113,7 +118,7 @@ class _Adviser:
         training = self.training
         if self.decision.delivery.policy == "clone":
             return [NextStep(Reason.CLONE_NOT_IMPROVED), self._suggest_budget()]
-        if self.decision.delivery.policy == "proof" or self.decision.outcome.word == "won":
+        if self.decision.delivery.policy in ("proof", "tuned") or self.decision.outcome.word == "won":
             return []
         if training.model_failure and (training.is_unchanged or self._is_near_baseline()):
             return [NextStep(Reason.MODEL_FAILED), self._suggest_budget()]

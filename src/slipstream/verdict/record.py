@@ -25,6 +25,7 @@ class Role(StrEnum):
     PROOF = auto()  # earlier weights that have beaten the controller of `base`
     CHECKPOINT = auto()
     BASE = auto()
+    TUNED = auto()  # that controller with the values of a time budget; an opponent that can be delivered
     AGAINST = auto()
     INIT = auto()
     RANDOM = auto()
@@ -42,7 +43,7 @@ class PlayerId:
     @property
     def is_opponent(self) -> bool:
         """Whether it is a controller or a policy of the user's."""
-        return self.role in (Role.BASE, Role.AGAINST, Role.INIT)
+        return self.role in (Role.BASE, Role.TUNED, Role.AGAINST, Role.INIT)
 
     @property
     def is_baseline(self) -> bool:
@@ -56,6 +57,7 @@ CLONE = PlayerId(Role.CLONE)
 PEAK = PlayerId(Role.PEAK)
 PROOF = PlayerId(Role.PROOF)
 BASE = PlayerId(Role.BASE)
+TUNED = PlayerId(Role.TUNED)
 AGAINST = PlayerId(Role.AGAINST)
 
 
@@ -70,6 +72,7 @@ class Play:
         training_episodes: in the scenarios of training, if a catastrophe had to be explained.
         corrections: see `Verdict`.
         steps: of the training of its weights.
+        parameters: its values of those that `tune` names, of which `on_bounds` lie at an end of their range.
     """
 
     episodes: list[PlayedEpisode] = field(default_factory=list)
@@ -80,6 +83,8 @@ class Play:
     corrections: dict[str, tuple[float, float, float]] = field(default_factory=dict)
     steps: int = 0
     is_controller: bool = False
+    parameters: Json = field(default_factory=dict)
+    on_bounds: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -179,6 +184,7 @@ class Labels:
     split: str = ""
     choice_split: str = ""
     leaked_scenario: str = ""
+    tunable: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -190,7 +196,7 @@ class TestRecord:
         state: `played`, or why it has no episodes. The environment has `failed`, or the options were `refused`.
         chosen: the run's policy, if it was chosen before the episodes were complete.
         better_checkpoint: one that a validation has found.
-        weights: the checksum of the newest ones.
+        weights: the checksum of the newest ones; `tuned_weights`: that of the tuned controller's values.
         scenarios: the checksum of each, without its name and its seed. Without a list there is one.
         has_list: the user has given scenarios.
         has_no_end: the control experiment has not seen the end of an episode.
@@ -215,6 +221,11 @@ class TestRecord:
     absent_controller: str = ""
     training: Training = field(default_factory=Training)
     labels: Labels = field(default_factory=Labels)
+    tuned_weights: str = ""
+
+    def is_tuned_controller(self, player: PlayerId) -> bool:
+        """Tell whether one of the run's policies is the controller with other values."""
+        return player == TUNED or self.labels.form == "parameters"
 
     @property
     def opponents(self) -> list[PlayerId]:

@@ -17,6 +17,7 @@ from slipstream.verdict.statistics.estimate import Rate, describe_interval, desc
 from slipstream.verdict.statistics.intervals import allot_tail
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.stored_form import decode, encode
+from slipstream.verdict.tuning import TUNED_NAME, Tuning, describe_network, describe_values, suggest_tuning
 
 TRENDS = {
     "improving": "The return of training was still improving",
@@ -42,7 +43,8 @@ class Verdict:
 
     Attributes:
         outcome: `won`, `lost` or `undecided`, said of the learned policy; `outcome_reason` says why.
-        delivery: the `final` weights, the `clone`, the `peak`, an earlier `proof` or the `controller`.
+        delivery: the `final` weights, the `clone`, the `peak`, an earlier `proof`, or the `controller`; `tuned` if a
+            time budget delivers the tuned controller instead of its network.
         mean: the mean return; None if there is none to report.
         margin: the distance to the farther end of its 95 % interval, `low` to `high`; None for too few episodes.
         episodes: those in the mean: without repeats, and without those that have failed.
@@ -98,6 +100,8 @@ class Verdict:
         declared_horizon: the `evaluate_time_limit` of the test.
         unproven_players: the baselines that are not shown to meet the limits, nor to violate one.
         averaged_scenarios: their number, if the list repeats them with other seeds; else 0.
+        tuning: the old and the new values of `tune`, and what a network adds; `parameters` has those to install.
+        tunable: the controller's numeric arguments, in a run without `tune`.
     """
 
     mean: float | None = None
@@ -169,6 +173,8 @@ class Verdict:
     declared_horizon: int = 0
     unproven_players: tuple[str, ...] = ()
     averaged_scenarios: int = 0
+    tuning: Tuning | None = None
+    tunable: tuple[str, ...] = ()
 
     _repr_pretty_ = show_briefly
 
@@ -176,6 +182,17 @@ class Verdict:
     def delivers_base(self) -> bool:
         """Whether the run's policy is the unchanged controller of `base`."""
         return bool(self.base) and not self.beats_base
+
+    @property
+    def parameters(self) -> Json:
+        """The values for your controller by the names of `tune`: the tuned ones if they have won, and else its own."""
+        tuning = self.tuning or Tuning()
+        return dict(tuning.after if tuning.beats_base or tuning.is_in_policy else tuning.before)
+
+    @property
+    def is_of_tuned_controller(self) -> bool:
+        """Whether its figures are of the controller with other values, and of no network."""
+        return self.delivery == "tuned" or self.form == "parameters"
 
     @property
     def overfits(self) -> bool:
@@ -192,6 +209,8 @@ class Verdict:
         plain = {name: list(value) if isinstance(value, tuple) else value for name, value in asdict(self).items()}
         plain["corrections"] = {name: list(figures) for name, figures in self.corrections.items()}
         plain["next_steps"] = [encode(vars(step)) for step in self.next_steps]
+        if self.tuning is not None:
+            plain |= {"tuning": encode(self.tuning), "parameters": self.parameters}
         return plain | {"lines": str(self).splitlines()}
 
     @classmethod
@@ -206,6 +225,7 @@ class Verdict:
         *first, advice = self._describe_returns().split("\n")
         metrics = [f"{name}: {result}" for name, result in label_metrics(self).items()]
         lines = [state_outcome(self), describe_infeasibility(self), *first, *metrics, describe_yardstick(self)]
+        lines += [f"{label.capitalize()}: {text}." for label, text in list_tuning_rows(self)]
         return "\n".join([*filter(None, lines), advice])
 
     def _describe_returns(self) -> str:
@@ -233,6 +253,19 @@ def state_outcome(verdict: Verdict) -> str:
     return f"{verdict.outcome.capitalize()}: {verdict.outcome_reason}."
 
 
+def list_tuning_rows(verdict: Verdict) -> list[tuple[str, str]]:
+    """List what there is to say of the controller's parameters, with labels."""
+    rows = [("hint", suggest_tuning(verdict.tunable))]
+    if verdict.tuning is not None:
+        rows = [("tuned", describe_values(verdict.tuning)), ("network", describe_network(verdict.tuning))]
+    return [(label, text) for label, text in rows if text]
+
+
+def name_learned_policy(verdict: Verdict) -> str:
+    """Name what has challenged the controller."""
+    return TUNED_NAME if verdict.is_of_tuned_controller else "the learned policy"
+
+
 def describe_lost_proof(verdict: Verdict) -> str:
     """Say what has become of an earlier winner, where the controller is delivered."""
     if not verdict.proven_steps:
@@ -245,7 +278,7 @@ def describe_lost_proof(verdict: Verdict) -> str:
 
 def label_metrics(verdict: Verdict) -> dict[str, MetricResult]:
     """Name each metric, with its owner where the controller is delivered."""
-    owner = " of the learned policy" if verdict.delivers_base else ""
+    owner = f" of {name_learned_policy(verdict)}" if verdict.delivers_base else ""
     return {name + owner: result for name, result in verdict.metrics.items()}
 
 
@@ -316,7 +349,7 @@ def _describe_delivered_base(verdict: Verdict) -> str:
         interval = "" if verdict.is_one_episode else describe_interval(other.low, other.high)
         difference = ", ".join(filter(None, [format_figure(other.difference), interval]))
         second = (
-            f"It returns {describe_mean(verdict, verdict.base_mean)}, and the learned policy "
+            f"It returns {describe_mean(verdict, verdict.base_mean)}, and {name_learned_policy(verdict)} "
             f"{format_figure(verdict.learned_mean or 0.0)}. The difference in {describe_fresh_episodes(verdict)} is "
             f"{difference}."
         )
@@ -405,6 +438,8 @@ def describe_return(verdict: Verdict, mean: float) -> str:
     if verdict.peak_steps:
         subject = f"The policy of step {verdict.peak_steps:,} is delivered"
         return f"{subject}: it returns {value} in {where}, and the final one {other_mean}."
+    if verdict.is_of_tuned_controller:
+        return f"The tuned controller returns {value} in {where}."
     if verdict.deterministic:
         return f"The policy returns {value} in {where} with deterministic actions."
     if verdict.split == "test" or verdict.feasible is not None:
@@ -539,7 +574,7 @@ def describe_gap_to_training(verdict: Verdict) -> str:
 def _describe_trend(verdict: Verdict) -> str:
     if verdict.is_unchanged:
         return UNCHANGED
-    if verdict.proven_steps:
+    if verdict.proven_steps or verdict.delivery == "tuned":
         return ""
     if not verdict.trend_returns:
         return f"{TRENDS[verdict.trend]}."

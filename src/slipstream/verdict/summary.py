@@ -8,11 +8,12 @@ from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.decide import decide
 from slipstream.verdict.decision import Decision, Findings, Reason
 from slipstream.verdict.episode import Json
-from slipstream.verdict.record import BASE, CLONE, FINAL, PEAK, PROOF, SAMPLED, PlayerId, TestRecord
+from slipstream.verdict.record import BASE, CLONE, FINAL, PEAK, PROOF, SAMPLED, TUNED, PlayerId, TestRecord
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.statistics.estimate import Estimate, keep_finite
 from slipstream.verdict.statistics.metric_results import list_scenario_rows
 from slipstream.verdict.statistics.repeats import count_distinct
+from slipstream.verdict.tuning import summarize_tuning
 from slipstream.verdict.wording import describe_outcome, describe_steps, select_main_steps
 
 
@@ -39,7 +40,9 @@ def judge_case(case: Case) -> tuple[Decision, Verdict]:
     steps = decision.next_steps
     values: Json = {
         "outcome": decision.outcome.word,
-        "outcome_reason": describe_outcome(decision.outcome, findings, record.yardstick.target),
+        "outcome_reason": describe_outcome(
+            decision.outcome, findings, record.yardstick.target, record.is_tuned_controller(findings.player)
+        ),
         "delivery": decision.delivery.policy,
         "next_steps": steps,
         "advice": f"{describe_steps(steps, record, findings.better_checkpoint)}.",
@@ -53,6 +56,7 @@ def judge_case(case: Case) -> tuple[Decision, Verdict]:
             values["deterministic_mean"] = _get_mean(assessment, FINAL)
         return decision, replace(case.proven, **values)
     figures = _describe_run(record, findings)
+    figures["tuning"] = summarize_tuning(assessment, findings)
     if findings.player in assessment.estimates:
         figures |= _describe_policy(assessment, findings) | _describe_test(assessment, findings)
         figures |= _describe_base(assessment, findings) | _describe_scenarios(assessment, findings)
@@ -80,11 +84,12 @@ def _describe_run(record: TestRecord, findings: Findings) -> Json:
     return values | {
         "trend": record.training.trend,
         "trend_returns": record.training.trend_returns,
-        "is_unchanged": record.training.is_unchanged,
+        "is_unchanged": record.training.is_unchanged and findings.player != TUNED,
+        "tunable": labels.tunable,
         "lacks_rule": labels.lacks_rule,
         "base": next((player.name for player in record.plays if player == BASE), ""),
         "form": labels.form,
-        "rules": tuple(player.name for player in record.opponents),
+        "rules": tuple(player.name for player in record.opponents if player != findings.player),
         "target": record.yardstick.target,
         "delivers_clone": findings.player == CLONE,
         "comparisons": tuple(findings.comparisons.values()),

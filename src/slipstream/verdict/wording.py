@@ -12,6 +12,7 @@ from slipstream.verdict.record import BASE, Labels, TestRecord
 from slipstream.verdict.statistics.claims import MIN_EPISODES
 from slipstream.verdict.statistics.comparison import Comparison
 from slipstream.verdict.statistics.feasibility import list_violations
+from slipstream.verdict.tuning import TUNED_NAME
 
 GROUNDS = {
     Ground.NOT_TESTED: "the policy was not tested",
@@ -21,8 +22,8 @@ GROUNDS = {
     Ground.FAILURES: "the environment fails in some of the policy's episodes",
     Ground.ONE_EPISODE: "{policy} is above {first}, but the environment has only one episode",
     Ground.NOT_BETTER: "{policy} is not shown to beat {first}",
-    Ground.BETTER: "the policy beats {players}",
-    Ground.ALONE_FEASIBLE: "the policy meets the limits, and {first} violates one",
+    Ground.BETTER: "{winner} beats {players}",
+    Ground.ALONE_FEASIBLE: "{winner} meets the limits, and {first} violates one",
     Ground.REACHES_TARGET: "the policy has reached its target of {target}",
     Ground.BELOW_TARGET: "the policy is below its target of {target}",
     Ground.TARGET_NOT_SHOWN: "the policy is not shown to reach its target of {target}",
@@ -84,12 +85,14 @@ FUNCTIONS = {
 }
 
 
-def describe_outcome(outcome: Outcome, findings: Findings, target: float | None) -> str:
+def describe_outcome(outcome: Outcome, findings: Findings, target: float | None, is_tuned: bool = False) -> str:
     """Give the reason of an outcome, with the horizon for which it holds."""
     names = [player.name for player in outcome.players]
     keeps_controller = BASE in findings.opponents and not findings.beats_base
+    winner = TUNED_NAME if is_tuned else "the policy"
     text = GROUNDS[outcome.ground].format(
-        policy="the learned policy" if keeps_controller else "the policy",
+        winner=winner,
+        policy="the learned policy" if keeps_controller and not is_tuned else winner,
         violations=" and ".join(list_violations(findings.metrics)),
         first=next(iter(names), ""),
         players=" and ".join(names),

@@ -1,4 +1,4 @@
-"""The two forms of a correction: what the network sees, and how its action changes the controller's."""
+"""The forms of a correction: what the network sees, and how its action changes the controller's."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ from slipstream.envs.core.spaces import (
     make_observation_encoder,
     nest_values,
 )
+from slipstream.envs.residual.parameters import Parameters
 from slipstream.envs.tables.layout import WHOLE, list_entries, locate_cells
 from slipstream.errors import ConfigError, format_one_line
 from slipstream.rollout import Array
@@ -214,6 +215,28 @@ class InputForm(Form):
         return nest_values(self.observation_space, iter(values))
 
 
+class ParameterForm(Form):
+    """The policy observes nothing. Its first action has the coordinates of the controller's values for the episode."""
+
+    def __init__(self, options: Residual) -> None:
+        self.parameters = Parameters(options.parameters)
+        super().__init__(spaces.Box(0.0, 1.0, (1,)), spaces.Box(-np.inf, np.inf, (self.parameters.size,)))
+
+    def observe(self, controller: ControlledEpisode, situation: Situation, is_final: bool = False) -> Any:
+        """See `Form.observe`."""
+        return np.zeros(1, np.float32)
+
+    def extend_mask(self, mask: Array | None) -> Array | None:
+        """See `Form.extend_mask`."""
+        return None
+
+    def correct(self, controller: ControlledEpisode, situation: Situation, action: Any) -> Any:
+        """See `Form.correct`."""
+        if not controller.has_acted:
+            controller.parameters = self.parameters.name_values(self.parameters.decode(action))
+        return controller.ask(situation)
+
+
 def list_shifted_paths(observations: Space, table: str) -> list[tuple[object, ...]]:
     """List the leaves that the input form shifts: the entry that is a `table`, or else all Boxes of real numbers."""
     if table:
@@ -272,4 +295,6 @@ def make_form(observations: Space, actions: Space, options: Residual) -> Form:
         return OutputForm(observations, actions, options)
     if options.form == "input":
         return InputForm(observations, options)
+    if options.form == "parameters":
+        return ParameterForm(options)
     return Form(observations, actions)

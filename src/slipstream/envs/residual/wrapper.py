@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Any
 
@@ -10,8 +11,10 @@ from slipstream.envs.controllers import ControlledEpisode, Situation
 from slipstream.envs.core import infos
 from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.spaces import make_action_decoder
-from slipstream.envs.residual.forms import make_form
+from slipstream.envs.residual.forms import ParameterForm, make_form
+from slipstream.envs.residual.parameters import read_tuned_values
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped, strip_wrappers
+from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
 
@@ -21,6 +24,7 @@ class Corrected(Delegate):
     def __init__(self, env: Any, controller: Callable[..., Any], options: Residual) -> None:
         super().__init__(env)
         self._controller = controller
+        self._parameters = read_tuned_values(options)
         self._decoder = make_action_decoder(env.action_space)
         self._form = make_form(env.observation_space, env.action_space, options)
         self._own = strip_wrappers(env)
@@ -36,12 +40,18 @@ class Corrected(Delegate):
         if strip_wrappers(self.env) is not self._own:  # a scenario has constructed another
             self._own = strip_wrappers(self.env)
             self._ask_for_mask = infos.find_mask_method(self.env)
-        self._episode = ControlledEpisode(self._controller, self._decoder)
+        self._episode = ControlledEpisode(self._controller, self._decoder, parameters=self._parameters)
         return self._observe(obs, info, is_final=False)
 
     def step(self, action: object) -> Stepped:
         """Execute the controller's action with this correction."""
-        corrected = self._form.correct(self._episode, self._situation, action)
+        try:
+            corrected = self._form.correct(self._episode, self._situation, action)
+        except ConfigError:
+            if not isinstance(self._form, ParameterForm):
+                raise
+            # Values with which the controller fails are an ordinary candidate, and rank last.
+            return self._form.observe(self._episode, self._situation), math.nan, True, False, {}
         obs, reward, terminated, truncated, info = move_cost_to_info(self.env.step(corrected))
         seen, info = self._observe(obs, info, terminated or truncated)
         return seen, reward, terminated, truncated, info

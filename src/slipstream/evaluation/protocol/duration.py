@@ -51,4 +51,6 @@ class Duration:
         control = self.control
         others = [seconds for name, seconds in control.action_seconds.items() if name != control.player]
         further = [control.episode_seconds + control.episode_steps * seconds for seconds in others]
+        if self.run.residual.parameters and not self.run.only_tunes:  # the tuned controller plays too
+            further.append(control.episode_seconds)
         return [self.policy_seconds, control.episode_seconds, *further]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from slipstream.nets.small.blocks import AVERAGES
 from slipstream.nets.small.feedback import MAX_OUTPUTS
 from slipstream.planning.decisions.conditions import (
@@ -21,11 +23,17 @@ from slipstream.planning.decisions.tables import TABLE_DECISIONS
 MAX_LAGS = 64  # of the default window
 MAX_STATES = 400  # likewise
 ENDLESS_STEPS = 1_000
+TUNING_EPISODES, MIN_TUNING_STEPS, MAX_TUNING_STEPS = 1_000, 100_000, 1_000_000
 
 
 def _choose_lags(case: Case) -> int:
     row = min(case.facts.features, MAX_OUTPUTS) + case.facts.dimensions
     return max(1, min(MAX_LAGS, MAX_STATES // row))
+
+
+def _choose_tuning_steps(case: Case) -> int:
+    steps = TUNING_EPISODES * max(case.facts.length, case.facts.lockstep)
+    return int(min(max(steps, MIN_TUNING_STEPS), MAX_TUNING_STEPS))
 
 
 def _has_endless_episodes(case: Case) -> bool:
@@ -96,7 +104,7 @@ EVOLUTION_DECISIONS = (
     ),
     Decision(
         "cost of a search",
-        when=(EXPENSIVE | When("waiting steps", lambda case: case.facts.waits),),
+        when=(EXPENSIVE | When("waiting steps", lambda case: case.facts.waits), when_unstated("tune")),
         sets={},
         reason="another algorithm needs far fewer steps",
         note=lambda case: (
@@ -111,6 +119,21 @@ EVOLUTION_DECISIONS = (
         reason="it needs thousands of episodes",
         benchmark="learning.evolution",
         algorithms=("cmaes",),
+    ),
+    Decision(
+        "tuning",
+        when=(When("only `tune`", lambda case: case.asked.get("residual.form") == "parameters"),),
+        sets={
+            "net.units": 0,
+            "copies": 4,
+            "algo.population": Formula("4 + 3 ln n", lambda case: 4 + int(3 * math.log(max(2, case.facts.dimensions)))),
+            "total_steps": Formula(
+                f"{TUNING_EPISODES:,} episodes, within {MIN_TUNING_STEPS:,} to {MAX_TUNING_STEPS:,}",
+                _choose_tuning_steps,
+            ),
+        },
+        reason="a few numbers need only small generations",
+        benchmark="learning.published.plant_tuning",
     ),
     CUT,
     OWN_RULE,

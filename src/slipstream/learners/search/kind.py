@@ -91,6 +91,8 @@ class Kind(LearnerKind):
                 _refuse_network_option(name, value, run.algorithm)
         if self.identifies and (run.net.averages or (run.net.has_tables and not run.net.has_frozen_network)):
             raise ConfigError(f"net: {run.algorithm!r} has feedback on a window (net.lags), and no averages or tables")
+        if run.only_tunes and (run.net.averages or run.net.lags or changed.get("net.units")):
+            raise ConfigError("net: a run that only tunes the controller has no network")
         if run.env == EXTERNAL:
             raise ConfigError(
                 f"algorithm: {run.algorithm!r} seeds its episodes, which an external environment cannot do"

@@ -16,8 +16,9 @@ from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
 from slipstream.learners.search import state
-from slipstream.learners.search.evolution.director import Director
 from slipstream.learners.search.evolution.space import count_moment_rows
+from slipstream.learners.search.evolution.stages import StagedDirector
+from slipstream.learners.search.evolution.tuning import TuningDirector
 from slipstream.learners.search.identification import director as identification
 from slipstream.learners.search.identification import recording
 from slipstream.learners.search.identification.director import Identification
@@ -42,7 +43,8 @@ def make_director(run: Run, env: Description, weights: Array) -> Directing:
     """Make what decides the batches of a run whose policy begins with these weights."""
     own = weights[-count_own_weights(run, env) :]
     if run.traits.design_feedback is None:
-        return Director(run, SmallKind(run).lay_out_blocks(env), own)
+        director = TuningDirector if run.only_tunes else StagedDirector
+        return director(run, SmallKind(run).lay_out_blocks(env), own)
     feedback = lay_out_feedback(run.net.lags, env)
     assert feedback is not None
     bounded = [find_bounded_components(leaf) for leaf in list_leaves(env.action_space) if isinstance(leaf, spaces.Box)]

@@ -11,11 +11,13 @@ from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.controllers import name_controller
 from slipstream.envs.description import Description
+from slipstream.envs.residual.parameters import read_own_values, read_tuned_values
 from slipstream.nets.policy_file import PolicyFile, Usage
 from slipstream.nets.program import Translator, Value
 from slipstream.policies.corrected import CorrectedEpisode, check_same_base
 from slipstream.policies.kinds.corrected_export import explain_deployment
-from slipstream.rollout import Environment
+from slipstream.rollout import Array, Environment
+from slipstream.verdict.tuning import format_value
 
 if TYPE_CHECKING:
     from torch import nn
@@ -41,18 +43,28 @@ class CorrectedKind(PolicyKind):
         return self.learned.make_module(objects, env)
 
     def needs_controller(self, usage: Usage) -> bool:
-        return usage.follows_base or self.form != "none"
+        return self.is_controller_alone(usage) or self.form != "none"
+
+    def is_controller_alone(self, usage: Usage) -> bool:
+        return usage.follows_base or usage.follows_tuned
+
+    def read_parameters(self, env: Description, weights: Array, usage: Usage) -> Json:
+        if usage.follows_base:
+            return read_own_values(self.run.residual)
+        return read_tuned_values(self.run.residual) if self.needs_controller(usage) else {}
 
     def check_controller(self, objects: UserObjects, env: Description, usage: Usage) -> None:
         if self.needs_controller(usage):
             check_same_base(self.run, objects, env.outer)
 
-    def begin_episode(self, objects: UserObjects, env: Description, usage: Usage) -> CorrectedEpisode:
-        return CorrectedEpisode(self.run, objects, env.outer, usage.follows_base)
+    def begin_episode(self, objects: UserObjects, env: Description, usage: Usage, parameters: Json) -> CorrectedEpisode:
+        parameters = {} if usage.follows_base else parameters
+        return CorrectedEpisode(self.run, objects, env.outer, self.is_controller_alone(usage), parameters)
 
     def describe(self, env: Description | None, own_torso: bool = False, parent: PolicyKind | None = None) -> str:
         text = self.learned.describe(env, own_torso, parent)
-        return text if self.form == "none" else f"{self.name} with its {self.form} corrected by {text}"
+        name = f"the tuned {self.name}" if self.run.residual.values else self.name
+        return text if self.form == "none" else f"{name} with its {self.form} corrected by {text}"
 
     def list_burdens(self, default: Net) -> list[str]:
         burdens = self.learned.list_burdens(default)
@@ -70,4 +82,6 @@ class CorrectedKind(PolicyKind):
         return self.learned.list_layers(module, has_value)
 
     def explain_deployment(self, env: Description) -> str:
-        return explain_deployment(self.name, self.run.residual, env)
+        text = explain_deployment(self.name, self.run.residual, env)
+        values = [f"{name} = {format_value(value)}" for name, value in read_tuned_values(self.run.residual).items()]
+        return f"give {self.name} the values {', '.join(values)}; {text}" if text and values else text

@@ -15,8 +15,9 @@ from slipstream.tools.report.markup import (
     render_text,
 )
 from slipstream.tools.report.run_files import RunFiles
-from slipstream.verdict.result import Verdict, describe_fresh_episodes, state_outcome
+from slipstream.verdict.result import Verdict, describe_fresh_episodes, name_learned_policy, state_outcome
 from slipstream.verdict.statistics.comparison import Comparison
+from slipstream.verdict.tuning import describe_network, format_new_value, format_value
 
 Figures = Sequence[float | None]  # a mean, and the ends of its interval
 
@@ -33,8 +34,23 @@ def render_answer(run: RunFiles) -> str:
     lines = [line for line in run.summary["verdict"].get("lines", []) if line != state_outcome(verdict)]
     whole = f'<div class="verdict">{_render_lines(lines)}</div>'
     if not verdict.fresh:
-        return banner + whole
-    return banner + _render_returns(verdict) + _render_metrics(verdict) + render_fold("The whole verdict", whole)
+        return banner + _render_tuning(verdict) + whole
+    figures = _render_returns(verdict) + _render_tuning(verdict) + _render_metrics(verdict)
+    return banner + figures + render_fold("The whole verdict", whole)
+
+
+def _render_tuning(verdict: Verdict) -> str:
+    tuning = verdict.tuning
+    if tuning is None:
+        return ""
+    rows = [[name, format_value(old), format_new_value(tuning, name)] for name, old in tuning.before.items()]
+    rows.append(["mean return", format_number(tuning.base_mean), format_number(tuning.mean)])
+    network = describe_network(tuning)
+    notes = [
+        "" if tuning.beats_base else "The tuned values alone have not won their test.",
+        network and f"The best network {network}.",
+    ]
+    return render_table(["parameter", "as it came", "tuned"], rows, "Tuned parameters") + _render_lines(notes)
 
 
 def _link_evaluation(run: RunFiles) -> str:
@@ -74,7 +90,7 @@ def _list_rivals(verdict: Verdict) -> list[Comparison]:
 
 
 def _render_returns(verdict: Verdict) -> str:
-    cards = [("the learned policy", _get_policy_figures(verdict))]
+    cards = [(name_learned_policy(verdict), _get_policy_figures(verdict))]
     for other in _list_rivals(verdict):
         cards.append((other.name, verdict.intervals.get(other.name, (other.mean, None, None))))
         cards.append(("the policy's lead over it", (other.difference, other.low, other.high)))
@@ -102,7 +118,8 @@ def _render_metrics(verdict: Verdict) -> str:
         for name, each in verdict.metrics.items()
     ]
     other = next((each.other for each in verdict.metrics.values() if each.other), "controller")
-    return render_table(["metric", "limit", "the learned policy", other, "difference"], rows, "Metrics") if rows else ""
+    head = ["metric", "limit", name_learned_policy(verdict), other, "difference"]
+    return render_table(head, rows, "Metrics") if rows else ""
 
 
 def render_verdicts(runs: Sequence[RunFiles]) -> str:

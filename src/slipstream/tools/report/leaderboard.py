@@ -56,6 +56,8 @@ def _describe_leader(run: RunFiles) -> str:
         return "best, and trained further since"
     if verdict.delivery == "controller":
         return "best, but the controller stays"
+    if verdict.delivery == "tuned":
+        return "best, but the tuned controller is delivered"
     return "delivered" if verdict.delivery == "final" else "best, but an earlier policy stays"
 
 

@@ -48,6 +48,7 @@ SHOWN_CHARTS = {"episode": 3, "environment": 0, "losses": 0, "asynchrony": 0, "m
 WORK = {
     "control": "the control experiment",
     "examination": "opening and examining the environment",
+    "tuning": "tuning the controller",
     "steps": "the environments' steps in training",
     "acting": "choosing actions",
     "updates": "updates",
@@ -256,7 +257,7 @@ def _render_linear_weights(left: RunFiles) -> str:
 
 def _describe_role(left: RunFiles) -> str:
     """Say that learned weights are not the whole of what is delivered."""
-    if left.verdict is not None and left.verdict.delivers_base:
+    if left.verdict is not None and (left.verdict.delivers_base or left.verdict.delivery == "tuned"):
         return "<p>This is the learned policy, which is not delivered.</p>"
     if left.options.get("base") and left.options.get("residual.form") != "none":
         return f"<p>An action here is a correction of the controller's {e(left.format_option('residual.form'))}.</p>"

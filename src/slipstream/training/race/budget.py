@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from copy import deepcopy
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from slipstream.assembly.builder import make_policy_kind
@@ -27,7 +28,7 @@ from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.training.callbacks import Callbacks
-from slipstream.training.race import pilot, refinement
+from slipstream.training.race import pilot, refinement, tuning
 from slipstream.training.race.delivery import LOGS, format_command
 from slipstream.training.race.keeper import Keeper
 from slipstream.training.race.ledger_file import can_use_more_time
@@ -55,7 +56,6 @@ class TimeBudget:
     def __init__(
         self, plan: Plan, objects: UserObjects, directory: Path, ledger: Ledger, show: str, callbacks: Callbacks
     ) -> None:
-        self.plan = plan
         self.directory = directory
         self.ledger = ledger
         self.show = show
@@ -67,6 +67,11 @@ class TimeBudget:
         self.first_error: RunFailed | None = None
         self.candidates: dict[str, Json] | None = None
         self.skipped: list[str] = []
+
+    @property
+    def plan(self) -> Plan:
+        """The plan from which each trial makes its own."""
+        return self.state.plan
 
     @property
     def objects(self) -> UserObjects:
@@ -90,6 +95,8 @@ class TimeBudget:
                     self._begin_with_control()
                     if line := describe_reach(self.plan, state.end_of_training - state.now):
                         state.view.say(line)
+                    if self.plan.run.awaits_tuning:
+                        state.runner.call(partial(tuning.tune_controller, state, self.trainer.callbacks), state.poll)
                     self._make_trials()
             except Interrupted as error:
                 text = f"; `slipstream resume {quote_shell_word(self.directory)}` continues"
@@ -139,7 +146,7 @@ class TimeBudget:
 
     def _resolve_candidates(self) -> None:
         """This takes seconds, in which the control experiment only waits for a worker process."""
-        if self.plan.run.backend == "process" and not self.ledger.trials:
+        if self.plan.run.backend == "process" and not (self.ledger.trials or self.plan.run.awaits_tuning):
             for options in self._list_candidates().values():
                 self.state.resolve_candidate(options)
 
@@ -395,7 +402,7 @@ class TimeBudget:
         """Return the steps and the time of the whole budget. All trials share the steps of cloning."""
         ledger = self.ledger
         first = self.plan.run.first_step
-        steps = sum(max(0, each.steps - first) for each in ledger.trials)
+        steps = ledger.tuning_steps + sum(max(0, each.steps - first) for each in ledger.trials)
         own = ledger.best_checkpoint.summary
         return {
             "steps": max(first + steps, own["steps"]),

@@ -68,7 +68,9 @@ def can_fly_beside_control(state: BudgetState) -> bool:
     facts = plan.facts
     if facts is None or facts.game or state.cost_class is CostClass.NEGLIGIBLE or state.ledger.trials:
         return False
-    if state.has_fixed_steps or plan.run.teacher or not (state.is_judged and Opponents(plan.run, state.objects)):
+    if state.has_fixed_steps or plan.run.teacher or plan.run.awaits_tuning:
+        return False
+    if not (state.is_judged and Opponents(plan.run, state.objects)):
         return False
     is_long = not facts.length or facts.episode_seconds >= max(LONG_EPISODE_SECONDS, facts.open_seconds)
     return is_long and count_slots(state) > 1

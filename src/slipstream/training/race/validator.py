@@ -30,6 +30,7 @@ from slipstream.verdict.staging import Staging
 from slipstream.verdict.statistics.feasibility import measure_violation
 from slipstream.verdict.statistics.metric_results import list_values
 from slipstream.verdict.statistics.repeats import is_one_episode
+from slipstream.verdict.tuning import TUNED_NAME
 
 MAX_INTERRUPTED_SECONDS = 4.0  # of a validation after a stop signal
 MIN_LATE_SECONDS = 1.5  # of one that the end of the budget overtakes
@@ -63,6 +64,7 @@ class Validator:
         ended = state.now
         has_repeated = state.cost_class > CostClass.NEGLIGIBLE and is_one_episode(episodes)
         rules = self._play_rules(finished, has_repeated) if order.with_rules and not state.is_stopping else {}
+        corrected = TUNED_NAME if TUNED_NAME in finished.rules else next(iter(finished.rules), "")
         return Validated(
             order.trial,
             _list_outcomes(episodes),
@@ -76,7 +78,7 @@ class Validator:
             rule_seconds=state.now - ended,
             violation=violation,
             metrics={name: fmean(own) for name, own in values.items() if own},
-            base_returns=_list_outcomes(rules.get(next(iter(finished.rules), ""), []) if finished.run.base else []),
+            base_returns=_list_outcomes(rules.get(corrected, []) if finished.run.base else []),
         )
 
     def list_burdens(self, directory: Path) -> list[str]:

@@ -148,6 +148,8 @@ def format_ending(summary: Json) -> str:
 def _describe_delivery(verdict: Verdict, learned: str) -> str:
     if verdict.delivery == "controller":
         return f"{verdict.base}, unchanged"
+    if verdict.is_of_tuned_controller:
+        return f"{verdict.base} with the tuned values"
     if verdict.delivery == "proof":
         return f"{verdict.base} with the correction of step {verdict.proven_steps:,}"
     return learned

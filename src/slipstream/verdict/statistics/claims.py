@@ -34,6 +34,8 @@ FEW_SCENARIOS = "the episodes repeat too few scenarios"
 FAILED = "the environment has failed in some episodes"
 SKEWED = "its worst episodes suggest rare losses that so few have missed"
 REPEATED = "a repeated test of the same data needs more evidence"
+TWO_CHALLENGERS = "both a network and the tuned controller could win, so each needs more evidence"
+NEGLIGIBLE = "so small a gain is not worth a network"
 LACKS_OF_TIME = (PART_OF_LIST, UNFINISHED, CUT, TOO_FEW, NO_CONTROL, CHANGED)
 
 

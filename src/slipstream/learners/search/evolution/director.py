@@ -1,8 +1,9 @@
-"""The course of a search: stages with more and more tanh units, their generations, and the tests of their means."""
+"""The course of a search: its generations, and the tests of their means. `stages.py` and `tuning.py` complete it."""
 
 from __future__ import annotations
 
 import math
+from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -12,23 +13,14 @@ from slipstream.config.metrics import list_constraints
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.learners.search.batches import EpisodeBatch, News, Purpose, Results
-from slipstream.learners.search.evolution import calibration
 from slipstream.learners.search.evolution.failures import MAX_KEPT, Failures
 from slipstream.learners.search.evolution.feasibility import measure_metrics, measure_violations, rank_feasible_first
-from slipstream.learners.search.evolution.incumbent import MAX_SEEDS, Incumbent
+from slipstream.learners.search.evolution.incumbent import MAX_SEEDS, MIN_SEEDS, Incumbent
 from slipstream.learners.search.evolution.noise import Effort
-from slipstream.learners.search.evolution.space import Space
-from slipstream.nets.small.blocks import Blocks, count_used_units
+from slipstream.nets.small.blocks import Blocks
 from slipstream.rollout import Array
 from slipstream.verdict.metrics import CHOICE_ERRORS, TRAINING_ERRORS
 
-FIRST_UNITS = 4  # after the linear stage
-STAGES_PER_DOUBLING = 5  # of the units, up to `net.units`; a stage without a new incumbent doubles them at once
-UNIT_EPISODES = 16  # from which a stage takes the units of its inputs
-# Each stage measures its inputs again. While the policy improves, that helps more than the covariance that is lost.
-FIRST_GENERATIONS, STAGE_GROWTH = 25, 1.5
-SMALL_POLICY_WEIGHTS = 60  # a stage of a larger policy is longer in proportion
-GROWTH_STEP_FRACTION = 0.25  # of `algo.step_size`, for a stage that starts at the incumbent
 AVERAGED_FRACTION = 0.15  # of a stage's generations, over which the challenger averages out the noise of the mean
 
 
@@ -39,6 +31,7 @@ class SearchProgress:
     Attributes:
         generations: of this stage.
         first_incumbent: `Incumbent.number` when it began.
+        improved_at: the generation of a tuning's stage that has had the last new incumbent.
         is_restart: it begins at 0, and not at the incumbent.
         candidates: the points of the last generation or calibration.
         average: the moving average of the search's mean.
@@ -50,6 +43,7 @@ class SearchProgress:
     stage: int = 0
     generations: int = 0
     first_incumbent: int = 0
+    improved_at: int = 0
     is_restart: bool = False
     episode_steps: float = 1.0
     candidates: Array = field(default_factory=lambda: np.zeros((0, 0)))
@@ -57,10 +51,12 @@ class SearchProgress:
     deviations: Array = field(default_factory=lambda: np.zeros(1))
 
 
-class Director:
+class Director(ABC):
     """`main` is the batch that the search waits for, and `test` one that is played beside it."""
 
-    PARTS = ("progress", "incumbent", "failures", "effort", "space", "search", "main", "test")  # of its state
+    PARTS: tuple[str, ...] = ("progress", "incumbent", "failures", "effort", "search", "main", "test")  # of its state
+    least_test_seeds = MIN_SEEDS
+    main: EpisodeBatch
 
     def __init__(self, run: Run, blocks: Blocks, weights: Array) -> None:
         """`weights` are the first ones of the small policy."""
@@ -71,11 +67,8 @@ class Director:
         self.incumbent = Incumbent(weights.copy())
         self.failures = Failures()
         self.effort = Effort()
-        self.space = Space(count_used_units(blocks, weights), np.zeros(blocks.inputs), np.zeros(blocks.inputs))
         self.search: Any = None
         self.test: EpisodeBatch | None = None
-        purpose = Purpose.UNITS if run.starts_near_policy else Purpose.RANDOM_UNITS
-        self.main = self._make_batch(purpose, weights[None].copy(), UNIT_EPISODES)
 
     def list_batches(self) -> list[EpisodeBatch]:
         """List the open batches, the most urgent first."""
@@ -100,10 +93,7 @@ class Director:
         if purpose == Purpose.AUDIT:
             self.failures.examine(results.batch.seeds, results.get_returns())
             return News(episodes=results.list_episodes_of(0))
-        if purpose == Purpose.CALIBRATION:
-            step_size = calibration.choose_step_size(results.get_returns().mean(1), self.run.algo.step_size)
-            return self._begin_search(self.progress.candidates[0], step_size)
-        return self._complete_units(results)
+        return self._complete_preparation(results)
 
     def _make_rng(self, *key: int) -> np.random.Generator:
         return np.random.default_rng(derive_seeds(self.run, Role.SEARCH, *key))
@@ -117,57 +107,38 @@ class Director:
 
     # -- a stage
 
-    def _complete_units(self, results: Results) -> News:
-        progress = self.progress
-        self.space.measure(self.blocks, np.array([episode.moments for episode in results.list_episodes()]))
-        rng = self._make_rng(2, progress.batches)
-        step_size = self.run.algo.step_size
-        if progress.is_restart:
-            return self._begin_search(self.space.encode(self.blocks, 0 * self.incumbent.weights, rng), step_size)
-        start = self.space.encode(self.blocks, self.incumbent.weights, rng)
-        if self.run.starts_near_policy:
-            progress.candidates = calibration.sample_points(start, step_size, rng)
-            weights = self.space.decode(self.blocks, progress.candidates)
-            self.main = self._make_batch(Purpose.CALIBRATION, weights, calibration.SEEDS)
-            return News()
-        if progress.stage:
-            step_size *= GROWTH_STEP_FRACTION
-        return self._begin_search(start, step_size)
+    @abstractmethod
+    def _decode(self, points: Array) -> Array:
+        """Convert points `[N, n]` to weights."""
 
-    def _begin_search(self, start: Array, step_size: float) -> News:
+    @abstractmethod
+    def _is_stage_over(self) -> bool:
+        """Tell whether the search is to wait for a test of its mean."""
+
+    @abstractmethod
+    def _begin_next_stage(self) -> None:
+        """Open the batch that follows that test."""
+
+    def _complete_preparation(self, results: Results) -> News:
+        """Take the results of a batch with which a stage begins."""
+        raise NotImplementedError
+
+    def _list_stage_metrics(self) -> dict[str, float]:
+        return {}
+
+    def _begin_search(self, start: Array, step_size: float) -> None:
         assert self.run.traits.Search is not None
         self.search = self.run.traits.Search(self.run.algo, start, step_size)
         self.progress.generations = 0
         self.progress.first_incumbent = self.incumbent.number
         self.progress.average = start
         self._open_generation()
-        size = f"{self.space.units} tanh units, {len(start):,} weights"
-        return News(line=f"stage {self.progress.stage + 1} of the search: {size}, step size {step_size:.2g}")
-
-    def _is_stage_over(self) -> bool:
-        length = FIRST_GENERATIONS * STAGE_GROWTH ** min(max(self.progress.stage - 1, 0), 50)
-        length *= max(1.0, len(self.search.mean) / SMALL_POLICY_WEIGHTS)
-        return self.progress.generations >= length or bool(self.search.has_converged())
-
-    def _begin_next_stage(self) -> None:
-        """Measure the inputs under the last candidates: the incumbent alone may hold an input still that matters."""
-        progress = self.progress
-        weights = self.space.decode(self.blocks, progress.candidates[: UNIT_EPISODES // 2])
-        self.main = self._make_batch(Purpose.UNITS, weights, 2)
-        self.search = None
-        has_stalled = self.incumbent.number == progress.first_incumbent
-        can_grow = self.space.units < self.blocks.units
-        # The incumbent may be in a poor local optimum. The user's start is not given up.
-        progress.is_restart = has_stalled and not (can_grow or progress.is_restart or self.run.starts_near_policy)
-        if has_stalled or progress.stage % STAGES_PER_DOUBLING == 0:
-            self.space.units = min(self.blocks.units, max(FIRST_UNITS, 2 * self.space.units))
-        progress.stage += 1
 
     # -- a generation
 
     def _open_generation(self) -> None:
         self.progress.candidates = self.search.ask(self._make_rng(3, self.progress.batches))
-        weights = self.space.decode(self.blocks, self.progress.candidates)
+        weights = self._decode(self.progress.candidates)
         episodes = round(self.effort.episodes)
         self.main = self._make_batch(Purpose.GENERATION, weights, episodes, failures=episodes // 3)
 
@@ -189,7 +160,7 @@ class Director:
             "candidate_return": float(np.median(estimates)),
             "step_size": self.search.step_size,
             "episodes_per_candidate": len(batch.seeds),
-            "tanh_units": self.space.units,
+            **self._list_stage_metrics(),
             "failure_rate": self.failures.weight,
         }
         if math.isfinite(reliability):
@@ -216,8 +187,8 @@ class Director:
     # -- a test
 
     def _open_test(self) -> None:
-        challenger = self.space.decode(self.blocks, self.progress.average[None])[0]
-        episodes = self.incumbent.begin_test(self.progress.steps, self.progress.episode_steps)
+        challenger = self._decode(self.progress.average[None])[0]
+        episodes = self.incumbent.begin_test(self.progress.steps, self.progress.episode_steps, self.least_test_seeds)
         self.test = self._make_batch(Purpose.TEST, np.stack([self.incumbent.weights, challenger]), episodes, MAX_KEPT)
 
     def _complete_test(self, results: Results) -> News:

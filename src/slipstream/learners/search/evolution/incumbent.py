@@ -29,12 +29,17 @@ class Incumbent:
         """Tell whether the search has had enough steps for a challenger."""
         return self.generations >= MIN_GENERATIONS and steps - self.tested_at_step >= INTERVAL_FRACTION * steps
 
-    def begin_test(self, steps: int, episode_steps: float) -> int:
-        """Return the number of new seeds for a test that begins now."""
+    def count_seeds(self, steps: int, episode_steps: float, least: int) -> int:
+        """Count the new seeds of a test that would begin now."""
         affordable = TEST_FRACTION * (steps - self.tested_at_step) / (2 * max(1.0, episode_steps))
+        return int(min(MAX_SEEDS, max(least, affordable)))
+
+    def begin_test(self, steps: int, episode_steps: float, least: int = MIN_SEEDS) -> int:
+        """Return the number of new seeds for a test that begins now."""
+        seeds = self.count_seeds(steps, episode_steps, least)
         self.tested_at_step = steps
         self.generations = 0
-        return int(min(MAX_SEEDS, max(MIN_SEEDS, affordable)))
+        return seeds
 
     def judge(self, challenger: Array, differences: Array, weights: Array, kept: int) -> bool:
         """Take the challenger if it leads; `differences` are by seed, and the last `kept` of them are of failures."""

@@ -40,6 +40,8 @@ class PopulationPlayer:
         self.env = make_environment(run, objects, run.copies, seed, training=True, first=worker * run.copies)
         seed_worker(run, objects, seed, self.env)
         self.episodes = SeededEpisodes(require_copies(run, self.env))
+        if run.only_tunes:
+            self.episodes.copies.recent.listener = self._accept_failure
         self.network = SmallKind(run).make_network(objects, describe(self.env))
         self.network.weights[:] = weights
         self.network.update_frozen()
@@ -69,6 +71,12 @@ class PopulationPlayer:
         self.has_loop = self.compiled is not None and StepLoop.suits(self.env) and not run.waits_or_is_expensive
         self.has_loop &= not (self.normalizer.obs or find_edited_update_path())
         self.loops: dict[int, tuple[StepLoop, Program, Array]] = {}  # by the number of open episodes
+
+    def _accept_failure(self, row: int, seed: int, error: Exception) -> None:
+        """Unstable values may make a simulator raise. Such an episode ranks last, and only the first is reported."""
+        copies = self.episodes.copies
+        if copies.restarts > 1:
+            copies.failures.pop()
 
     @property
     def has_room(self) -> bool:

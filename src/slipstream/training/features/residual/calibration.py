@@ -30,6 +30,7 @@ from slipstream.evaluation.players import ControllerPlayer
 from slipstream.planning.time_limits import get_time_limit
 from slipstream.policies.corrected import find_base
 from slipstream.rollout import Array, Environment
+from slipstream.training.features.residual.tuning import examine_parameters
 from slipstream.verdict.episode import PlayedEpisode, list_returns
 
 NOISES = (0.01, 0.03, 0.1, 0.3, 1.0)  # a deviation in `Residual.units`, or the probability of a random choice
@@ -109,15 +110,16 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     """
     seconds = min(MAX_SECONDS, TIME_FRACTION * get_time_limit(run))
     steps = min(STEPS, run.total_steps // 20) if run.exclusive else ENDLESS
-    deadline = time.monotonic() + seconds
     controller = find_base(run, objects)
+    parameters, of_tuning = examine_parameters(run, controller, env) if run.tune else ((), ())
+    deadline = time.monotonic() + seconds
     player = NoisyController(controller, env, np.random.default_rng(derive_seeds(run, Role.CLONING, 4)))
     recording = player.recording
     own = _play_controller(player, env, run, seconds, steps)
     described = describe(env)
     base = _measure_units(described.observation_space, described.action_space, recording)
     noise = _guess_noise(base, recording)
-    warnings = facts.warnings
+    warnings = facts.warnings + of_tuning
     if len(list_returns(own)) >= MIN_EPISODES and not (run.exclusive or run.residual.noise or described.decoder.parts):
         player.options = replace(run.residual, units=base.action_units)
         noise, is_costly = _choose_noise(player, env, run, own, deadline, noise)
@@ -127,7 +129,7 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     sample = take_sample(controller, described.decoder, steps_played, first_episode, facts.action_seconds)
     lengths = [episode.length for episode in own if not (episode.error or episode.cut)]
     lockstep = max(lengths, default=len(recording.actions)) if len(set(lengths)) < 2 else 0
-    base = replace(base, noise=noise, returns=tuple(list_returns(own)), sample=astuple(sample))
+    base = replace(base, noise=noise, returns=tuple(list_returns(own)), sample=astuple(sample), parameters=parameters)
     length = float(np.mean(lengths or 0))
     return replace(facts, base=base, length=length, lockstep=lockstep, masks=player.plain.has_masks, warnings=warnings)
 

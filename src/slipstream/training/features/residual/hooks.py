@@ -27,10 +27,12 @@ from slipstream.evaluation.players import ControllerPlayer
 from slipstream.planning.decisions.procedures import Procedure
 from slipstream.policies.corrected import find_base
 from slipstream.policies.kinds.corrected import CorrectedKind
+from slipstream.policies.kinds.tuned import TunedKind
 from slipstream.rollout import Environment
 from slipstream.training.features.residual import options
 from slipstream.training.features.residual.calibration import calibrate
 from slipstream.training.features.residual.start import lower_inherited_noise, start_at_base
+from slipstream.training.features.residual.tuning import check_tuning, describe_ranges
 from slipstream.training.session.conclusion import CLOSE_SECONDS
 
 SAFETY_NOTE = (
@@ -47,6 +49,7 @@ class Hooks(Feature):
         when="`base`",
         sets=(
             "residual.noise residual.units residual.table residual.span replay.hindsight correlated_noise "
+            "residual.parameters "
             "net.log_std algo.noise algo.entropy algo.random_steps algo.random_share algo.explore_start "
             "algo.explore_end algo.noise_range algo.anneal_imagined_noise"
         ),
@@ -61,6 +64,7 @@ class Hooks(Feature):
             raise ConfigError("base: keeps the controller, and init clones one; give only one of them")
         if run.replay.demonstrations and run.residual.form != "none":
             raise ConfigError("replay.demonstrations: they have the environment's actions, and base learns corrections")
+        check_tuning(run)
 
     def adapt_facts(self, facts: Facts) -> Facts:
         return options.describe_corrected_environment(facts, self.run.residual)
@@ -96,7 +100,7 @@ class Hooks(Feature):
         return {"base": partial(Corrected, controller=find_base(self.run, objects), options=self.run.residual)}
 
     def wrap_policy(self, kind: PolicyKind) -> PolicyKind:
-        return CorrectedKind(kind)
+        return TunedKind(kind) if self.run.only_tunes else CorrectedKind(kind)
 
     def changes_spaces(self) -> bool:
         return self.run.residual.form != "none"
@@ -110,6 +114,10 @@ class Hooks(Feature):
             return
         if run.copies > 1 and not is_copyable(find_base(run, setup.objects)):
             raise ConfigError(f"base: {name} cannot be copied for parallel episodes; give its class, or copies=1")
+        if run.only_tunes and not run.residual.parameters:
+            raise ConfigError(f"tune: the examination has not got as far as {name}; `slipstream check` shows why")
+        if run.only_tunes:
+            return
         if run.residual.limit and setup.env.head.choices:
             raise ConfigError(f"residual.limit: {run.residual.limit} is for continuous actions")
         if run.residual.limit and not describe(setup.env).action_space.high.any():  # type: ignore[attr-defined]
@@ -126,9 +134,10 @@ class Hooks(Feature):
 
     def announce(self, objects: UserObjects) -> str:
         run = self.run
-        if run.residual.form != "output":
-            return ""
-        return (
-            f"note: the correction follows {name_controller(run.base)}, so it can override an interlock there, also in "
-            "training; enforce an interlock in a wrapper of the environment"
-        )
+        lines = [describe_ranges(run)] if run.residual.parameters and not run.residual.values else []
+        if run.residual.form == "output":
+            lines.append(
+                f"note: the correction follows {name_controller(run.base)}, so it can override an interlock there, "
+                "also in training; enforce an interlock in a wrapper of the environment"
+            )
+        return "\n".join(lines)

@@ -10,6 +10,7 @@ from slipstream.config.options import Residual
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.envs.residual.noise import NOISES_IN_SPAN
+from slipstream.envs.residual.parameters import Parameters
 from slipstream.envs.tables.layout import MAX_FURTHER_ACTIONS
 from slipstream.errors import ConfigError
 from slipstream.planning.learner_kind import ExplorationNoise, find_learner
@@ -43,6 +44,11 @@ def describe_corrected_environment(facts: Facts, options: Residual) -> Facts:
     if base is None or options.form == "none":
         return facts
     facts = replace(facts, ordered=False, goals=False, offset=(), scale=(), bounded=True)
+    if options.form == "parameters":
+        facts = replace(
+            facts, features=1, images=False, bytes=False, codes=False, tables=TableFacts(), action_scale=1.0
+        )
+        return replace(facts, actions="gaussian", dimensions=Parameters(base.parameters).size, bounded=False)
     if options.form == "input":
         tables = TableFacts()
         if base.shifted_table:
@@ -74,9 +80,14 @@ def choose_residual_options(run: Run, facts: Facts | None) -> Json:
 
     Without facts the run has a whole configuration, whose units stay.
     """
+    chosen = {} if run.residual.form in ("none", "parameters") else _choose_correction(run, facts)
+    if facts is not None and facts.base is not None and facts.base.parameters:
+        chosen["residual.parameters"] = facts.base.parameters
+    return chosen
+
+
+def _choose_correction(run: Run, facts: Facts | None) -> Json:
     options = run.residual
-    if options.form == "none":
-        return {}
     if facts is None or facts.base is None:
         return _choose_exploration(run, options.noise, not options.units) if options.noise else {}
     base = facts.base

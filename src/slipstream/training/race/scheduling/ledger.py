@@ -137,7 +137,8 @@ class Ledger:
         validated_episodes: the most that any validation was to play.
         is_one_episode: every seed gives the same episode.
         interruption: what has stopped the last call, if that was a signal.
-        base_returns: of the controller of `base` in the validation episodes.
+        base_returns: of the controller of `base` in the validation episodes, with its tuned values if it has any.
+        tuning_steps: of the search for those values, which comes before all trials.
     """
 
     request: Json
@@ -169,6 +170,7 @@ class Ledger:
     is_one_episode: bool = False
     interruption: str = ""
     base_returns: Returns = field(default_factory=list)
+    tuning_steps: int = 0
 
     def add_work(self, kind: str, core_seconds: float) -> None:
         """Account for the time of some work."""

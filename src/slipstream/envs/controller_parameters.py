@@ -1,0 +1,210 @@
+"""Finds and sets the numbers of a controller: arguments of its class or function, and dotted attributes."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import functools
+import inspect
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from slipstream.envs.controller_copies import is_environment, name_helpers
+from slipstream.envs.episode_context import EpisodeEnvironment
+from slipstream.errors import ConfigError, format_one_line
+
+MAX_LISTED_DEPTH, MAX_LISTED_MEMBERS = 4, 100
+USUAL_SETTINGS = ("dt", "sample_time", "time_step", "setpoint", "seed")  # numbers that nobody would tune
+MISSING = object()
+
+
+class Found(NamedTuple):
+    """A controller's number or array. `is_float`: its annotation says so, whatever its literal."""
+
+    value: Any
+    is_float: bool = False
+
+
+def is_numeric(value: object) -> bool:
+    """Tell whether a value is a finite number, or a list, tuple or array of them. A truth value is none."""
+    if not isinstance(value, int | float | np.number | np.ndarray | list | tuple):
+        return False
+    with suppress(ValueError, TypeError):  # its rows differ in length
+        array = np.asarray(value)
+        return array.dtype.kind in "iuf" and array.size > 0 and bool(np.isfinite(array).all())
+    return False
+
+
+def _split_partial(controller: Any) -> tuple[Any, tuple[object, ...], dict[str, object]]:
+    if isinstance(controller, functools.partial):
+        return controller.func, controller.args, controller.keywords
+    return controller, (), {}
+
+
+def _read_signature(function: Any) -> Mapping[str, inspect.Parameter]:
+    with suppress(ValueError, TypeError):  # a built-in function may have none
+        return inspect.signature(function).parameters
+    return {}
+
+
+def list_arguments(controller: Any) -> dict[str, Found]:
+    """List the numeric arguments of a class, a function or a partial. An object has attributes instead."""
+    function, positional, keywords = _split_partial(controller)
+    parameters = _read_signature(function)
+    values: dict[str, object] = {}
+    if inspect.isclass(function) or inspect.isroutine(function):
+        values = {name: each.default for name, each in parameters.items() if each.kind != each.POSITIONAL_ONLY}
+    values |= dict(zip(_name_positions(parameters), positional, strict=False)) | keywords
+    floats = {name for name, each in parameters.items() if each.annotation in (float, "float")}
+    return {name: Found(value, name in floats) for name, value in values.items() if is_numeric(value)}
+
+
+def _name_positions(parameters: Mapping[str, inspect.Parameter]) -> list[str]:
+    return [name for name, each in parameters.items() if each.kind <= each.POSITIONAL_OR_KEYWORD]
+
+
+def suggest_parameters(controller: Any) -> list[str]:
+    """Name the numeric arguments that `tune` takes without a range. Those of an object are of its constructor."""
+    values = {name: found.value for name, found in list_arguments(controller).items()}
+    function, _, _ = _split_partial(controller)
+    if not (inspect.isclass(function) or inspect.isfunction(function)):
+        owner = function.__self__ if inspect.ismethod(function) else function
+        values |= {name: _read_member(owner, name) for name in _read_signature(type(owner))}
+    names = [name for name, value in values.items() if is_numeric(value) and np.any(value)]
+    return [name for name in names if name.lower() not in USUAL_SETTINGS]
+
+
+def bind_arguments(controller: Any, values: Mapping[str, object]) -> tuple[Any, dict[str, object]]:
+    """Return the controller with those of the values that are arguments, and the other values."""
+    known = list_arguments(controller) if values else {}
+    bound = {name: _convert_like(known[name].value, value) for name, value in values.items() if name in known}
+    others = {name: value for name, value in values.items() if name not in known}
+    if not bound:
+        return controller, others
+    function, positional, keywords = _split_partial(controller)
+    names = _name_positions(_read_signature(function))
+    replaced = [bound.pop(name, value) for name, value in zip(names, positional, strict=False)]
+    return functools.partial(function, *replaced, *positional[len(replaced) :], **keywords | bound), others
+
+
+def _convert_like(current: object, value: object) -> object:
+    if isinstance(current, np.ndarray):
+        return np.array(value, current.dtype if current.dtype.kind == "f" else None)
+    if isinstance(current, np.floating):
+        return type(current)(value)  # type: ignore[arg-type]
+    if isinstance(current, list | tuple) and isinstance(value, list):
+        members = [_convert_like(*pair) for pair in zip(current, value, strict=False)]
+        if hasattr(current, "_make"):  # a named tuple
+            return current._make(members)
+        return type(current)(members)
+    return value
+
+
+def _list_roots(instance: Any) -> list[object]:
+    """List what the first part of a dotted name may be a member of."""
+    if isinstance(instance, functools.partial):
+        positional = zip(_name_positions(_read_signature(instance.func)), instance.args, strict=False)
+        given = dict(positional) | instance.keywords
+        return [{name: value for name, value in given.items() if not is_numeric(value)}, *_list_roots(instance.func)]
+    if inspect.ismethod(instance):
+        return [instance.__self__]
+    return [name_helpers(instance) if inspect.isfunction(instance) else instance]
+
+
+def _read_member(holder: object, name: str) -> Any:
+    """An environment, a module and a class are not the episode's own, so nothing in them is a parameter."""
+    is_foreign = type(holder) is EpisodeEnvironment or inspect.ismodule(holder) or inspect.isclass(holder)
+    if holder is MISSING or is_foreign or is_environment(holder):
+        return MISSING
+    with suppress(Exception):  # a property of the user's may raise anything
+        if isinstance(holder, dict):
+            return holder[_find_key(holder, name)]
+        return holder[int(name)] if isinstance(holder, list | tuple) and name.isdecimal() else getattr(holder, name)
+    return MISSING
+
+
+def _find_key(holder: Mapping[object, object], name: str) -> object:
+    return int(name) if name.isdecimal() and name not in holder else name
+
+
+def _write_member(holder: Any, name: str, value: object) -> None:
+    if isinstance(holder, dict):
+        holder[_find_key(holder, name)] = value
+    elif isinstance(holder, list):
+        holder[int(name)] = value
+    else:
+        try:
+            setattr(holder, name, value)
+        except dataclasses.FrozenInstanceError:  # it is the episode's own copy
+            object.__setattr__(holder, name, value)
+
+
+def _find_root(instance: object, name: str) -> object:
+    first = name.partition(".")[0]
+    return next((root for root in _list_roots(instance) if _read_member(root, first) is not MISSING), MISSING)
+
+
+def find_attribute(instance: object, name: str) -> Found | None:
+    """Find a dotted attribute of an episode's controller, whatever its type."""
+    *path, last = name.split(".")
+    holder = functools.reduce(_read_member, path, _find_root(instance, name))
+    value = _read_member(holder, last)
+    if value is MISSING:
+        return None
+    annotations = (inspect.get_annotations(kind).get(last) for kind in type(holder).__mro__)
+    return Found(value, any(annotation in (float, "float") for annotation in annotations))
+
+
+def list_attributes(instance: object) -> list[str]:
+    """List the dotted names of the public numbers of an episode's controller."""
+    return [name for root in _list_roots(instance) for name in _walk_members(root, MAX_LISTED_DEPTH)]
+
+
+def _walk_members(holder: object, depth: int) -> Iterator[str]:
+    names = dir(holder)
+    if isinstance(holder, dict | list | tuple):
+        names = list(map(str, holder if isinstance(holder, dict) else range(len(holder))))
+    for name in [name for name in names if not name.startswith("_")][:MAX_LISTED_MEMBERS]:
+        member = _read_member(holder, name)
+        if is_numeric(member):
+            yield name
+        elif depth > 1 and not inspect.isroutine(member) and _has_members(member):
+            yield from (f"{name}.{inner}" for inner in _walk_members(member, depth - 1))
+
+
+def _has_members(value: object) -> bool:
+    return isinstance(value, dict | list | tuple) or type(value).__module__.partition(".")[0] not in (
+        "builtins",
+        "numpy",
+    )
+
+
+def set_attributes(instance: object, other: object, values: Mapping[str, object], may_lack: bool = False) -> None:
+    """Set dotted attributes of an episode's controller. A part that it shares with `other` is copied first.
+
+    Raises:
+        ConfigError: one cannot be set, or is missing although none `may_lack`.
+    """
+    for name, value in values.items():
+        if may_lack and find_attribute(instance, name) is None:
+            continue
+        *path, last = name.split(".")
+        holder = _find_root(instance, name)
+        twin = _find_root(other, name)
+        try:
+            for part in path:
+                member = _read_member(holder, part)
+                twin = _read_member(twin, part)
+                if member is twin and member is not MISSING:
+                    member = copy.deepcopy(member)
+                    _write_member(holder, part, member)
+                holder = member
+            current = _read_member(holder, last)
+            if current is MISSING:
+                raise AttributeError("the controller has no such argument or attribute")
+            _write_member(holder, last, _convert_like(current, value))
+        except Exception as error:
+            raise ConfigError(f"tune: {name} cannot be set ({format_one_line(error)})") from error

@@ -1,0 +1,35 @@
+"""The export of a tuned controller: its values by their names, as JSON or YAML."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import yaml
+
+from slipstream.config.files import write_file
+from slipstream.errors import ConfigError
+from slipstream.policies.policy import Policy
+
+
+def write_values(policy: Policy, format: str, file: Path) -> None:
+    """Write the values with which the policy's controller acts.
+
+    Raises:
+        ConfigError: it has no tuned values, or the file has other contents, which may be the user's own values.
+    """
+    values = policy.parameters
+    if policy.usage.follows_base and values:
+        raise ConfigError(f"format: {format} holds tuned values, and none have beaten the controller; keep it as it is")
+    if not values:
+        raise ConfigError(f"format: {format} holds the values of `tune`, and this policy acts with none")
+    text = json.dumps(values, indent=1) + "\n"
+    if format == "yaml":
+        text = yaml.safe_dump(values, sort_keys=False, default_flow_style=False)
+    try:
+        if file.is_dir() or (file.exists() and file.read_bytes() not in (b"", text.encode())):
+            raise ConfigError(f"out: {file} exists and has other contents, so it is not overwritten")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        write_file(file, text.encode())
+    except OSError as error:
+        raise ConfigError(f"out: {file} cannot be written: {error.strerror}") from None

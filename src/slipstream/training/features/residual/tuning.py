@@ -1,0 +1,184 @@
+"""Examines the parameters that `tune` names: their values, their ranges, and whether they change any action."""
+
+from __future__ import annotations
+
+import inspect
+import time
+from typing import Any
+
+import numpy as np
+
+from slipstream.config.run import Run
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.config.values import Json
+from slipstream.envs import controller_parameters
+from slipstream.envs.columns import flatten_value
+from slipstream.envs.controller_parameters import Found, is_numeric
+from slipstream.envs.controllers import ControlledEpisode, Situation, name_controller
+from slipstream.envs.core.spaces import Actions
+from slipstream.envs.residual.parameters import Parameter, Parameters
+from slipstream.envs.seeding import set_episode_seeds
+from slipstream.errors import ConfigError, abbreviate_value, nearest
+from slipstream.evaluation.episodes import play_episodes
+from slipstream.evaluation.players import ControllerPlayer
+from slipstream.rollout import Array, Environment
+
+FACTOR = 100  # between a value and the ends of its range, unless that is given
+MAX_ELEMENTS = 100
+MAX_SHOWN_NAMES = 30
+EPISODES, STEPS, SECONDS = 5, 3_000, 3.0  # the most in which a parameter has to change an action
+
+
+def check_tuning(run: Run) -> None:
+    """Raise ConfigError for options that a search of the controller's parameters could not follow."""
+    options = run.residual
+    if run.only_tunes and not (run.tune or options.parameters):
+        raise ConfigError("residual.form: parameters needs their names, as in --tune kp=0.1:20 ki")
+    if options.values and options.parameters and len(options.values) != len(Parameters(options.parameters).start):
+        raise ConfigError("residual.values: needs one number for each element of tune")
+    if not (run.awaits_tuning or run.only_tunes):
+        return
+    if options.limit or (options.noise and not options.units):  # a calibrated noise comes with its units
+        name = "limit" if options.limit else "noise"
+        raise ConfigError(f"residual.{name}: cannot hold with tune, as other values may give any action")
+    if run.exclusive and (unbounded := [name for name, bounds in run.tune.items() if bounds is None]):
+        raise ConfigError(
+            f"tune.{unbounded[0]}: needs a range on an exclusive environment, as every value in it may be executed"
+        )
+    if (run.awaits_tuning and not run.time_budget) or (run.only_tunes and run.traits.Search is None):
+        other = f"algorithm {run.algorithm}" if run.traits.Search is None else f"residual.form {options.form}"
+        raise ConfigError(
+            f"tune: with {other} it needs a time_budget and a learner with gradients, which trains after the tuning; "
+            "without that option the run only tunes"
+        )
+
+
+class _Examiner(ControllerPlayer):
+    """The controller acts. A copy with other values answers the same situations, until one of its actions differs.
+
+    Attributes:
+        found: the parameters, which are known after the first step.
+        idle: those whose copies have always agreed.
+    """
+
+    def __init__(self, controller: Any, env: Environment, tune: Json) -> None:
+        super().__init__(controller, env, np.random.default_rng(0))
+        self.tune = tune
+        self.found: list[Parameter] = []
+        self.idle: list[Parameter] = []
+        self.copies: dict[str, list[ControlledEpisode]] = {}
+        self.steps = 0
+
+    def reset(self, row: int | None = None) -> None:
+        super().reset(row)
+        self.copies = {}
+
+    def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
+        if not acting[0]:
+            return super().choose(obs, mask, acting)
+        situation = self.values.get_situation(0, obs, mask)
+        if not self.found:
+            self.found = self.idle = _find_parameters(self.controller, self.decoder, situation, self.tune)
+        raw = super().choose(obs, mask, acting)
+        own = flatten_value(self.decoder.space, self.values.get_next_action(0))
+        self.idle = [each for each in self.idle if self._agrees(each, situation, own)]
+        self.steps += 1
+        return raw
+
+    def _agrees(self, parameter: Parameter, situation: Situation, own: object) -> bool:
+        if parameter.name not in self.copies:
+            ends = [{parameter.name: parameter.shape_value(end)} for end in (parameter.low, parameter.high)]
+            self.copies[parameter.name] = [ControlledEpisode(self.controller, self.decoder, False, end) for end in ends]
+        try:
+            actions = [copy.ask(situation) for copy in self.copies[parameter.name]]
+        except ConfigError:  # a failure is an effect too
+            return False
+        return all(flatten_value(self.decoder.space, action) == own for action in actions)
+
+
+def examine_parameters(run: Run, controller: Any, env: Environment) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return `Residual.parameters`, and warnings.
+
+    Raises:
+        ConfigError: a name is unknown, or its value cannot be tuned.
+    """
+    examiner = _Examiner(controller, env, run.tune)
+    deadline = time.monotonic() + SECONDS
+
+    def is_over() -> bool:
+        return bool(examiner.found) and (not examiner.idle or time.monotonic() > deadline)
+
+    for number in range(EPISODES):
+        if not is_over() and examiner.steps < STEPS:
+            set_episode_seeds(env, derive_seeds(run, Role.CLONING, 5, number))
+            list(play_episodes(examiner, env, np.ones(1, int), STEPS - examiner.steps, should_stop=is_over))
+    texts = tuple(each.to_text() for each in examiner.found)
+    if run.residual.parameters not in ((), texts):
+        raise ConfigError("tune: the controller has other values than the configuration has stored; start without that")
+    warnings = [
+        f"tune: {each.name} has changed no action in {examiner.steps:,} steps, so its tuned value may mean nothing"
+        for each in examiner.idle
+    ]
+    for each in examiner.found:
+        if not np.array_equal(np.clip(each.start, each.low, each.high), each.start):
+            own = abbreviate_value(each.shape_value(each.start))
+            warnings.append(f"tune: the controller's own {each.name} = {own} lies outside its range")
+    return texts, tuple(warnings)
+
+
+def _find_parameters(controller: Any, decoder: Actions, situation: Situation, tune: Json) -> list[Parameter]:
+    function = ControlledEpisode(controller, decoder).begin(situation)
+    arguments = controller_parameters.list_arguments(controller)
+    parameters = []
+    for name, bounds in tune.items():
+        found = arguments.get(name) or controller_parameters.find_attribute(function, name)
+        if found is None:
+            raise _refuse_name(controller, name, [*arguments, *controller_parameters.list_attributes(function)])
+        parameters.append(_make_parameter(name, found, bounds))
+    if (count := sum(len(each.start) for each in parameters)) > MAX_ELEMENTS:
+        raise ConfigError(f"tune: {count:,} numbers are more than the limit of {MAX_ELEMENTS}")
+    own = {each.name: each.shape_value(each.start) for each in parameters}
+    ControlledEpisode(controller, decoder, parameters=own).begin(situation)  # it raises for one that cannot be set
+    return parameters
+
+
+def _refuse_name(controller: Any, name: str, known: list[str]) -> ConfigError:
+    known = list(dict.fromkeys(known))
+    by_last_part = [each for each in known if each.rpartition(".")[2].lower() == name.lower()]
+    near = by_last_part[:3] or nearest(name, known)
+    hint = f" Did you mean {' or '.join(near)}?" if near else ""
+    shown = ", ".join(known if len(known) <= MAX_SHOWN_NAMES else [*known[:MAX_SHOWN_NAMES], "..."])
+    kind = "class" if inspect.isclass(controller) else "function or class"
+    others = f"It has {shown}." if known else f"It has none; make the number an argument of the {kind}, with a default."
+    return ConfigError(f"tune: {name_controller(controller)} has no argument or attribute {name!r}.{hint} {others}")
+
+
+def _make_parameter(name: str, found: Found, bounds: list[float] | None) -> Parameter:
+    if not is_numeric(found.value):
+        raise ConfigError(f"tune.{name}: {abbreviate_value(found.value)} is no finite number, and no array of them")
+    array = np.asarray(found.value)
+    start = np.array([float(str(element)) for element in array.ravel()])  # 0.1 in float32 stays 0.1
+    is_integer = array.dtype.kind != "f" and not found.is_float and all(isinstance(end, int) for end in bounds or ())
+    if bounds is not None:
+        low, high = (np.full(len(start), float(end)) for end in bounds)
+    elif not start.any():
+        raise ConfigError(f"tune.{name}: its value is 0, which no factor changes; give a range, as in {name}=0.0:1.0")
+    else:
+        least = np.sign(start) * np.ceil(np.abs(start) / FACTOR) if is_integer else start / FACTOR
+        ends = [[float(f"{end:.12g}") for end in each] for each in (least, start * FACTOR)]
+        low, high = np.sort(ends, 0)
+    return Parameter(name, list(array.shape), start.tolist(), low.tolist(), high.tolist(), is_integer)
+
+
+def describe_ranges(run: Run) -> str:
+    """Say what is searched."""
+    texts = []
+    for each in Parameters(run.residual.parameters).each:
+        text = f"{each.name} from {min(each.low):g} to {max(each.high):g}"
+        if each.shape:
+            text = f"the {len(each.start)} elements of {text}"
+        texts.append(f"{text} in whole numbers" if each.is_integer else text)
+    hint = ""
+    if any(each.is_integer for each in Parameters(run.residual.parameters).each):
+        hint = "; a range with a decimal point allows fractions"
+    return f"tuning {name_controller(run.base)}: {', '.join(texts)}{hint}"

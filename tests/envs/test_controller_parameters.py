@@ -1,0 +1,207 @@
+"""`tune`: its spellings, the coordinates of a search, and the numbers of every kind of controller."""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+import numpy as np
+import pytest
+import simple_pid
+
+from slipstream.cli.train_options import parse_train_arguments
+from slipstream.config.request import read_request
+from slipstream.config.tuning import normalize_tune
+from slipstream.envs import controller_parameters
+from slipstream.envs.controllers import make_episode_controller
+from slipstream.envs.residual.parameters import Parameter, Parameters
+from slipstream.errors import ConfigError
+
+RANGED = {"kp": [0.1, 20], "inner.kd": None}
+
+
+@dataclass(frozen=True)
+class Gain:
+    kp: float = 2
+
+    def __call__(self, obs: float) -> float:
+        return self.kp * obs
+
+
+SHARED = Gain()
+
+
+class Cascade:
+    """Its inner loop is a default argument, which all instances share."""
+
+    def __init__(self, inner: Gain = SHARED, dt: float = 0.1) -> None:
+        self.inner = inner
+        self.gains = {"outer": 1.0}
+        self.loops = [Gain(1.0)]
+        self.law = lambda obs: self.gains["outer"] * self.loops[0](self.inner(obs))
+
+    def act(self, obs: float) -> float:
+        return self.law(obs)
+
+
+class Renewed:
+    def reset(self) -> None:
+        self.inner = Gain()
+
+    def __call__(self, obs: float) -> float:
+        return self.inner(obs)
+
+
+@dataclass
+class Feedback:
+    matrix: np.ndarray = field(default_factory=lambda: np.array([[2.0, 0.0]], np.float32))
+
+    def __call__(self, obs: float) -> float:
+        assert self.matrix.dtype == np.float32
+        return float(self.matrix[0] @ [obs, 1.0])
+
+
+def scale(obs: float, kp: float = 2.0, verbose: bool = False) -> float:
+    return kp * obs
+
+
+def scale_by_first(kp: float, obs: float) -> float:
+    return kp * obs
+
+
+def make_pid_function() -> Any:
+    pid = simple_pid.PID(-2.0, sample_time=None)
+    return lambda obs: pid(obs, dt=0.1)
+
+
+@pytest.mark.parametrize(
+    ("controller", "values"),
+    [
+        (Gain, {"kp": 5.0}),
+        (Gain(), {"kp": 5.0}),
+        (Gain().__call__, {"kp": 5.0}),
+        (partial(Gain, 2.0), {"kp": 5.0}),
+        (partial(Gain, kp=2.0), {"kp": 5.0}),
+        (scale, {"kp": 5.0}),
+        (partial(scale_by_first, 2.0), {"kp": 5.0}),
+        (Cascade, {"inner.kp": 5.0}),
+        (Cascade, {"gains.outer": 2.5}),
+        (Cascade, {"loops.0.kp": 2.5}),
+        (Feedback, {"matrix": [[5.0, 0.0]]}),
+        (partial(simple_pid.PID(-2.0, sample_time=None), dt=0.1), {"Kp": -5.0}),
+        (make_pid_function(), {"pid.Kp": -5.0}),
+    ],
+)
+def test_an_episode_has_the_values_and_the_users_controller_keeps_its_own(controller: Any, values: Any) -> None:
+    assert make_episode_controller(controller, parameters=values)(3.0) == 15
+    assert make_episode_controller(controller)(3.0) == 6
+    assert SHARED.kp == 2
+
+
+def test_a_value_outlasts_a_reset_that_makes_a_new_part() -> None:
+    assert make_episode_controller(Renewed, parameters={"inner.kp": 5.0})(3.0) == 15
+
+
+def test_an_object_that_cannot_be_copied_is_not_changed() -> None:
+    controller = Feedback()
+    controller.lock = threading.Lock()
+    with pytest.raises(ConfigError, match="cannot be copied, and your own object is never changed"):
+        make_episode_controller(controller, parameters={"matrix": [[5.0, 0.0]]})
+    assert controller(3.0) == 6
+
+
+def test_the_numbers_of_a_controller_are_listed_and_its_gains_suggested() -> None:
+    assert controller_parameters.list_attributes(Cascade().act) == ["gains.outer", "inner.kp", "loops.0.kp"]
+    assert controller_parameters.suggest_parameters(Cascade) == []
+    assert controller_parameters.suggest_parameters(scale) == ["kp"]
+    assert controller_parameters.suggest_parameters(partial(simple_pid.PID(1, 2, setpoint=5), dt=1)) == ["Kp", "Ki"]
+    assert controller_parameters.list_arguments(Gain)["kp"].is_float
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"kp": (0.1, 20), "inner.kd": None},
+        {"kp": np.array([0.1, 20]), "inner.kd": None},
+        {"kp": ["1e-1", 20], "inner.kd": None},
+        ["kp=0.1:20", "inner.kd"],
+        "kp=0.1:20, inner.kd",
+    ],
+)
+def test_spellings(given: object) -> None:
+    assert normalize_tune(given) == RANGED
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "plant.py:Tank --tune kp=0.1:20 inner.kd --seed 1",
+        "--tune kp=0.1:20 inner.kd plant.py:Tank",
+        "plant.py:Tank --tune=kp=0.1:20 --tune inner.kd",
+        'plant.py:Tank --tune {"kp":[0.1,20],"inner.kd":null}',
+    ],
+)
+def test_the_command_line(words: str) -> None:
+    asked = parse_train_arguments(words.split())
+    assert (asked.env, asked.settings["tune"]) == ("plant.py:Tank", RANGED)
+
+
+@pytest.mark.parametrize(
+    ("given", "message"),
+    [
+        ({"kp": (20, 0.1)}, "tune.kp: .* is not a range"),
+        ({"kp": 3.0}, "tune.kp: 3.0 is not a range"),
+        ({"kp": (0, float("inf"))}, "is not a range"),
+        ("kp=1", "is not a range"),
+        ("kp kp", "given twice"),
+        ({"a b": None}, "is not the name of a parameter"),
+        (True, "names no parameters"),
+    ],
+)
+def test_bad_values(given: object, message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
+        normalize_tune(given)
+
+
+@pytest.mark.parametrize(
+    ("options", "only_tunes"),
+    [
+        ({}, True),
+        ({"time_budget": 60}, False),
+        ({"time_budget": 60, "algo": "cmaes"}, True),
+        ({"time_budget": 60, "algo": "ppo"}, False),
+    ],
+)
+def test_a_run_only_tunes_unless_it_has_time_for_other_learners(options: dict[str, Any], only_tunes: bool) -> None:
+    stated = read_request("plant.py:Tank", {"tune": "kp"} | options).stated
+    assert (stated.get("residual.form") == "parameters") == only_tunes
+
+
+def draw_parameter(rng: np.random.Generator, name: str) -> Parameter:
+    is_integer = bool(rng.random() < 0.3)
+    ends = np.sort(rng.choice([-1, 1], 2) * 10 ** rng.uniform(0.5 if is_integer else -9, 6, 2))
+    ends = np.array([np.floor(ends[0]), np.ceil(ends[1])]) if is_integer else ends
+    start = rng.uniform(*ends)
+    return Parameter(name, [], [round(start) if is_integer else start], [ends[0]], [ends[1]], is_integer)
+
+
+def test_coordinates_give_values_within_the_ranges_in_their_order() -> None:
+    rng = np.random.default_rng(0)
+    for _ in range(200):
+        parameters = Parameters([draw_parameter(rng, name).to_text() for name in "abc"])
+        assert parameters.decode(np.zeros(3)).tolist() == parameters.start.tolist()
+        assert parameters.decode(np.full(3, -1e9)).tolist() == parameters.low.tolist()
+        assert parameters.list_on_bounds(parameters.name_values(parameters.decode(np.full(3, 1e9)))) == ("a", "b", "c")
+        point = rng.uniform(parameters.encode(parameters.low), parameters.encode(parameters.high))
+        values = parameters.decode(point)
+        assert (parameters.decode(point + 0.01) >= values).all()
+        assert np.abs(parameters.encode(values) - point)[~parameters.is_integer].max(initial=0) < 1e-3
+        assert (values == np.rint(values))[parameters.is_integer].all()
+
+
+def test_an_element_without_a_range_stays_and_values_are_short() -> None:
+    matrix = Parameter("matrix", [1, 2], [2.0, 0.0], [0.02, 0.0], [200.0, 0.0], False)
+    parameters = Parameters([matrix.to_text()])
+    assert parameters.name_values(parameters.decode(np.array([0.2]))) == {"matrix": [[3.64, 0.0]]}
