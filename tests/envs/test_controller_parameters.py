@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import pytest
@@ -63,6 +63,22 @@ class Feedback:
         return float(self.matrix[0] @ [obs, 1.0])
 
 
+class Gains(NamedTuple):
+    kp: float = 2.0
+
+
+@dataclass
+class Derived:
+    kp: float = 2.0
+    gains: Gains = field(default_factory=Gains)
+
+    def __post_init__(self) -> None:
+        self.ki = self.kp / 2
+
+    def __call__(self, obs: float) -> float:
+        return self.ki * self.gains.kp * obs
+
+
 def scale(obs: float, kp: float = 2.0, verbose: bool = False) -> float:
     return kp * obs
 
@@ -90,6 +106,9 @@ def make_pid_function() -> Any:
         (Cascade, {"gains.outer": 2.5}),
         (Cascade, {"loops.0.kp": 2.5}),
         (Feedback, {"matrix": [[5.0, 0.0]]}),
+        (Feedback(), {"matrix.0.0": 5.0}),
+        (Derived, {"kp": 5.0}),
+        (Derived, {"gains.kp": 5.0}),
         (partial(simple_pid.PID(-2.0, sample_time=None), dt=0.1), {"Kp": -5.0}),
         (make_pid_function(), {"pid.Kp": -5.0}),
     ],
@@ -102,6 +121,12 @@ def test_an_episode_has_the_values_and_the_users_controller_keeps_its_own(contro
 
 def test_a_value_outlasts_a_reset_that_makes_a_new_part() -> None:
     assert make_episode_controller(Renewed, parameters={"inner.kp": 5.0})(3.0) == 15
+
+
+def test_an_attribute_from_which_the_constructor_computes_others_is_recognized() -> None:
+    assert controller_parameters.find_attribute(Derived(), "kp").has_dependents
+    assert not controller_parameters.find_attribute(Gain(), "kp").has_dependents
+    assert not controller_parameters.find_attribute(simple_pid.PID(), "Kp").has_dependents
 
 
 def test_an_object_that_cannot_be_copied_is_not_changed() -> None:

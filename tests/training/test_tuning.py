@@ -16,7 +16,7 @@ import simple_pid
 import yaml
 from harness import finish, start, until
 from inventory import OPTIMUM, Inventory, compute_average_cost, reorder
-from plants import PI, Room
+from plants import PI, Match, Room
 
 import slipstream as ss
 from slipstream.cli import main as cli
@@ -38,6 +38,14 @@ class Proportional:
 
 def heat(obs: np.ndarray, kp: float = 1.0, unused: float = 3.0, offset: float = 0.0) -> np.ndarray:
     return 5 + offset + kp * obs
+
+
+def feed_back(obs: np.ndarray, gains: np.ndarray = np.array([0.25, 0.0])) -> np.ndarray:  # noqa: B008
+    return np.array([5 + (2 * gains) @ [obs[0], 1]])
+
+
+def compare(obs: np.ndarray, level: float = 0.8) -> int:
+    return int(obs[0] > level)
 
 
 def heat_or_fail(obs: np.ndarray, kp: float = 1.0) -> np.ndarray:
@@ -77,6 +85,7 @@ def play_policy(policy: ss.Policy, seeds: Any) -> float:
 def shorten_verdicts(monkeypatch: pytest.MonkeyPatch) -> None:
     """These tests need no more episodes than the first round has."""
     monkeypatch.setattr("slipstream.evaluation.final_test.MANY_EPISODES", 100)
+    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 10.0)
 
 
 @pytest.fixture(scope="module")
@@ -196,7 +205,6 @@ def test_a_budget_tunes_first_and_its_correction_builds_on_that(
         return {"default": portfolio.list_candidates(*arguments)["default"]}
 
     monkeypatch.setattr(budget, "list_candidates", list_one_candidate)
-    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 3.0)
     options = {"time_budget": "10m", "total_steps": 4_000, "algo.learning_rate": 1e-9, "show": "none"}
     run = ss.train(Room, base=WEAK, tune="kp ki", run=tmp_path, **options)
     verdict = run.verdict
@@ -210,6 +218,32 @@ def test_a_budget_tunes_first_and_its_correction_builds_on_that(
     correction = ss.export(ss.load(run, "last").checkpoint, "numpy", base=WEAK, env=Room)
     assert correction.deployment.startswith(f"give PI the values kp = {verdict.parameters['kp']}, ki = ")
     assert ss.replay(run).identical
+
+
+@pytest.mark.trains
+def test_an_array_comes_back_as_an_array(tmp_path: Path) -> None:
+    run = ss.train(Room, base=feed_back, tune="gains", run=tmp_path, **QUICK | {"total_steps": 2_000})
+    assert run.verdict.outcome == "won"
+    for values in (run.verdict.parameters, ss.load(run).parameters):
+        assert values["gains"][1] == 0
+        assert play(lambda values=values: partial(feed_back, **values), run.verdict.seeds) == pytest.approx(
+            run.verdict.mean
+        )
+
+
+@pytest.mark.trains
+def test_a_budget_with_discrete_actions_is_stopped_while_it_tunes_and_resumed(tmp_path: Path) -> None:
+    signals = [signal.SIGINT]
+
+    def interrupt(progress: Any) -> None:
+        if signals:
+            os.kill(os.getpid(), signals.pop())
+
+    options = {"time_budget": "10m", "total_steps": 4_000, "algo": "ppo", "show": "none"}
+    with pytest.raises(ss.Interrupted, match="continues"):
+        ss.train(Match, base=compare, tune={"level": (-1.0, 1.0)}, on_update=interrupt, run=tmp_path, **options)
+    assert not (tmp_path / "attempts").exists()
+    assert abs(ss.resume(tmp_path, show="none").verdict.parameters["level"]) < 0.3
 
 
 @pytest.mark.guarantee

@@ -45,7 +45,7 @@ def test_a_network_is_delivered_only_if_it_beats_both(record: TestRecord, word: 
     _, verdict = judge_case(Case(record))
     assert (verdict.outcome, verdict.delivery, verdict.parameters) == (word, policy, {"kp": kp})
     assert "kp from 1.0 to 20.0 (on its bound)" in str(verdict)
-    assert "Network: adds " in str(verdict)
+    assert "Network: " in str(verdict)
     assert Verdict.from_dict(json.loads(json.dumps(verdict.to_dict()))).tuning == verdict.tuning
 
 

@@ -75,10 +75,8 @@ def list_implied_options(stated: Json, config: Run | None) -> Json:
         if stated.get("tune", config.tune) != config.tune or config.awaits_tuning:
             raise ConfigError("tune: its options are derived, so it is not for a whole configuration; give single ones")
         return {}
-    if not stated.get("tune") or stated.get("residual.values"):
+    if not (stated.get("tune") and stated.get("base")) or stated.get("residual.values"):
         return {}
-    if not stated.get("base"):
-        raise ConfigError("tune: names parameters of your controller; give that as base")
     only_tunes = not stated.get("time_budget") or stated.get("residual.form") == "parameters"
     if "algorithm" in stated:
         only_tunes = find_algorithm(stated["algorithm"]).Search is not None

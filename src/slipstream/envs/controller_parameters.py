@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import dataclasses
+import dis
 import functools
 import inspect
 from collections.abc import Iterator, Mapping
@@ -18,14 +19,21 @@ from slipstream.errors import ConfigError, format_one_line
 
 MAX_LISTED_DEPTH, MAX_LISTED_MEMBERS = 4, 100
 USUAL_SETTINGS = ("dt", "sample_time", "time_step", "setpoint", "seed")  # numbers that nobody would tune
+SEQUENCES = list, tuple, np.ndarray
 MISSING = object()
 
 
 class Found(NamedTuple):
-    """A controller's number or array. `is_float`: its annotation says so, whatever its literal."""
+    """A controller's number or array.
+
+    Attributes:
+        is_float: its annotation says so, whatever its literal.
+        has_dependents: it is an attribute, from which its owner's constructor computes something.
+    """
 
     value: Any
     is_float: bool = False
+    has_dependents: bool = False
 
 
 def is_numeric(value: object) -> bool:
@@ -97,10 +105,12 @@ def _convert_like(current: object, value: object) -> object:
         return type(current)(value)  # type: ignore[arg-type]
     if isinstance(current, list | tuple) and isinstance(value, list):
         members = [_convert_like(*pair) for pair in zip(current, value, strict=False)]
-        if hasattr(current, "_make"):  # a named tuple
-            return current._make(members)
-        return type(current)(members)
+        return _make_sequence(current, members)
     return value
+
+
+def _make_sequence(like: Any, members: list[object]) -> object:
+    return like._make(members) if hasattr(like, "_make") else type(like)(members)  # the former is a named tuple
 
 
 def _list_roots(instance: Any) -> list[object]:
@@ -122,7 +132,7 @@ def _read_member(holder: object, name: str) -> Any:
     with suppress(Exception):  # a property of the user's may raise anything
         if isinstance(holder, dict):
             return holder[_find_key(holder, name)]
-        return holder[int(name)] if isinstance(holder, list | tuple) and name.isdecimal() else getattr(holder, name)
+        return holder[int(name)] if isinstance(holder, SEQUENCES) and name.isdecimal() else getattr(holder, name)
     return MISSING
 
 
@@ -130,16 +140,24 @@ def _find_key(holder: Mapping[object, object], name: str) -> object:
     return int(name) if name.isdecimal() and name not in holder else name
 
 
-def _write_member(holder: Any, name: str, value: object) -> None:
+def _write_member(holder: Any, name: str, value: object) -> object:
+    """Return the holder, which is a new one if it is a tuple or an array."""
+    if isinstance(holder, np.ndarray):
+        holder = holder.astype(holder.dtype if holder.dtype.kind == "f" else np.result_type(holder, np.asarray(value)))
+    if isinstance(holder, tuple):
+        members = list(holder)
+        members[int(name) if name.isdecimal() else holder._fields.index(name)] = value  # type: ignore[attr-defined]
+        return _make_sequence(holder, members)
     if isinstance(holder, dict):
         holder[_find_key(holder, name)] = value
-    elif isinstance(holder, list):
+    elif isinstance(holder, SEQUENCES):
         holder[int(name)] = value
     else:
         try:
             setattr(holder, name, value)
         except dataclasses.FrozenInstanceError:  # it is the episode's own copy
             object.__setattr__(holder, name, value)
+    return holder
 
 
 def _find_root(instance: object, name: str) -> object:
@@ -155,7 +173,22 @@ def find_attribute(instance: object, name: str) -> Found | None:
     if value is MISSING:
         return None
     annotations = (inspect.get_annotations(kind).get(last) for kind in type(holder).__mro__)
-    return Found(value, any(annotation in (float, "float") for annotation in annotations))
+    is_float = any(annotation in (float, "float") for annotation in annotations)
+    return Found(value, is_float, _count_reads_in_constructor(type(holder), last) > 1)
+
+
+def _count_reads_in_constructor(kind: type, name: str) -> int:
+    """Count how often it reads an argument, or the attribute of that name. Storing the argument takes one read."""
+    reads = 0
+    for method in ("__init__", "__post_init__"):
+        function = inspect.getattr_static(kind, method, None)
+        if inspect.isfunction(function) and name in _read_signature(kind):
+            steps = [
+                step for step in dis.get_instructions(function) if step.opname.startswith(("LOAD_FAST", "LOAD_ATTR"))
+            ]
+            names = [each for step in steps for each in np.ravel(step.argval)]  # one instruction may load two
+            reads += names.count(name)
+    return reads
 
 
 def list_attributes(instance: object) -> list[str]:
@@ -191,20 +224,22 @@ def set_attributes(instance: object, other: object, values: Mapping[str, object]
     for name, value in values.items():
         if may_lack and find_attribute(instance, name) is None:
             continue
-        *path, last = name.split(".")
-        holder = _find_root(instance, name)
-        twin = _find_root(other, name)
         try:
-            for part in path:
-                member = _read_member(holder, part)
-                twin = _read_member(twin, part)
-                if member is twin and member is not MISSING:
-                    member = copy.deepcopy(member)
-                    _write_member(holder, part, member)
-                holder = member
-            current = _read_member(holder, last)
-            if current is MISSING:
-                raise AttributeError("the controller has no such argument or attribute")
-            _write_member(holder, last, _convert_like(current, value))
+            root = _find_root(instance, name)
+            if _assign(root, _find_root(other, name), name.split("."), value) is not root:
+                raise TypeError("the controller is a tuple; give its class")
         except Exception as error:
             raise ConfigError(f"tune: {name} cannot be set ({format_one_line(error)})") from error
+
+
+def _assign(holder: object, twin: object, path: list[str], value: object) -> object:
+    """Return the holder as `_write_member` does. `twin` is its counterpart in another instance."""
+    name, *rest = path
+    member = _read_member(holder, name)
+    if member is MISSING:
+        raise AttributeError("the controller has no such argument or attribute")
+    if not rest:
+        return _write_member(holder, name, _convert_like(member, value))
+    other = _read_member(twin, name)
+    own = _assign(copy.deepcopy(member) if member is other else member, other, rest, value)
+    return holder if own is member else _write_member(holder, name, own)

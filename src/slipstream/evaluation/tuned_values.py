@@ -36,7 +36,8 @@ def add_values(play: Play, finished: FinishedRun, role: Role) -> Play:
     if not options.parameters or role not in (Role.BASE, Role.TUNED, Role.FINAL, Role.PROOF):
         return play
     if role is Role.BASE:
-        return replace(play, parameters=read_own_values(options))
+        containers = Parameters(options.parameters).list_containers()
+        return replace(play, parameters=read_own_values(options), containers=containers)
     values = read_policy_values(finished.proof if role is Role.PROOF and finished.proof else finished.final_policy)
     on_bounds = Parameters(options.parameters).list_on_bounds(values)
     return replace(play, parameters=values, on_bounds=on_bounds, steps=play.steps or finished.state["steps"])

@@ -191,7 +191,12 @@ class _Unusable(Exception):
 def _make_fatal_problem(error: BaseException) -> Problem:
     if isinstance(error, SlipstreamError):
         text, _, remedy = str(error).removeprefix("env: ").partition("; ")
-        return Problem("error", text, remedy or "correct the environment, or the space that it declares")
+        usual = (
+            "correct that option"
+            if text.startswith("tune")
+            else "correct the environment, or the space that it declares"
+        )
+        return Problem("error", text, remedy or usual)
     frame = traceback.extract_tb(error.__traceback__)[-1]
     text = f"{frame.name} raised {type(error).__name__}: {error} ({frame.filename}, line {frame.lineno})"
     return Problem("error", text, "correct it there; the other checks need an environment that runs")

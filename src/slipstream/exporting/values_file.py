@@ -18,9 +18,12 @@ def write_values(policy: Policy, format: str, file: Path) -> None:
     Raises:
         ConfigError: it has no tuned values, or the file has other contents, which may be the user's own values.
     """
-    values = policy.parameters
+    values = policy.kind.read_parameters(policy.description, policy.weights, policy.usage)
     if policy.usage.follows_base and values:
-        raise ConfigError(f"format: {format} holds tuned values, and none have beaten the controller; keep it as it is")
+        raise ConfigError(
+            "there are no values to export, as none have won a test against the controller; if the run has had no "
+            "whole test, `slipstream judge` plays one"
+        )
     if not values:
         raise ConfigError(f"format: {format} holds the values of `tune`, and this policy acts with none")
     text = json.dumps(values, indent=1) + "\n"

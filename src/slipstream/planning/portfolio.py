@@ -56,6 +56,8 @@ def list_candidates(
         if not intent and "any" not in sections:
             on_skip(name, "it is for other actions")
             continue
+        if next(iter(intent.items()), None) == ("algorithm", plan.request.fixed.get("algorithm")):
+            continue  # the default is this one
         options = translate_intent(intent, plan)
         try:
             _check_intent(intent, plan, actions)

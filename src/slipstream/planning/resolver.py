@@ -232,7 +232,8 @@ def _fit_into_time(blank: Plan, plan: Plan, facts: Facts, options: Json) -> Plan
     steps = max(1, int(get_time_limit(run) * estimate_speed(run, facts.step_seconds, cores)))
     if steps < run.total_steps == Run.total_steps:
         plan = _derive_plan(blank, facts, options | {"total_steps": steps})
-        plan = replace(plan, notes=(*plan.notes, f"  the time allows about {steps:,} steps"))
+        if not run.time_budget:  # a budget knows the time that its verdict leaves, and says so itself
+            plan = replace(plan, notes=(*plan.notes, f"  the time allows about {steps:,} steps"))
     fitted = shorten_rollouts(plan.run, facts.step_seconds, cores, frozenset(options))
     if not run.time_budget or "total_steps" in options:  # `resume` continues a run that a limit has stopped
         fitted = replace(fitted, total_steps=run.total_steps)

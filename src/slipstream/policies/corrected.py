@@ -12,6 +12,7 @@ from slipstream.envs.controller_sample import find_changed_action, has_other_cod
 from slipstream.envs.controllers import ControlledEpisode, Situation, import_controller, is_controller, name_controller
 from slipstream.envs.description import Description
 from slipstream.envs.residual.forms import make_form
+from slipstream.envs.residual.parameters import read_own_values
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
@@ -45,10 +46,13 @@ def check_same_base(run: Run, objects: UserObjects, plant: Description) -> None:
         return
     name = name_controller(run.base)
     if change := find_changed_action(controller, plant.decoder, sample):
+        remedy = "Restore that controller, also to the state that it had, or train with this one in a new run"
+        if own := read_own_values(run.residual):
+            values = ", ".join(f"{key} = {value}" for key, value in own.items())
+            remedy = f"Give it as it came, with {values}, as the policy applies the tuned values itself"
         raise ConfigError(
             f"base: {name_controller(controller)} has changed, or is not the controller {name} that the policy was "
-            f"trained and tested with: {change}. Restore that controller, also to the state that it had, or train "
-            "with this one in a new run"
+            f"trained and tested with: {change}. {remedy}"
         )
     if has_other_code(controller, name, sample):
         evidence = (

@@ -34,6 +34,7 @@ from slipstream.envs.core.instances import Instance
 from slipstream.envs.core.sequences import Padded
 from slipstream.envs.core.spaces import Space, list_leaf_paths
 from slipstream.envs.families.multi_agent.rows import Agents
+from slipstream.envs.residual.parameters import Parameters
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ArgumentError, ConfigError, format_one_line
 from slipstream.exploration.action_noise import EpsilonGreedy
@@ -47,6 +48,7 @@ from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
 from slipstream.store.delivery import TUNED_VALUES, read_delivery
 from slipstream.verdict.decision import Delivery
+from slipstream.verdict.tuning import restore_containers
 
 ASSUMED_EPISODE_STEPS = 1_000  # where those of training are not known
 
@@ -109,12 +111,13 @@ class Policy:
     @property
     def parameters(self) -> Json:
         """The values with which the controller of `base` acts in it, by the names of `tune`."""
-        return self.kind.read_parameters(self.description, self.weights, self.usage)
+        values = self.kind.read_parameters(self.description, self.weights, self.usage)
+        return restore_containers(values, Parameters(self.run.residual.parameters).list_containers())
 
     def begin_corrected_episode(self) -> CorrectedEpisode:
         """Make the controller's part of a new episode; raises ConfigError if there is no controller."""
-        episode = self.kind.begin_episode(self.objects, self.description, self.usage, self.parameters)
-        return cast(CorrectedEpisode, episode)
+        values = self.kind.read_parameters(self.description, self.weights, self.usage)
+        return cast(CorrectedEpisode, self.kind.begin_episode(self.objects, self.description, self.usage, values))
 
     def __deepcopy__(self, memo: dict[int, object]) -> Policy:
         """Build the network again, as compiled kernels hold the addresses of its arrays."""

@@ -23,6 +23,7 @@ from slipstream.training.callbacks import Callback, Callbacks
 from slipstream.training.opening import Pending, open_run, reopen_run, repeat_request
 from slipstream.training.population import Population
 from slipstream.training.race.budget import TimeBudget
+from slipstream.training.race.tuning import FOLDER as TUNING
 from slipstream.training.segments import Segments
 from slipstream.training.session.lasting_directory import make_lasting
 from slipstream.training.session.result import Result
@@ -179,5 +180,5 @@ def _train(pending: Pending) -> Result:
 
 def _is_unused(work: Segments | Population | TimeBudget) -> bool:
     if isinstance(work, TimeBudget):
-        return not any(work.directory.glob("attempts/*/metrics.jsonl"))
+        return not (any(work.directory.glob("attempts/*/metrics.jsonl")) or (work.directory / TUNING).exists())
     return isinstance(work, Segments) and work.session.start.is_planned and not work.session.has_stepped

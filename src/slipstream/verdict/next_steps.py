@@ -61,7 +61,8 @@ class _Adviser:
     def _complete_test(self) -> Steps:
         is_incomplete = self.findings.is_incomplete
         if self.decision.rests_on_proof:
-            is_incomplete = self.decision.delivery.policy == "proof" and not self.record.plays[FINAL].episodes
+            is_partial = len(self.record.plays[FINAL].episodes) < (self.record.checks.listed or claims.MIN_EPISODES)
+            is_incomplete = self.decision.delivery.policy in ("proof", "tuned") and is_partial
         return suggest_test(self.record.has_no_end) if is_incomplete else []
 
     def _mend_test(self) -> Steps:

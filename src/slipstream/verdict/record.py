@@ -73,6 +73,7 @@ class Play:
         corrections: see `Verdict`.
         steps: of the training of its weights.
         parameters: its values of those that `tune` names, of which `on_bounds` lie at an end of their range.
+        containers: see `Tuning`.
     """
 
     episodes: list[PlayedEpisode] = field(default_factory=list)
@@ -85,6 +86,7 @@ class Play:
     is_controller: bool = False
     parameters: Json = field(default_factory=dict)
     on_bounds: tuple[str, ...] = ()
+    containers: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)

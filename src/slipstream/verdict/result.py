@@ -17,7 +17,14 @@ from slipstream.verdict.statistics.estimate import Rate, describe_interval, desc
 from slipstream.verdict.statistics.intervals import allot_tail
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.stored_form import decode, encode
-from slipstream.verdict.tuning import TUNED_NAME, Tuning, describe_network, describe_values, suggest_tuning
+from slipstream.verdict.tuning import (
+    TUNED_NAME,
+    Tuning,
+    describe_network,
+    describe_values,
+    restore_containers,
+    suggest_tuning,
+)
 
 TRENDS = {
     "improving": "The return of training was still improving",
@@ -187,7 +194,7 @@ class Verdict:
     def parameters(self) -> Json:
         """The values for your controller by the names of `tune`: the tuned ones if they have won, and else its own."""
         tuning = self.tuning or Tuning()
-        return dict(tuning.after if tuning.beats_base or tuning.is_in_policy else tuning.before)
+        return restore_containers(tuning.to_install, tuning.containers)
 
     @property
     def is_of_tuned_controller(self) -> bool:
@@ -210,7 +217,7 @@ class Verdict:
         plain["corrections"] = {name: list(figures) for name, figures in self.corrections.items()}
         plain["next_steps"] = [encode(vars(step)) for step in self.next_steps]
         if self.tuning is not None:
-            plain |= {"tuning": encode(self.tuning), "parameters": self.parameters}
+            plain |= {"tuning": encode(self.tuning), "parameters": self.tuning.to_install}
         return plain | {"lines": str(self).splitlines()}
 
     @classmethod
@@ -426,7 +433,7 @@ def describe_return(verdict: Verdict, mean: float) -> str:
         )
     where = describe_fresh_episodes(verdict)
     if verdict.proven_steps:
-        newer = "The newer policy has not been tested."
+        newer = "The newer policy has not had a whole test."
         if verdict.deterministic_mean is not None:
             newer = f"The newer policy returns {format_figure(verdict.deterministic_mean)}, and has not beaten it."
         return f"The policy of step {verdict.proven_steps:,} stays delivered: it returns {value} in {where}. {newer}"

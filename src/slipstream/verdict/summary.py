@@ -53,7 +53,8 @@ def judge_case(case: Case) -> tuple[Decision, Verdict]:
     }
     if decision.rests_on_proof and case.proven is not None:
         if decision.delivery.policy == "proof":
-            values["deterministic_mean"] = _get_mean(assessment, FINAL)
+            is_whole = not assessment.lacks_evidence(FINAL)  # else its mean is of other scenarios than the proof's
+            values["deterministic_mean"] = _get_mean(assessment, FINAL) if is_whole else None
         return decision, replace(case.proven, **values)
     figures = _describe_run(record, findings)
     figures["tuning"] = summarize_tuning(assessment, findings)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+
+import numpy as np
 
 from slipstream.digits import format_figure
 from slipstream.verdict.assessment import Assessment
@@ -22,7 +25,8 @@ class Tuning:
     """The result of `tune`.
 
     Attributes:
-        before, after: the controller's own values and the tuned ones, by their names.
+        before, after: the controller's own values and the tuned ones, by their names, as numbers and lists.
+        containers: `array` or `tuple`, for those that the controller keeps so.
         on_bounds: those that lie at an end of their range.
         mean, base_mean: the returns of the controller with the tuned values and with its own, if it was played so.
         beats_base: the tuned controller has won its test against the controller as it came.
@@ -38,6 +42,12 @@ class Tuning:
     beats_base: bool = False
     is_in_policy: bool = False
     network: Comparison | None = None
+    containers: dict[str, str] = field(default_factory=dict, hash=False)
+
+    @property
+    def to_install(self) -> Json:
+        """The tuned values if they have won, alone or under a correction, and else the controller's own."""
+        return self.after if self.beats_base or self.is_in_policy else self.before
 
 
 def summarize_tuning(assessment: Assessment, findings: Findings) -> Tuning | None:
@@ -59,6 +69,7 @@ def summarize_tuning(assessment: Assessment, findings: Findings) -> Tuning | Non
         beats_base=is_played and own.beats_base,
         is_in_policy=findings.beats_base and (shown == TUNED or record.labels.form != "none"),
         network=_compare_network(assessment, FINAL if shown == TUNED else shown, findings.test_number),
+        containers=record.plays[BASE].containers,
     )
 
 
@@ -67,6 +78,12 @@ def _compare_network(assessment: Assessment, network: PlayerId, test_number: int
         return None
     comparison = assessment.examine(network, test_number).comparisons.get(TUNED)
     return comparison or decide_comparison(assessment.gather_evidence(network, TUNED))
+
+
+def restore_containers(values: Json, containers: Mapping[str, str]) -> Json:
+    """Give values the types that the controller has had them in; `2 * gains` is another thing for a list."""
+    makers = {"array": np.array, "tuple": tuple}
+    return {name: makers[containers[name]](value) if name in containers else value for name, value in values.items()}
 
 
 def format_value(value: object) -> str:
@@ -88,7 +105,7 @@ def describe_values(tuning: Tuning) -> str:
     changes = [
         f"{name} from {format_value(old)} to {format_new_value(tuning, name)}" for name, old in tuning.before.items()
     ]
-    text = ", ".join(changes)
+    text = ", ".join(changes) + ("; a wider range may be better" if tuning.on_bounds else "")
     if tuning.beats_base:
         return text
     if tuning.mean is None:
@@ -103,7 +120,8 @@ def describe_network(tuning: Tuning) -> str:
         return ""
     interval = describe_interval(network.low, network.high) if network.low is not None else ""
     figure = format_figure(network.difference) + (f" ({interval})" if interval else "")
-    text = f"adds {figure} to the {format_figure(network.mean)} of {TUNED_NAME}"
+    verb = "adds {} to" if network.difference >= 0 else "differs by {} from"
+    text = f"{verb.format(figure)} the {format_figure(network.mean)} of {TUNED_NAME}"
     if network.is_won:
         return text
     return f"{text}, which is no win{f', as {network.withheld}' if network.withheld else ''}"

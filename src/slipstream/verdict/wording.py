@@ -8,7 +8,7 @@ from pathlib import PurePath
 from slipstream.digits import format_figure
 from slipstream.errors import quote_shell_word
 from slipstream.verdict.decision import Findings, Ground, NextStep, Outcome, Reason
-from slipstream.verdict.record import BASE, Labels, TestRecord
+from slipstream.verdict.record import BASE, Labels, Play, TestRecord
 from slipstream.verdict.statistics.claims import MIN_EPISODES
 from slipstream.verdict.statistics.comparison import Comparison
 from slipstream.verdict.statistics.feasibility import list_violations
@@ -110,8 +110,9 @@ def describe_steps(steps: Sequence[NextStep], record: TestRecord, better: Compar
     labels = record.labels
     checkpoints = {Reason.MEASURE_LEARNED: labels.checkpoint, Reason.MEASURE_CHECKPOINT: better.name if better else ""}
     values = {name: keyword if labels.is_python else flag for name, (flag, keyword) in OPTIONS.items()}
+    winner = "what wins" if record.plays.get(BASE, Play()).parameters else "the correction if it wins"
     values |= {
-        "delivery": ", and delivers the correction if it wins" if BASE in record.plays else "",
+        "delivery": f", and delivers {winner}" if BASE in record.plays else "",
         "checkpoint": checkpoints[Reason.MEASURE_CHECKPOINT],
         "checkpoint_mean": format_figure(better.mean) if better else "",
         "model_failure": record.training.model_failure,

@@ -22,7 +22,10 @@ RESOLUTION = 1e-3  # of a unit, to which values are rounded so that they can be 
 
 @dataclass(frozen=True)
 class Parameter:
-    """A number or an array. `start`, `low` and `high` have its flat elements; one with `low` = `high` is fixed."""
+    """A number or an array. `start`, `low` and `high` have its flat elements; one with `low` = `high` is fixed.
+
+    `container` is what the controller keeps an array in, if that is no list: `array` or `tuple`.
+    """
 
     name: str
     shape: list[int]
@@ -30,6 +33,7 @@ class Parameter:
     low: list[float]
     high: list[float]
     is_integer: bool
+    container: str = ""
 
     def to_text(self) -> str:
         """Return it as `Residual.parameters` holds it."""
@@ -90,6 +94,10 @@ class Parameters:
             values[each.name] = each.shape_value(elements[first : first + count])
             first += count
         return values
+
+    def list_containers(self) -> dict[str, str]:
+        """Return `Parameter.container` of those that have one."""
+        return {each.name: each.container for each in self.each if each.container}
 
     def list_on_bounds(self, values: Json) -> tuple[str, ...]:
         """Name the parameters of which an element lies at an end of its range."""

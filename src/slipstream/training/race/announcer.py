@@ -59,7 +59,7 @@ class Announcer:
             self.overdue.add(number)
             self.state.view.warn(
                 f"warning: {self.ledger.trials[number - 1]}, was to pause {delay:.0f} s ago; "
-                "a step or a reset of its environment may hang"
+                "a step or a reset of its environment may hang, or the machine is busy"
             )
 
     def _report_bracket(self, bracket: Bracket) -> None:

@@ -217,7 +217,7 @@ class TimeBudget:
             self._end_pilot(may_race)
         else:
             self._fly_pilot(candidates, may_race)
-        if ledger.is_race or ledger.trials:
+        if ledger.is_race or (ledger.trials and "algorithm" not in ledger.trials[0].options):
             notes = [note.strip() for note in self.plan.notes]
             if ledger.is_race:
                 notes += self.skipped
@@ -291,10 +291,7 @@ class TimeBudget:
         candidates = self._list_candidates()
         if not (candidates and self.ledger.speed) or state.has_fixed_steps:
             return self._find_default()
-        proposer = self._make_rehearsal(candidates)
-        if self.ledger.episode_steps and proposer.can_rank_default(state.now):
-            return self._find_default()
-        chosen = proposer.choose_only_candidate(state.end_of_training - state.now)
+        chosen = self._make_rehearsal(candidates).choose_only_candidate(state.end_of_training - state.now)
         return next(key for key, options in candidates.items() if options == chosen.options)
 
     def _get_first_trial(self, key: str) -> TrialRecord:
@@ -346,6 +343,8 @@ class TimeBudget:
         cores = self.plan.machine.cores
         trial = self._get_first_trial(DEFAULT if ledger.trials else self._choose_only_candidate())
         trial.last = True
+        if len(self._list_candidates()) > 1 and not trial.done:
+            state.view.say(f"the time is too short for a race, so {trial.name} trains alone; --algo chooses another")
         least = 0.0
         while not (trial.done or state.is_stopping):
             left = state.end_of_training - state.now
@@ -375,6 +374,9 @@ class TimeBudget:
         summary["work_seconds"] = self._account_for_time()
         parent = ledger.trials[best.parent - 1] if best.parent else None
         summary["policy"] = self._describe_policy(best, parent)
+        if not summary["policy_steps"]:
+            command = f"slipstream resume {quote_shell_word(self.directory)} --time-budget {ledger.seconds:g}"
+            state.view.warn(f"warning: no time was left to train; `{command}` gives it more")
         outcome = "challenges the controller" if self.plan.run.base else "is delivered"
         state.view.say(f"{best}, {outcome} after {summary['policy_steps']:,} steps: {summary['policy']}")
         state.view.say(f"This trains it again:\n  {command}")

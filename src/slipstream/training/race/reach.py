@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 
 from slipstream.config.step_cost import CostClass
+from slipstream.errors import format_count
 from slipstream.planning.plan import Plan
 from slipstream.planning.time_limits import estimate_speed
 from slipstream.training.race.scheduling.timetable import round_steps
@@ -25,7 +26,8 @@ def describe_reach(plan: Plan, seconds: float) -> str:
     enough = max(ENOUGH_STEPS, ENOUGH_EPISODES * length)
     if steps >= enough and facts.cost_class is CostClass.NEGLIGIBLE:
         return ""
-    text = f"a step takes {1e3 * facts.step_seconds:.3g} ms, so this budget allows at most about {steps:,} steps"
+    count = format_count(steps, "step")
+    text = f"a step takes {1e3 * facts.step_seconds:.3g} ms, so this budget allows at most about {count}"
     if facts.length:
         text += f", or {steps / length:,.0f} episodes of {facts.episode_seconds:.2g} s"
     if steps >= enough or plan.run.has_start:

@@ -38,7 +38,7 @@ def check_tuning(run: Run) -> None:
         raise ConfigError("residual.values: needs one number for each element of tune")
     if not (run.awaits_tuning or run.only_tunes):
         return
-    if options.limit or (options.noise and not options.units):  # a calibrated noise comes with its units
+    if options.limit or (options.noise and not options.parameters):  # a calibrated noise comes with them
         name = "limit" if options.limit else "noise"
         raise ConfigError(f"residual.{name}: cannot hold with tune, as other values may give any action")
     if run.exclusive and (unbounded := [name for name, bounds in run.tune.items() if bounds is None]):
@@ -59,6 +59,7 @@ class _Examiner(ControllerPlayer):
     Attributes:
         found: the parameters, which are known after the first step.
         idle: those whose copies have always agreed.
+        warnings: of their definitions.
     """
 
     def __init__(self, controller: Any, env: Environment, tune: Json) -> None:
@@ -66,6 +67,7 @@ class _Examiner(ControllerPlayer):
         self.tune = tune
         self.found: list[Parameter] = []
         self.idle: list[Parameter] = []
+        self.warnings: list[str] = []
         self.copies: dict[str, list[ControlledEpisode]] = {}
         self.steps = 0
 
@@ -78,7 +80,8 @@ class _Examiner(ControllerPlayer):
             return super().choose(obs, mask, acting)
         situation = self.values.get_situation(0, obs, mask)
         if not self.found:
-            self.found = self.idle = _find_parameters(self.controller, self.decoder, situation, self.tune)
+            self.found, self.warnings = _find_parameters(self.controller, self.decoder, situation, self.tune)
+            self.idle = self.found
         raw = super().choose(obs, mask, acting)
         own = flatten_value(self.decoder.space, self.values.get_next_action(0))
         self.idle = [each for each in self.idle if self._agrees(each, situation, own)]
@@ -115,7 +118,7 @@ def examine_parameters(run: Run, controller: Any, env: Environment) -> tuple[tup
     texts = tuple(each.to_text() for each in examiner.found)
     if run.residual.parameters not in ((), texts):
         raise ConfigError("tune: the controller has other values than the configuration has stored; start without that")
-    warnings = [
+    warnings = examiner.warnings + [
         f"tune: {each.name} has changed no action in {examiner.steps:,} steps, so its tuned value may mean nothing"
         for each in examiner.idle
     ]
@@ -126,20 +129,28 @@ def examine_parameters(run: Run, controller: Any, env: Environment) -> tuple[tup
     return texts, tuple(warnings)
 
 
-def _find_parameters(controller: Any, decoder: Actions, situation: Situation, tune: Json) -> list[Parameter]:
+def _find_parameters(
+    controller: Any, decoder: Actions, situation: Situation, tune: Json
+) -> tuple[list[Parameter], list[str]]:
     function = ControlledEpisode(controller, decoder).begin(situation)
     arguments = controller_parameters.list_arguments(controller)
     parameters = []
+    warnings = []
     for name, bounds in tune.items():
         found = arguments.get(name) or controller_parameters.find_attribute(function, name)
         if found is None:
             raise _refuse_name(controller, name, [*arguments, *controller_parameters.list_attributes(function)])
         parameters.append(_make_parameter(name, found, bounds))
+        if found.has_dependents:
+            warnings.append(
+                f"tune: {name} is set as an attribute, so what a constructor has computed from it stays as it is, and "
+                "a new object with the tuned value acts otherwise; give its class or a partial, to tune an argument"
+            )
     if (count := sum(len(each.start) for each in parameters)) > MAX_ELEMENTS:
         raise ConfigError(f"tune: {count:,} numbers are more than the limit of {MAX_ELEMENTS}")
     own = {each.name: each.shape_value(each.start) for each in parameters}
     ControlledEpisode(controller, decoder, parameters=own).begin(situation)  # it raises for one that cannot be set
-    return parameters
+    return parameters, warnings
 
 
 def _refuse_name(controller: Any, name: str, known: list[str]) -> ConfigError:
@@ -167,7 +178,8 @@ def _make_parameter(name: str, found: Found, bounds: list[float] | None) -> Para
         least = np.sign(start) * np.ceil(np.abs(start) / FACTOR) if is_integer else start / FACTOR
         ends = [[float(f"{end:.12g}") for end in each] for each in (least, start * FACTOR)]
         low, high = np.sort(ends, 0)
-    return Parameter(name, list(array.shape), start.tolist(), low.tolist(), high.tolist(), is_integer)
+    container = "array" if isinstance(found.value, np.ndarray) else "tuple" if isinstance(found.value, tuple) else ""
+    return Parameter(name, list(array.shape), start.tolist(), low.tolist(), high.tolist(), is_integer, container)
 
 
 def describe_ranges(run: Run) -> str:
@@ -176,7 +188,7 @@ def describe_ranges(run: Run) -> str:
     for each in Parameters(run.residual.parameters).each:
         text = f"{each.name} from {min(each.low):g} to {max(each.high):g}"
         if each.shape:
-            text = f"the {len(each.start)} elements of {text}"
+            text = f"each element of {text}"
         texts.append(f"{text} in whole numbers" if each.is_integer else text)
     hint = ""
     if any(each.is_integer for each in Parameters(run.residual.parameters).each):

@@ -90,12 +90,6 @@ class Proposer:
                 return candidate
         return self.setting.candidates[0]
 
-    def can_rank_default(self, now: float) -> bool:
-        """Tell whether the default configuration would have a score after the first round."""
-        bracket = self.timetable.plan_bracket(now)
-        trial = self.make_trial(Candidate("", {}, self.default.name))
-        return self.timetable.size_first_slice(bracket, trial) <= self.timetable.size_first_round(bracket)
-
     def is_worth_a_race(self, now: float) -> bool:
         """Fill a first bracket, and tell whether it has two candidates, or variants in a large budget."""
         bracket = self.timetable.plan_bracket(now)
