@@ -200,7 +200,7 @@ def test_bad_values(given: object, message: str) -> None:
     ],
 )
 def test_a_run_only_tunes_unless_it_has_time_for_other_learners(options: dict[str, Any], only_tunes: bool) -> None:
-    stated = read_request("plant.py:Tank", {"tune": "kp"} | options).stated
+    stated = read_request("plant.py:Tank", {"base": "plant.py:PI", "tune": "kp"} | options).stated
     assert (stated.get("residual.form") == "parameters") == only_tunes
 
 

@@ -150,7 +150,7 @@ def _write_member(holder: Any, name: str, value: object) -> object:
         return _make_sequence(holder, members)
     if isinstance(holder, dict):
         holder[_find_key(holder, name)] = value
-    elif isinstance(holder, SEQUENCES):
+    elif isinstance(holder, list | np.ndarray):
         holder[int(name)] = value
     else:
         try:

@@ -191,11 +191,9 @@ class _Unusable(Exception):
 def _make_fatal_problem(error: BaseException) -> Problem:
     if isinstance(error, SlipstreamError):
         text, _, remedy = str(error).removeprefix("env: ").partition("; ")
-        usual = (
-            "correct that option"
-            if text.startswith("tune")
-            else "correct the environment, or the space that it declares"
-        )
+        usual = "correct the environment, or the space that it declares"
+        if text.startswith("tune"):
+            usual = "correct that option"
         return Problem("error", text, remedy or usual)
     frame = traceback.extract_tb(error.__traceback__)[-1]
     text = f"{frame.name} raised {type(error).__name__}: {error} ({frame.filename}, line {frame.lineno})"

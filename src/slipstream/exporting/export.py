@@ -32,12 +32,10 @@ KIND_BY_SUFFIX = {
     ".npz": "numpy",
     ".h": "c",
     SUFFIX: "policy",
-    ".json": "json",
-    ".yaml": "yaml",
-    ".yml": "yaml",
 }
-KINDS = tuple(dict.fromkeys(KIND_BY_SUFFIX.values()))
-OF_VALUES = ("json", "yaml")
+KINDS = tuple(KIND_BY_SUFFIX.values())
+OF_VALUES = ("json", "yaml")  # they hold the values of `tune`, and no policy
+FORMAT_BY_SUFFIX = KIND_BY_SUFFIX | {".json": "json", ".yaml": "yaml", ".yml": "yaml"}
 OBSERVATIONS = 1000  # used to verify the file
 TOLERANCE = 1e-4
 LOWEST_OPSET = 13
@@ -117,9 +115,9 @@ def export(
         RunFailed: the file differs from the original; it is not kept.
     """
     if format is None:
-        format = KIND_BY_SUFFIX.get(Path(out or "").suffix.lower())
-    if format is not None and format not in KINDS:
-        raise unknown("format", format, KINDS)
+        format = FORMAT_BY_SUFFIX.get(Path(out or "").suffix.lower())
+    if format is not None and format not in KINDS + OF_VALUES:
+        raise unknown("format", format, KINDS + OF_VALUES)
     if not tolerance >= 0:
         raise ConfigError(f"tolerance: {tolerance} is negative")
     if opset is not None and format not in (None, "onnx"):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -82,7 +82,7 @@ def _compare_network(assessment: Assessment, network: PlayerId, test_number: int
 
 def restore_containers(values: Json, containers: Mapping[str, str]) -> Json:
     """Give values the types that the controller has had them in; `2 * gains` is another thing for a list."""
-    makers = {"array": np.array, "tuple": tuple}
+    makers: dict[str, Callable[[list[object]], object]] = {"array": np.array, "tuple": tuple}
     return {name: makers[containers[name]](value) if name in containers else value for name, value in values.items()}
 
 
