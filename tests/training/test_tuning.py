@@ -82,8 +82,13 @@ def play_policy(policy: ss.Policy, seeds: Any) -> float:
 
 
 @pytest.fixture(autouse=True)
-def shorten_verdicts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """These tests need no more episodes than the first round has."""
+def shorten_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These tests need only one trial, and no more episodes than the first round of a verdict has."""
+
+    def list_one_candidate(*arguments: Any) -> dict[str, Any]:
+        return {"default": portfolio.list_candidates(*arguments)["default"]}
+
+    monkeypatch.setattr(budget, "list_candidates", list_one_candidate)
     monkeypatch.setattr("slipstream.evaluation.final_test.MANY_EPISODES", 100)
     monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 10.0)
 
@@ -198,13 +203,7 @@ def test_an_inventory_rule_comes_within_a_hundredth_of_its_optimum(seed: int, tm
 
 
 @pytest.mark.trains
-def test_a_budget_tunes_first_and_its_correction_builds_on_that(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def list_one_candidate(*arguments: Any) -> dict[str, Any]:
-        return {"default": portfolio.list_candidates(*arguments)["default"]}
-
-    monkeypatch.setattr(budget, "list_candidates", list_one_candidate)
+def test_a_budget_tunes_first_and_its_correction_builds_on_that(tmp_path: Path) -> None:
     options = {"time_budget": "10m", "total_steps": 4_000, "algo.learning_rate": 1e-9, "show": "none"}
     run = ss.train(Room, base=WEAK, tune="kp ki", run=tmp_path, **options)
     verdict = run.verdict
