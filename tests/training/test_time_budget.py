@@ -92,10 +92,12 @@ def test_the_best_trial_is_continued_for_the_rest_of_the_time(tmp_path: Path, mo
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"frozen": {"algo.learning_rate": 1e-12}, "default": {}})
     begun, result = time.monotonic(), ss.train(Match, time_budget=20, run=tmp_path / "run", show="none")
     assert 13 < time.monotonic() - begun < 20 + MIN_TOLERANCE_SECONDS
-    frozen, default = result.summary["attempts"][:2]
+    # The first trial depends on the measured cost of a step.
+    default, frozen = sorted(result.summary["attempts"][:2], key=lambda trial: trial["name"])
     assert (frozen["name"], default["name"], default["last"]) == ("PPO, frozen", "PPO", True)
-    assert result.summary["best_attempt"] == 2
-    assert len(json.loads((tmp_path / "run/attempts/2/parts.json").read_text())) >= len(default["history"]) > 1
+    assert result.summary["best_attempt"] == default["number"]
+    segments = json.loads((tmp_path / f"run/attempts/{default['number']}/parts.json").read_text())
+    assert len(segments) >= len(default["history"]) > 1
     decisions = list(repeat_decisions(result.directory))
     assert {logged["kind"] for logged, _ in decisions if logged} == {"Train", "Validate", "Deliver", "Finish"}
     assert all(logged == repeated for logged, repeated in decisions)
