@@ -178,8 +178,14 @@ def _make_parameter(name: str, found: Found, bounds: list[float] | None) -> Para
         least = np.sign(start) * np.ceil(np.abs(start) / FACTOR) if is_integer else start / FACTOR
         ends = [[float(f"{end:.12g}") for end in each] for each in (least, start * FACTOR)]
         low, high = np.sort(ends, 0)
-    container = "array" if isinstance(found.value, np.ndarray) else "tuple" if isinstance(found.value, tuple) else ""
+    container = _name_container(found.value)
     return Parameter(name, list(array.shape), start.tolist(), low.tolist(), high.tolist(), is_integer, container)
+
+
+def _name_container(value: object) -> str:
+    if isinstance(value, np.ndarray):
+        return "array"
+    return "tuple" if isinstance(value, tuple) else ""
 
 
 def describe_ranges(run: Run) -> str:
