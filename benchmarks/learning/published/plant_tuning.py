@@ -21,7 +21,15 @@ import numpy as np
 
 import slipstream as ss
 from benchmarks.common.figures import about
-from benchmarks.learning.published.plants import DEVELOPMENT, PID, Plant, compile_plant, list_gains, measure_gain
+from benchmarks.learning.published.plants import (
+    DEVELOPMENT,
+    PID,
+    Plant,
+    compile_plant,
+    list_gains,
+    measure_gain,
+    play_episodes,
+)
 from benchmarks.learning.time_budget import Measurements
 
 FACTOR, OPTUNA_TRIALS = 100, 100
@@ -70,17 +78,9 @@ def measure_optuna(name: str, seed: int, steps: int) -> dict[str, Any]:
     while used < steps:
         trial = study.ask()
         controller = scale({gain: trial.suggest_float(gain, 1 / FACTOR, FACTOR, log=True) for gain in own})
-        total = 0.0
-        for each in seeds:
-            obs, _ = env.reset(seed=each)
-            controller.reset()
-            is_over = False
-            while not is_over:
-                action = np.clip(controller.act(obs), env.action_space.low, env.action_space.high)
-                obs, reward, terminated, truncated, _ = env.step(action)
-                total += reward
-                used += 1
-                is_over = terminated or truncated
+        played = play_episodes(env, controller, seeds)
+        total = sum(episode.total for episode in played)
+        used += sum(len(episode.actions) for episode in played)
         study.tell(trial, total if np.isfinite(total) else -1e30)
     return {"gain": measure_gain(name, scale(study.best_params))}
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 import gymnasium as gym
@@ -34,6 +34,14 @@ class CompiledPlant(NamedTuple):
     observation_space: gym.spaces.Box
     action_space: gym.spaces.Box
     length: int
+
+
+class Trajectory(NamedTuple):
+    """An episode with its return."""
+
+    total: float
+    observations: np.ndarray
+    actions: np.ndarray
 
 
 def get_spec(name: str) -> Any:
@@ -135,21 +143,29 @@ def list_gains(name: str) -> list[str]:
     return list(walk(PID(name).pid, "pid"))
 
 
-def measure_gain(name: str, player: Any) -> float:
-    """Play the author's episodes in a plain loop. The gain is 0 for the PID and 1 for the MPC."""
-    from target_gym.provenance import load_recorded_baselines
-
-    env = Plant(name)
-    total = 0.0
-    for seed in AUTHORS_SEEDS:
+def play_episodes(env: gym.Env, player: Any, seeds: Iterable[int]) -> list[Trajectory]:
+    """Play an episode for each seed in a plain loop."""
+    episodes = []
+    for seed in seeds:
         obs, _ = env.reset(seed=seed)
         player.reset()
+        observations, actions, total = [], [], 0.0
         is_over = False
         while not is_over:
-            action = np.clip(player.act(obs), env.action_space.low, env.action_space.high)
-            obs, reward, terminated, truncated, _ = env.step(action)
+            observations.append(obs)
+            actions.append(np.clip(player.act(obs), env.action_space.low, env.action_space.high))
+            obs, reward, terminated, truncated, _ = env.step(actions[-1])
             total += reward
             is_over = terminated or truncated
+        episodes.append(Trajectory(total, np.array(observations), np.array(actions)))
+    return episodes
+
+
+def measure_gain(name: str, player: Any) -> float:
+    """Play the author's episodes. The gain is 0 for the PID and 1 for the MPC."""
+    from target_gym.provenance import load_recorded_baselines
+
+    mean = np.mean([episode.total for episode in play_episodes(Plant(name), player, AUTHORS_SEEDS)])
     recorded = load_recorded_baselines()[name]
     pid = np.mean(recorded["pid_returns"])
-    return float((total / len(AUTHORS_SEEDS) - pid) / (np.mean(recorded["mpc_returns"]) - pid))
+    return float((mean - pid) / (np.mean(recorded["mpc_returns"]) - pid))

@@ -5,17 +5,18 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from slipstream.assembly.flat_network import FlatNetwork, Traits
-from slipstream.assembly.policy_kind import PolicyKind
+from slipstream.assembly.policy_kind import PolicyKind, PolicyTraits
 from slipstream.config.options import Net
 from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.controllers import name_controller
 from slipstream.envs.description import Description
-from slipstream.envs.residual.parameters import read_own_values, read_tuned_values
+from slipstream.envs.residual.parameters import Parameters, read_own_values, read_tuned_values
 from slipstream.nets.policy_file import PolicyFile, Usage
 from slipstream.nets.program import Translator, Value
 from slipstream.policies.corrected import CorrectedEpisode, check_same_base
 from slipstream.policies.kinds.corrected_export import explain_deployment
+from slipstream.policies.kinds.small import SmallKind
 from slipstream.rollout import Array, Environment
 from slipstream.verdict.tuning import format_value
 
@@ -24,12 +25,15 @@ if TYPE_CHECKING:
 
 
 class CorrectedKind(PolicyKind):
-    """The learned policy corrects the controller or replaces it. Until it has won, the controller acts alone."""
+    """The learned policy corrects the controller or replaces it. Until it has won, the controller acts alone.
+
+    In a run that only tunes, it is a small policy without inputs, whose biases are the coordinates of the values.
+    """
 
     def __init__(self, learned: PolicyKind) -> None:
         super().__init__(learned.run)
         self.learned = learned
-        self.traits = learned.traits
+        self.traits = PolicyTraits(computed_by="NumPy") if self.run.only_tunes else learned.traits
         self.name = name_controller(self.run.base)
         self.form = self.run.residual.form
 
@@ -46,11 +50,15 @@ class CorrectedKind(PolicyKind):
         return self.is_controller_alone(usage) or self.form != "none"
 
     def is_controller_alone(self, usage: Usage) -> bool:
-        return usage.follows_base or usage.follows_tuned
+        return self.run.only_tunes or usage.follows_base or usage.follows_tuned
 
     def read_parameters(self, env: Description, weights: Array, usage: Usage) -> Json:
         if usage.follows_base:
             return read_own_values(self.run.residual)
+        if self.run.only_tunes:
+            _, biases, _ = SmallKind(self.run).lay_out_blocks(env).each[0].view_weights(weights)
+            parameters = Parameters(self.run.residual.parameters)
+            return parameters.name_values(parameters.decode(biases))
         return read_tuned_values(self.run.residual) if self.needs_controller(usage) else {}
 
     def check_controller(self, objects: UserObjects, env: Description, usage: Usage) -> None:
@@ -62,6 +70,8 @@ class CorrectedKind(PolicyKind):
         return CorrectedEpisode(self.run, objects, env.outer, self.is_controller_alone(usage), parameters)
 
     def describe(self, env: Description | None, own_torso: bool = False, parent: PolicyKind | None = None) -> str:
+        if self.run.only_tunes:
+            return f"{self.name}, tuned by {self.title}"
         text = self.learned.describe(env, own_torso, parent)
         name = f"the tuned {self.name}" if self.run.residual.values else self.name
         return text if self.form == "none" else f"{name} with its {self.form} corrected by {text}"
@@ -82,6 +92,8 @@ class CorrectedKind(PolicyKind):
         return self.learned.list_layers(module, has_value)
 
     def explain_deployment(self, env: Description) -> str:
+        if self.run.only_tunes:
+            return ""
         text = explain_deployment(self.name, self.run.residual, env)
         values = [f"{name} = {format_value(value)}" for name, value in read_tuned_values(self.run.residual).items()]
         return f"give {self.name} the values {', '.join(values)}; {text}" if text and values else text

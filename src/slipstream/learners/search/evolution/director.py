@@ -90,10 +90,9 @@ class Director(ABC):
             return self._complete_generation(results)
         if purpose == Purpose.TEST:
             return self._complete_test(results)
-        if purpose == Purpose.AUDIT:
-            self.failures.examine(results.batch.seeds, results.get_returns())
-            return News(episodes=results.list_episodes_of(0))
-        return self._complete_preparation(results)
+        assert purpose == Purpose.AUDIT
+        self.failures.examine(results.batch.seeds, results.get_returns())
+        return News(episodes=results.list_episodes_of(0))
 
     def _make_rng(self, *key: int) -> np.random.Generator:
         return np.random.default_rng(derive_seeds(self.run, Role.SEARCH, *key))
@@ -118,10 +117,6 @@ class Director(ABC):
     @abstractmethod
     def _begin_next_stage(self) -> None:
         """Open the batch that follows that test."""
-
-    def _complete_preparation(self, results: Results) -> News:
-        """Take the results of a batch with which a stage begins."""
-        raise NotImplementedError
 
     def _list_stage_metrics(self) -> dict[str, float]:
         return {}

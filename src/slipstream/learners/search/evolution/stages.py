@@ -12,6 +12,7 @@ from slipstream.learners.search.evolution.space import Space
 from slipstream.nets.small.blocks import Blocks, count_used_units
 from slipstream.rollout import Array
 
+PREPARATIONS = (Purpose.UNITS, Purpose.RANDOM_UNITS, Purpose.CALIBRATION)
 FIRST_UNITS = 4  # after the linear stage
 STAGES_PER_DOUBLING = 5  # of the units, up to `net.units`; a stage without a new incumbent doubles them at once
 UNIT_EPISODES = 16  # from which a stage takes the units of its inputs
@@ -38,7 +39,11 @@ class StagedDirector(Director):
     def _list_stage_metrics(self) -> dict[str, float]:
         return {"tanh_units": self.space.units}
 
-    def _complete_preparation(self, results: Results) -> News:
+    def complete(self, results: Results) -> News:
+        """Take also the results of the batches with which a stage begins."""
+        if results.batch.purpose not in PREPARATIONS:
+            return super().complete(results)
+        self.progress.steps += int(results.get_lengths().sum())
         if results.batch.purpose != Purpose.CALIBRATION:
             return self._complete_units(results)
         step_size = calibration.choose_step_size(results.get_returns().mean(1), self.run.algo.step_size)

@@ -27,7 +27,6 @@ from slipstream.evaluation.players import ControllerPlayer
 from slipstream.planning.decisions.procedures import Procedure
 from slipstream.policies.corrected import find_base
 from slipstream.policies.kinds.corrected import CorrectedKind
-from slipstream.policies.kinds.tuned import TunedKind
 from slipstream.rollout import Environment
 from slipstream.training.features.residual import options
 from slipstream.training.features.residual.calibration import calibrate
@@ -100,7 +99,7 @@ class Hooks(Feature):
         return {"base": partial(Corrected, controller=find_base(self.run, objects), options=self.run.residual)}
 
     def wrap_policy(self, kind: PolicyKind) -> PolicyKind:
-        return TunedKind(kind) if self.run.only_tunes else CorrectedKind(kind)
+        return CorrectedKind(kind)
 
     def changes_spaces(self) -> bool:
         return self.run.residual.form != "none"
