@@ -44,6 +44,7 @@ nav:
       - guides/yardstick.md
       - guides/controllers.md
       - guides/controller-tuning.md
+      - guides/robustness.md
       - guides/published-simulator.md
       - guides/external-simulators.md
       - guides/environments.md

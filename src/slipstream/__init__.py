@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from slipstream.tools.judge import judge
     from slipstream.tools.replay.diff import Diff, diff
     from slipstream.tools.replay.execute import Replay, replay
+    from slipstream.tools.stress.margins import Margins
+    from slipstream.tools.stress.search import stress
     from slipstream.tools.video.record import Video, record_video
     from slipstream.training.callbacks import Episode, Progress
     from slipstream.training.external.agent import Agent
@@ -63,7 +65,7 @@ _PLACES = {
     "evaluate": "evaluation.evaluate", "Evaluation": "evaluation.result",
     "Verdict": "verdict.result", "Comparison": "verdict.statistics.comparison",
     "MetricResult": "verdict.statistics.metric_results",
-    "judge": "tools.judge",
+    "judge": "tools.judge", "stress": "tools.stress.search", "Margins": "tools.stress.margins",
     "check_env": "examination.check", "EnvCheck": "examination.check",
     "export": "exporting.export", "Export": "exporting.export",
     "replay": "tools.replay.execute", "Replay": "tools.replay.execute",
@@ -90,6 +92,7 @@ __all__ = [  # not client_app and server_app, which need Flower
     "Interrupted",
     "LinearModel",
     "LiveRun",
+    "Margins",
     "MetricResult",
     "Policy",
     "Progress",
@@ -112,6 +115,7 @@ __all__ = [  # not client_app and server_app, which need Flower
     "replay",
     "resume",
     "start",
+    "stress",
     "train",
 ]
 

@@ -2,7 +2,7 @@
 
 What is run: every ```python block, and every line `$ slipstream ...` of a ```console block, each page in an empty
 directory of its own with few steps. A python block that begins with a comment naming a file is that file. Blocks tagged
-`text` are not run. At hand are the run OLD and the modules mypackage and tank, which pages use as examples.
+`text` are not run. At hand are the run OLD and the modules mypackage, tank and gentle, which pages use.
 """
 
 from __future__ import annotations
@@ -66,6 +66,7 @@ LATER = {
     "outputs/worker0/",
     "outputs/evaluation/",
     "trace.json",
+    "stress.json",
     "episode.json",
     "budget.json",
     "race.jsonl",
@@ -166,6 +167,7 @@ def desk(tmp_path: Path, old: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     shutil.copytree(old, tmp_path / OLD)
     (tmp_path / "mypackage.py").write_text(MYPACKAGE)
     (tmp_path / "tank.py").write_text(blocks("docs/tutorial.md", "python")[0])
+    (tmp_path / "gentle.py").write_text(blocks("docs/guides/robustness.md", "python")[0])
     monkeypatch.syspath_prepend(str(tmp_path))
     monkeypatch.chdir(tmp_path)
     return tmp_path

@@ -31,8 +31,8 @@ from slipstream.training.race import budget
 from slipstream.training.race.event_log import repeat_decisions
 from slipstream.training.race.ledger_file import begin_ledger, read_ledger
 from slipstream.training.race.scheduling import standings, timetable
-from slipstream.training.race.scheduling.ledger import TrialRecord
-from slipstream.training.race.scheduling.messages import TimeSlice, Train
+from slipstream.training.race.scheduling.ledger import BestCheckpoint, Ledger, TrialRecord
+from slipstream.training.race.scheduling.messages import TimeSlice, Train, Validated
 from slipstream.training.race.scheduling.scheduler import Scheduler
 from slipstream.training.race.setting import describe_setting
 from slipstream.training.race.state import BudgetState
@@ -293,3 +293,19 @@ def test_a_feasible_trial_ranks_above_one_that_is_far_from_its_limit() -> None:
     figures = [(900.0, 0.9), (800.0, 0.8), (500.0, 0.0)]
     trials = [TrialRecord(n, "PPO", {}, 1, score=score, violation=excess) for n, (score, excess) in enumerate(figures)]
     assert [trial.score for trial in standings.rank_trials(trials)] == [500, 800, 900]
+
+
+@pytest.mark.parametrize("is_base_feasible", [True, False])
+def test_a_policy_that_equals_a_feasible_controller_displaces_none_near_the_limit(is_base_feasible: bool) -> None:
+    equal = [0.0, 10.0, 20.0, 30.0]
+    better = [5.0, 15.1, 24.9, 35.0]
+    trials = [TrialRecord(number, "PPO", {}, 1) for number in (1, 2)]
+    ledger = Ledger({}, None, 60, trials=trials, best=1, base_returns=equal, is_base_feasible=is_base_feasible)
+
+    def is_new_best(challenger: tuple[list[float], float], holder: tuple[list[float], float]) -> bool:
+        ledger.best_checkpoint = BestCheckpoint(holder[0], violation=holder[1])
+        return standings.is_new_best_checkpoint(ledger, Validated(2, challenger[0], 1.0, violation=challenger[1]))
+
+    assert is_new_best((better, 0.05), (equal, 0.0)) == is_base_feasible
+    assert is_new_best((equal, 0.0), (better, 0.05)) != is_base_feasible
+    assert not is_new_best((better, 0.5), (equal, 0.0))

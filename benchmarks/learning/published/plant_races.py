@@ -2,11 +2,11 @@
 
     make published
     .venv-published/bin/python -m benchmarks.learning.published.plant_races [--seeds 0 1 2] [--seconds 120]
-        [--alone MBPG LQR ...] [--step-ms 0.3 1 3] [--tune]
+        [--alone MBPG LQR ...] [--step-ms 0.3 1 3]
 
 Each policy plays the ten episodes of the author's own test. `--alone` adds columns for single candidates, with half of
-the time. `--step-ms` adds columns for races of a plant whose steps are slowed. `--tune` adds one for races
-that first tune all gains. The time includes the workers' imports.
+the time. `--step-ms` adds columns for races of a plant whose steps are slowed.
+The time includes the workers' imports.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from unittest.mock import patch
 
 import slipstream as ss
 from benchmarks.common.figures import about
-from benchmarks.learning.published.plants import DEVELOPMENT, PID, Plant, get_spec, list_gains, measure_gain
+from benchmarks.learning.published.plants import DEVELOPMENT, PID, Plant, get_spec, measure_gain
 from benchmarks.learning.published.slowed import Slowed
 from benchmarks.learning.time_budget import Measurements, add_budget_arguments
 
@@ -48,9 +48,8 @@ def measure_race(name: str, seed: int, seconds: float, step_ms: float = 0.0, **o
     winner = next(trial["name"] for trial in trials if trial["number"] == run.summary["best_attempt"])
     return {
         "gain": gain,
-        "delivered": {"controller": "the controller", "tuned": "the tuned controller"}.get(
-            run.verdict.delivery, winner
-        ),
+        "delivered": "the controller" if run.verdict.delivers_base else winner,
+        "verdict": str(run.verdict),
         "work": run.summary["work_seconds"],
         "trials": {trial["name"]: [trial["steps"], trial["failure"] or trial["history"]] for trial in trials},
     }
@@ -62,18 +61,12 @@ def measure_family(name: str, seed: int, seconds: float, family: str) -> dict[st
         return measure_race(name, seed, seconds, **FAMILIES[family])
 
 
-def measure_tuned_race(name: str, seed: int, seconds: float) -> dict[str, Any]:
-    """Measure the same with `tune`."""
-    return measure_race(name, seed, seconds, tune=list_gains(name))
-
-
 def main() -> None:
     """Measure and print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", nargs="+", choices=DEVELOPMENT, default=DEVELOPMENT, metavar="NAME")
     parser.add_argument("--alone", nargs="+", choices=list(FAMILIES), default=[])
     parser.add_argument("--step-ms", nargs="+", type=float, default=[])
-    parser.add_argument("--tune", action="store_true")
     add_budget_arguments(parser)
     arguments = parser.parse_args()
     measurements = Measurements(arguments.keep)
@@ -81,7 +74,6 @@ def main() -> None:
     columns: dict[str, tuple[Any, ...]] = {"race": (measure_race, seconds)}
     columns |= {f"{each:g} ms a step": (measure_race, seconds, each) for each in arguments.step_ms}
     columns |= {f"{each} alone": (measure_family, seconds // 2, each) for each in arguments.alone}
-    columns |= {"with `tune`": (measure_tuned_race, seconds)} if arguments.tune else {}
     print(about()["machine"])
     print(f"\n| plant | {' | '.join(columns)} | delivered by the race |\n{'| --- ' * (2 + len(columns))}|")
     medians = []

@@ -43,6 +43,7 @@ from slipstream.rollout import Environment
 if TYPE_CHECKING:
     from slipstream.envs.families.traffic.rows import AgentKind
     from slipstream.envs.families.traffic.simulation import Simulation
+    from slipstream.envs.wrappers.perturbed import Perturber
 
 Described = Environment | Description
 
@@ -125,8 +126,10 @@ def make_environment(
         or (training and run.group_size > 1),
     )
     meter = make_meter(run, objects, training)
+    perturber = _make_perturber(run)
     if objects.stand_in is None:
-        asked = replace(asked, wrappers=_list_wrappers(run, objects, training, meter))
+        wrappers = _list_wrappers(run, objects, training, meter, perturber)
+        asked = replace(asked, wrappers=wrappers, vary=None if perturber is None else perturber.draw_arguments)
     if training and objects.stand_in is not None:
         asked = replace(asked, env=objects.stand_in, kwargs={})
     family = registry.find_family(asked.env)
@@ -139,6 +142,8 @@ def make_environment(
     made: Environment = objects.opened or registry.make(asked)
     if meter is not None and isinstance(made, Copies):
         made.meter = meter
+    if perturber is not None:
+        vars(made)["perturber"] = perturber
     if run.revised_adapters and isinstance(asked.env, instances.Instance) and not asked.env.borrowed:
         generators.seed_copies(sequence, list_single_environments(made))
     try:
@@ -161,14 +166,26 @@ def make_environment(
     return made
 
 
+def _make_perturber(run: Run) -> Perturber | None:
+    if not (run.robust or run.plant_scales is not None):
+        return None
+    if run.plant_scales is None:
+        raise ConfigError("robust: only train measures the scales of its perturbations")
+    from slipstream.envs.wrappers.perturbed import Perturber
+
+    return Perturber(run.robust, run.plant_scales)
+
+
 def _list_wrappers(
-    run: Run, objects: UserObjects, training: bool, meter: EpisodeMeter | None
+    run: Run, objects: UserObjects, training: bool, meter: EpisodeMeter | None, perturber: Perturber | None
 ) -> dict[str, Callable[[Any], Any]]:
     wrappers: dict[str, Callable[[Any], Any]] = {}
     if run.seed_globals:
         wrappers["seed_globals"] = GlobalSeeds
     if training and run.divergence_limit:
         wrappers["divergence_limit"] = partial(DivergenceLimit, limit=run.divergence_limit)
+    if perturber is not None:
+        wrappers["robust"] = perturber.wrap
     if meter is not None:
         wrappers["metrics"] = meter.wrap
     wrappers |= objects.wrappers  # they see the actions that are executed, not the corrections

@@ -77,6 +77,10 @@ class PolicyKind(ABC):
         """Tell whether the controller acts without any network."""
         return False
 
+    def remembers_action(self) -> bool:
+        """Tell whether its last inputs are the controller's action u, and then the last executed action less u."""
+        return False
+
     def read_parameters(self, env: Description, weights: Array, usage: Usage) -> Json:
         """Return the values with which the controller acts, by the names of `tune`."""
         return {}

@@ -26,6 +26,7 @@ Train:
 Use a policy:
   slipstream eval RUN               evaluate a trained policy or your own controller, or compare the two
   slipstream judge RUN              complete the test of a run, and deliver its correction if that wins
+  slipstream stress RUN             find the delay, gain, offset and noise up to which a policy beats your controller
   slipstream watch RUN              record a video of a trained policy, or show it in a window
   slipstream export RUN             write a policy file, ONNX, torch, NumPy or a C header
   slipstream arena PLAYER PLAYER    a tournament of a game, with Elo ratings and exploitability
@@ -56,6 +57,7 @@ COMMANDS = {  # only the module of the command is imported
     "serve": "serve:run_command",
     "eval": "evaluate:run_command",
     "judge": "judge:run_command",
+    "stress": "stress:run_command",
     "watch": "watch:run_command",
     "export": "export:run_command",
     "replay": "replay:replay_command",

@@ -14,7 +14,7 @@ import tyro
 
 from slipstream.cli.train_help import format_help
 from slipstream.config import hints
-from slipstream.config.argument_types import Mapping, OptionalEnvName, ScenarioLists, TunedNames
+from slipstream.config.argument_types import Mapping, OptionalEnvName, PerturbationRanges, ScenarioLists, TunedNames
 from slipstream.config.facts import Access
 from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import read_request
@@ -53,7 +53,7 @@ def parse(options: Run, arguments: list[str], prog: str) -> Any:
     check_flags(arguments, options, prog)
     values = {f.name: getattr(options, f.name) for f in dataclasses.fields(Run)}
     default = cls(**values, **OF_THE_COMMAND)
-    arguments = _normalize_none_values(_join_tuned_names(arguments))
+    arguments = _normalize_none_values(_complete_robust(_join_tuned_names(arguments)))
     return tyro.cli(cls, default=default, args=_spell_booleans(arguments, cls), prog=prog)
 
 
@@ -77,6 +77,15 @@ def _join_tuned_names(arguments: list[str]) -> list[str]:
     return [*others, "--tune", " ".join(names).strip()] if names else others
 
 
+def _complete_robust(arguments: list[str]) -> list[str]:
+    """Give `--robust` the value true, unless it has one. The name of an environment is no value."""
+    completed = []
+    for argument, following in zip(arguments, [*arguments[1:], "--"], strict=False):
+        is_value = following.lower() in TRUTH or re.match(r"\s*[{\[]|\w+(=|: )", following)
+        completed += [argument, "true"] if argument == "--robust" and not is_value else [argument]
+    return completed
+
+
 def _make_options_class(hyper: type) -> type:
     """The command line of a run whose algorithm has the hyperparameters `hyper`."""
 
@@ -93,6 +102,7 @@ def _make_options_class(hyper: type) -> type:
         "metrics": Mapping,
         "constraints": Mapping,
         "tune": TunedNames,
+        "robust": PerturbationRanges,
         "algo": hyper,
         "preset": bool,
         "run": str | None,
@@ -246,7 +256,7 @@ def _draft_for_parser(env: str | None, arguments: list[str]) -> Run:
 def parse_train_arguments(arguments: list[str], prog: str = "slipstream train") -> Asked:
     """Parse the arguments of `slipstream train`."""
     env, arguments = split_env_argument([expand_alias(a) for a in arguments])  # as other tools have it
-    arguments = _join_tuned_names(arguments)
+    arguments = _complete_robust(_join_tuned_names(arguments))
     file = _find_option_value(arguments, "--config")
     if env is None:
         try:

@@ -6,6 +6,7 @@ from typing import Annotated, Any
 import tyro
 
 from slipstream.config.arguments import to_stored_form
+from slipstream.config.robust import normalize_robust
 from slipstream.config.scenario_lists import normalize_scenarios
 from slipstream.config.tuning import normalize_tune
 from slipstream.config.yaml_files import parse_yaml
@@ -69,5 +70,22 @@ TunedNames = Annotated[
         instance_from_str=lambda texts: _parse_tune(texts[0]),
         is_instance=lambda tune: isinstance(tune, dict),
         str_from_instance=lambda tune: [json.dumps(tune)],
+    ),
+]
+
+
+def parse_ranges(text: str, option: str) -> dict[str, Any]:
+    """Parse the ranges of perturbations, or a truth value."""
+    return normalize_robust(parse_yaml(text, option), option)
+
+
+PerturbationRanges = Annotated[
+    dict[str, Any],
+    tyro.constructors.PrimitiveConstructorSpec(
+        nargs=1,
+        metavar="[YAML]",
+        instance_from_str=lambda texts: parse_ranges(texts[0], "robust"),
+        is_instance=lambda ranges: isinstance(ranges, dict),
+        str_from_instance=lambda ranges: [json.dumps(ranges)],
     ),
 ]

@@ -91,6 +91,7 @@ class BaseFacts:
         limit_to_units: the largest ratio of an action's range to its unit.
         sample: the fields of its `ControllerSample`.
         parameters: `Residual.parameters`.
+        has_real_actions: they are one Box of real numbers.
     """
 
     noise: float = 0.0
@@ -104,6 +105,7 @@ class BaseFacts:
     limit_to_units: float = 2.0
     sample: tuple[str, ...] = field(default=(), repr=False)
     parameters: tuple[str, ...] = ()
+    has_real_actions: bool = False
 
 
 @dataclass(frozen=True)

@@ -21,6 +21,7 @@ REDUCTIONS = ("sum", "mean", "max", "min", "last")
 FORMS = "Others are 'max(KEY)' and the like, 'within(KEY, LOW, HIGH)', or a function of the environment"
 COLUMNS = ("scenario", "player", "seed", "return", "length", "error")  # of a verdict's rows, beside the metrics
 CONTROLLER = "controller"
+RELATIVE_LIMIT = re.compile(rf"(?:([\d.e+-]+)\s*[*x]?\s*)?(?:{CONTROLLER}|base)(?:\s*\*\s*([\d.e+-]+))?")
 MAX_METRICS = 32
 
 
@@ -38,7 +39,7 @@ def list_constraints(run: Run) -> list[Constraint]:
     for index, metric in enumerate(list_metrics(run)[: len(run.constraints)]):
         constraint = _parse_constraint(metric, run.constraints[metric.name])
         if constraint.is_relative and index < len(run.controller_means):
-            constraint = replace(constraint, limit=run.controller_means[index])
+            constraint = replace(constraint, limit=constraint.factor * run.controller_means[index])
         elif 0 < run.test_scenarios < USUAL_TEST_EPISODES and not constraint.is_relative:
             constraint = replace(constraint, test_episodes=run.test_scenarios)
         constraints.append(constraint)
@@ -117,12 +118,14 @@ def _parse_constraint(metric: Metric, bound: object) -> Constraint:
     text = str(bound).strip().lower()
     sign = -1 if text.startswith(">=") else 1
     text = text.removeprefix(">=").removeprefix("<=").strip()
-    if text in (CONTROLLER, "base"):
-        return Constraint(metric, math.nan, sign, is_relative=True)
     with suppress(ValueError):
+        if relative := RELATIVE_LIMIT.fullmatch(text):
+            factor = float(relative[1] or relative[2] or 1)
+            if 0 < factor < math.inf and not (relative[1] and relative[2]):
+                return Constraint(metric, math.nan, sign, is_relative=True, factor=factor)
         if math.isfinite(float(text)):
             return Constraint(metric, float(text), sign)
     raise ConfigError(
-        f"constraints.{metric.name}: {abbreviate_value(bound)} is not a limit; give a finite number or "
-        f"{CONTROLLER!r} for an upper one, and '>= 0.9' or '>= {CONTROLLER}' for a lower one"
+        f"constraints.{metric.name}: {abbreviate_value(bound)} is not a limit; give a finite number, "
+        f"{CONTROLLER!r} or '2 * {CONTROLLER}' for an upper one, and '>= 0.9' or '>= {CONTROLLER}' for a lower one"
     )

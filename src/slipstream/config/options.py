@@ -218,6 +218,12 @@ class Residual:
         0.0, FRACTION, needs=(requires("run.residual.form", "is for residual.form output", among=("output",)),)
     )
     """The largest correction of any executed continuous action, as a fraction of its range. 0: none."""
+    last_action: bool | None = option(
+        None,
+        needs=(requires("run.residual.form", "is for residual.form output", among=("output",), only_for=(True,)),),
+        kw_only=True,
+    )
+    """The network also sees the last executed continuous action. Default: yes under a limit on travel."""
     span: float = option(1.0, POSITIVE, documented=False)
     """The largest correction, in `units`."""
     units: tuple[float, ...] = option((), documented=False)

@@ -13,6 +13,7 @@ from slipstream.config import arguments as env_arguments
 from slipstream.config.files import read_config, run_from_dict, sample_schedules
 from slipstream.config.metrics import normalize_constraints, normalize_metrics
 from slipstream.config.registry import expand_a2c, get_hyperparameter_class, get_import_name, list_built_in_names
+from slipstream.config.robust import normalize_robust
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import normalize_scenarios
 from slipstream.config.tuning import list_implied_options, normalize_tune
@@ -95,6 +96,8 @@ def expand_aliases(settings: Mapping[str, object], folder: Path = Path()) -> Jso
         options["constraints"] = normalize_constraints(options["constraints"])
     if "tune" in options:
         options["tune"] = normalize_tune(options["tune"])
+    if "robust" in options:
+        options["robust"] = normalize_robust(options["robust"])
     if algorithm:
         options["algorithm"] = get_import_name(algorithm) if isinstance(algorithm, ModuleType) else algorithm
         options["algorithm"] = coerce(options["algorithm"], str, "algorithm")

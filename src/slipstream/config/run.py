@@ -266,8 +266,23 @@ class Run(Compatibility):
         fixed=True,
         kw_only=True,
     )
-    """Upper limits on the means of metrics over episodes: a number, or `controller`; `>= 0.9` is a lower limit. A name
-    that is no metric stands for the sum of that key in `info`. Training itself violates them."""
+    """Upper limits on the means of metrics over episodes: a number, `controller` or `2 * controller`; `>= 0.9` is a
+    lower limit. A name that is no metric stands for the sum of that key in `info`; `travel`, unless `info` has it, is
+    the sum of |change of the action|. Training itself violates them."""
+    robust: dict[str, Any] = option(
+        {},
+        group="evaluation",
+        needs=(*IS_RESET_HERE, excludes("run.exclusive", "would perturb the actions of a machine that exists once")),
+        fixed=True,
+        kw_only=True,
+    )
+    """Ranges of delay, lag, gain, offset, noise, bias and env_kwargs, as in `{delay: [0, 2], gain: [0.8, 1.25]}`, from
+    which each episode draws its perturbations. true: those of the stress test. A policy must then win over them."""
+    plant_scales: tuple[float, ...] | None = option(None, documented=False, kw_only=True)
+    """The sizes of the plant's signals, to which relative perturbations refer."""
+    stress: bool | None = on_in_new_runs(documented=True, group="evaluation")
+    """Let a short stress test follow a win over your controller, with continuous actions. Default: yes, but not if
+    residual.limit or residual.noise is given, or the environment is exclusive."""
     controller_means: tuple[float, ...] = option((), documented=False, kw_only=True)
     """The controller's mean of each constrained metric on the training data."""
     test_scenarios: int = option(0, documented=False, kw_only=True)

@@ -122,6 +122,7 @@ class ResidualOptions(TypedDict, total=False):
     form: Literal["output", "input", "none", "parameters"]
     noise: float
     limit: float
+    last_action: bool | None
     span: float
     units: Sequence[float]
     table: str
@@ -299,6 +300,8 @@ class TrainOptions(TypedDict, total=False):
     scenarios: object
     metrics: Mapping[str, object]
     constraints: Mapping[str, object]
+    robust: Mapping[str, object]
+    stress: bool | None
     normalize_observations: bool
     normalize_epsilon: float
     normalize_rewards: bool
@@ -339,6 +342,7 @@ class TrainOptions(TypedDict, total=False):
     processes_per_worker: int
     teacher: Literal["controller", "log"] | None
     cloning_steps: int
+    plant_scales: Sequence[float] | None
     controller_means: Sequence[float]
     test_scenarios: int
     observation_offset: Sequence[float]

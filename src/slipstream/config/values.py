@@ -16,7 +16,7 @@ from slipstream.errors import ConfigError, abbreviate_value, unknown
 Json = dict[str, Any]  # plain values by name, as JSON and YAML hold them
 # These are mappings of the user's, not groups of options.
 METRICS_KEY = "episode_metrics"  # in the last `info` of an episode
-KWARGS = ("env_kwargs", "evaluate_env_kwargs", "scenarios", "metrics", "constraints", "tune")
+KWARGS = ("env_kwargs", "evaluate_env_kwargs", "scenarios", "metrics", "constraints", "tune", "robust")
 ALIASES = {  # other libraries' names that are accepted
     "num_envs": "copies",
     "n_envs": "copies",

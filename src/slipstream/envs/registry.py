@@ -29,7 +29,7 @@ from slipstream.envs.families.turn_based.alternating import Alternating, Declare
 from slipstream.envs.families.turn_based.game import TurnGame
 from slipstream.envs.families.turn_based.rows import Turns
 from slipstream.envs.wrappers.padding import PaddedAgents, PaddedEnv
-from slipstream.envs.wrappers.scenarios import ScenarioEnv
+from slipstream.envs.wrappers.scenarios import ScenarioEnv, Vary
 from slipstream.envs.wrappers.time_limit import Shortened
 from slipstream.errors import ConfigError, EnvArgumentError
 from slipstream.rollout import Environment
@@ -65,6 +65,7 @@ class BatchRequest:
         wrapping: makes the batch from single environments, in the place of their family.
         wrappers: are put around each single-agent environment, by the options that ask for them.
         scenarios: among which the seed of each episode chooses.
+        vary: gives the arguments that this seed perturbs.
         discrete: the algorithm needs discrete actions, which traffic can offer.
         former_signals: see `traffic.make`.
         revised_adapters: see `Run`.
@@ -88,6 +89,7 @@ class BatchRequest:
     wrapping: Wrapping | None = None
     wrappers: dict[str, Callable[[Any], Any]] = field(default_factory=dict, kw_only=True)
     scenarios: Sequence[Scenario] = field(default=(), kw_only=True)
+    vary: Vary | None = field(default=None, kw_only=True)
     discrete: bool = False
     former_signals: Callable[..., Any] | None = None
     outputs: Path | None = None
@@ -174,7 +176,7 @@ def make(request: BatchRequest) -> Environment:
     if isinstance(made, Copies):
         made.same_step = request.same_step
         made.scenarios = request.scenarios
-    elif request.scenarios or "metrics" in request.wrappers:  # its agents are in tuples
+    elif request.scenarios or request.vary or "metrics" in request.wrappers:  # its agents are in tuples
         made.close()
         raise _make_wrapper_error(request)
     elif request.same_step:
@@ -276,8 +278,8 @@ def make_single(r: BatchRequest) -> Environment:
         one = Shortened(one, r.time_limit)
     if r.max_rows and not several:
         one = partial(_make_padded, one, r.max_rows)
-    if r.scenarios:
-        one = partial(ScenarioEnv, one, r.scenarios)
+    if r.scenarios or r.vary:
+        one = partial(ScenarioEnv, one, r.scenarios or [Scenario("")], r.vary)
     for wrap in r.wrappers.values():
         one = partial(_make_wrapped, one, wrap)
     if r.wrapping:

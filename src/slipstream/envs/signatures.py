@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable
+from contextlib import suppress
 
 from slipstream.envs.factories import Named
 from slipstream.envs.families.gym import EnvFactory
@@ -27,6 +28,16 @@ def list_keywords(factory: object) -> set[str] | None:
         return None
     names, takes_any = _read_signature(factory)
     return None if takes_any else names
+
+
+def find_default(factory: object, name: str) -> object:
+    """Return the value that a keyword has unless it is given, or None."""
+    if isinstance(factory, Named | EnvFactory):
+        return find_default(factory.target(), name)
+    with suppress(TypeError, ValueError, KeyError):
+        default = inspect.signature(factory).parameters[name].default  # type: ignore[arg-type]
+        return None if default is inspect.Parameter.empty else default
+    return None
 
 
 def _list_constructor_keywords(cls: type) -> set[str] | None:

@@ -22,7 +22,7 @@ def summarize_verdict(verdict: Verdict, policy: str, columns: int, directory: st
     lines += [*_wrap_text(join_sentences(describe_cautions(verdict), place), columns), ""]
     rows = [("policy", policy), ("return", _summarize_return(verdict)), ("compared", _summarize_comparisons(verdict))]
     rows += [("metric", f"{name}: {result}") for name, result in wording.label_metrics(verdict).items()]
-    rows += wording.list_tuning_rows(verdict)
+    rows += wording.list_plant_rows(verdict) + wording.list_tuning_rows(verdict)
     for label, text in [*rows, ("next", verdict.next_step)]:
         lines += _wrap_text(text, columns, label.ljust(LABEL_COLUMNS))
     return "\n".join(lines)
@@ -83,6 +83,8 @@ def _summarize_comparisons(verdict: Verdict) -> str:
     text = f"{wording.name_learned_policy(verdict)} ({format_figure(verdict.learned_mean)}) has not beaten it"
     if verdict.tuning is not None and verdict.tuning.network is not None:
         text = f"{text.removesuffix(' it')} both it and the tuned controller"
+    if verdict.robust:
+        text += " robustly"
     if verdict.feasible is False:
         text += " within the limits"
     if withheld := wording.get_base_comparison(verdict).withheld:

@@ -160,8 +160,9 @@ class EpisodeLoop:
         else:
             is_over = step.terminated | step.truncated
         ended = []
-        is_repeatable = self._generators == get_global_generators()
-        for copy in np.flatnonzero(is_over | (self.lengths >= self.limits)).tolist():
+        closing = np.flatnonzero(is_over | (self.lengths >= self.limits)).tolist()
+        is_repeatable = bool(closing) and self._generators == get_global_generators()  # which takes as long as a step
+        for copy in closing:
             if copy in self.open:
                 episode = self._close_episode(copy)
                 episode.cut = not is_over[copy]

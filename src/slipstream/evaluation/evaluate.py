@@ -66,6 +66,7 @@ from slipstream.policies.policy import Policy, announce_steps, exists_once
 from slipstream.store import checkpoint
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.episode import PlayedEpisode, list_completed, list_returns
+from slipstream.verdict.perturbations import describe_ranges
 from slipstream.verdict.record import FINAL, PlayerId, Role, TestRecord
 from slipstream.verdict.statistics.estimate import Estimate
 from slipstream.verdict.statistics.repeats import do_copies_repeat
@@ -73,7 +74,8 @@ from slipstream.watch.wrong_behaviour import explain_evaluation_gap
 
 FIRST_PROGRESS_SECONDS = 5.0
 PROGRESS_SECONDS = 10.0
-SHARED_OPTIONS = ("env", "env_kwargs", "scenarios", "metrics", "constraints", "seed", "exclusive", "backend")
+OF_PLANT = ("env", "env_kwargs", "robust", "plant_scales")
+SHARED_OPTIONS = (*OF_PLANT, "scenarios", "metrics", "constraints", "seed", "exclusive", "backend")
 Subject = str | os.PathLike[str] | Policy | Controller
 Arguments = ParamSpec("Arguments")
 
@@ -223,6 +225,8 @@ def evaluate(
     evaluation = replace(evaluation, baselines=figures, curves=curves, data=data, split=split)
     evaluation = add_findings(evaluation, assessment, "policy" if policy else ours.name, find_test_number(ours, home))
     warnings += warn_of_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(ours.run, ours.objects))
+    if ours.run.robust:
+        warnings.append(f"these episodes have the perturbations of robust: {describe_ranges(ours.run.robust)}")
     if policy is not None and env is None:
         warnings.append(explain_other_program(policy.program))
     warnings += yardstick.list_metric_errors(episode for episodes in played.values() for episode in episodes)
@@ -437,7 +441,7 @@ def _summarize(
     return replace(
         evaluation,
         env_kwargs=label_arguments(env_kwargs, list_scenarios(side.run, side.objects)),
-        worst_seed=evaluation.worst_seed if staging.repeats_by_seed else None,
+        worst_seed=evaluation.worst_seed if staging.repeats_by_seed and not side.run.robust else None,
         seed=schedule.scenarios.seed,
         remedy=staging.remedy,
     )

@@ -19,6 +19,7 @@ from slipstream.evaluation.fresh_episodes import (
 )
 from slipstream.evaluation.layout import MANY_EPISODES
 from slipstream.evaluation.recorder import complete_record, identify_player, record_plays, record_untested_plays
+from slipstream.evaluation.stress.after_win import add_stress_test
 from slipstream.evaluation.traces import Curves, extract_curves
 from slipstream.store.delivery import read_delivery
 from slipstream.verdict.assessment import Assessment
@@ -149,7 +150,8 @@ def _play_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Played
     )
     assert finished.env is not None
     curves = {ids[name]: extract_curves(played.episodes[name], finished.env) for name in ids if name in played.episodes}
-    return PlayedTest(complete_record(record, finished, test.scheduler.scenarios), curves)
+    record = complete_record(record, finished, test.scheduler.scenarios)
+    return PlayedTest(add_stress_test(test, record, {player: name for name, player in ids.items()}), curves)
 
 
 def _record_so_far(test: FreshEpisodes, tested: Sequence[str]) -> TestRecord:

@@ -25,6 +25,7 @@ from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.last_test import read_scenarios
 from slipstream.evaluation.layout import (
     BASELINE_LENGTH_FACTOR,
+    COMPARED,
     MANY_EPISODES,
     MIN_BASELINE_STEPS,
     PLOTTED,
@@ -76,6 +77,7 @@ class VerdictLimits:
         split: the scenarios that are played.
         chosen: the run's own player that a validation has chosen; empty: the test chooses.
         horizon: the `evaluate_time_limit` that the user has given for this test.
+        stress_seconds: the further time of a stress test.
     """
 
     seconds: float
@@ -92,6 +94,7 @@ class VerdictLimits:
     split: Split = "test"
     chosen: str = ""
     horizon: int | None = None
+    stress_seconds: float = 0.0
 
 
 def list_own_players(finished: FinishedRun) -> dict[str, players.StoredPolicy]:
@@ -125,7 +128,7 @@ def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota
     assert finished.env is not None
     listed = count_listed_episodes(run, finished.objects, limits.split)
     wanted = listed or limits.episodes or POLICY_EPISODES
-    quotas = {name: Quota(make, wanted, PLOTTED) for name, make in makers.items()}
+    quotas = {name: Quota(make, wanted, COMPARED if finished.rules else PLOTTED) for name, make in makers.items()}
     episodes = _count_affordable_episodes(finished, limits)
     if episodes < MIN_SAMPLED_EPISODES and not limits.chosen:
         quotas = {name: quota for name, quota in quotas.items() if name not in (SAMPLED, *finished.kept_policies)}
@@ -194,7 +197,16 @@ class FreshEpisodes:
         return self.limits.seconds >= max(MIN_SECONDS, self.usual_length * self.step_seconds)
 
     def play_first_rounds(self) -> None:
-        """Make sure of the control experiment, and play every player's quota.
+        """Make sure of the control experiment, and play every player's quota; raises as `stage`."""
+        self.stage()
+        known = {
+            name: [each for each in episodes if not each.cut or each.length == self.quotas[name].max_steps]
+            for name, episodes in self.control.episodes.items()
+        }
+        self.played = self.scheduler.play(self.quotas, known)
+
+    def stage(self) -> None:
+        """Make the scheduler and the quotas follow the control experiment.
 
         Raises:
             SlipstreamError: the environment or the policy has failed.
@@ -208,11 +220,6 @@ class FreshEpisodes:
             name: replace(quota, max_steps=self._limit_steps(name), closing_check=control.closing_checks.get(name))
             for name, quota in self.quotas.items()
         }
-        known = {
-            name: [each for each in episodes if not each.cut or each.length == self.quotas[name].max_steps]
-            for name, episodes in control.episodes.items()
-        }
-        self.played = self.scheduler.play(self.quotas, known)
 
     def _count_copies(self) -> int:
         steps_of_player = self.limits.seconds / self.step_seconds / len(self.quotas) / 2

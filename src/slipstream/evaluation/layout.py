@@ -30,6 +30,7 @@ MANY_EPISODES = 1_000  # these show a catastrophe that happens once in 300 with 
 MIN_BASELINE_STEPS = 2_000  # after which a player that may never reach the goal is cut, where no time is limited
 BASELINE_LENGTH_FACTOR = 10  # or after so many times the longest episode, if that is more
 PLOTTED = Details(trace_first=MAX_PLOTTED_STEPS)  # the first episode, for the report
+COMPARED = replace(PLOTTED, travel=True)  # of a test against the user's own players
 CONTROL_SLOWNESS = 3  # times the limit of its episode, after which a control experiment hangs
 
 
@@ -80,7 +81,7 @@ def control_opponents(
     hang_seconds = scheduler.run.limits.hang_seconds or math.inf
     deadline = time.monotonic() + CONTROL_SLOWNESS * episode_seconds + hang_seconds
     scheduler = replace(scheduler, deadline=deadline, should_stop=should_stop)
-    quota = Quota(opponent.make, POLICY_EPISODES, PLOTTED)
+    quota = Quota(opponent.make, POLICY_EPISODES, COMPARED)
     is_controller = opponent.controller is not None
     try:
         return run_control(scheduler, name, quota, opponents.controllers, episode_seconds, is_controller)

@@ -1,4 +1,4 @@
-"""Observers that add details to the records of episodes: traces, the ranges of `info`, and loops of states."""
+"""Observers that add details to the records of episodes: traces, the ranges of `info`, loops of states, and travel."""
 
 from __future__ import annotations
 
@@ -9,13 +9,16 @@ from zlib import crc32
 import numpy as np
 
 from slipstream.config.values import Json
-from slipstream.envs.columns import Cell, flatten_info
-from slipstream.envs.description import describe
+from slipstream.envs.columns import Cell, flatten_info, name_columns
+from slipstream.envs.description import Description, describe
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.envs.own_values import OwnValues
+from slipstream.envs.plant_scales import count_actuators
 from slipstream.evaluation.episodes import EpisodeLoop, Observer
 from slipstream.rollout import Array, Environment, Step
 from slipstream.verdict.episode import PlayedEpisode, TracedStep
+
+MAX_ACTUATORS = 32  # whose travel a record keeps
 
 
 @dataclass(frozen=True)
@@ -26,11 +29,13 @@ class Details:
         ranges: `PlayedEpisode.ranges` and `looped`.
         trace_all: every step of every episode is traced; else the first `trace_first` steps of the first episode,
             unless it has images.
+        travel: `PlayedEpisode.travel`, for a few continuous actions.
     """
 
     ranges: bool = False
     trace_all: bool = False
     trace_first: int = 0
+    travel: bool = False
 
     def make_observers(self, env: Environment) -> list[Observer]:
         """Make the observers of a batch that has not been reset yet."""
@@ -43,6 +48,8 @@ class Details:
         is_traced = self.trace_all or (self.trace_first and not describe(env).images)
         if is_traced and has_one_agent and not hasattr(env, "player"):
             observers.append(Tracer(env, self))
+        if self.travel and has_one_agent and name_actuators(describe(env)):
+            observers.append(TravelMeter(env))
         return observers
 
 
@@ -75,6 +82,33 @@ class LoopFinder(Observer):
         """See `Observer.see_step`."""
         for copy, episode in loop.open.items():
             episode.looped = bool(len(self.seen[copy]) < loop.lengths[copy] / 2 and not step.terminated[copy])
+
+
+def name_actuators(env: Description) -> list[str]:
+    """Name those whose travel is measured."""
+    is_measured = env.team is None and 0 < count_actuators(env.action_space) <= MAX_ACTUATORS
+    return name_columns("action", env.action_space) if is_measured else []
+
+
+class TravelMeter(Observer):
+    """Adds up the changes of the commanded actions, in the environment's own units."""
+
+    def __init__(self, env: Environment) -> None:
+        self.values = OwnValues(env)
+        self.last: dict[int, list[float]] = {}
+
+    def see_step(self, loop: EpisodeLoop, action: Array, step: Step) -> None:
+        """See `Observer.see_step`."""
+        for copy, episode in loop.open.items():
+            if not step.valid[copy]:
+                continue
+            now = np.ravel(np.asarray(self.values.get_last_action(copy, action))).tolist()
+            if episode.travel:
+                changes = zip(episode.travel, now, self.last[copy], strict=True)
+                episode.travel = [total + abs(new - old) for total, new, old in changes]
+            else:
+                episode.travel = [0.0] * len(now)
+            self.last[copy] = now
 
 
 class Tracer(Observer):

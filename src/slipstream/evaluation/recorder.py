@@ -19,6 +19,7 @@ from slipstream.evaluation import conditions, players
 from slipstream.evaluation.advice import label_advice
 from slipstream.evaluation.corrections import summarize_corrections
 from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.observers import name_actuators
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes
 from slipstream.evaluation.tuned_values import add_values, list_tunable
@@ -26,6 +27,7 @@ from slipstream.planning.learner_kind import find_learner
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint, delivery
 from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.metrics import TRAVEL
 from slipstream.verdict.record import (
     CLONE,
     FINAL,
@@ -144,6 +146,7 @@ def complete_record(record: TestRecord, finished: FinishedRun, scenarios: Scenar
         conditions=_describe_conditions(record, finished),
         scenarios=conditions.identify_scenarios(run, finished.objects),
         has_list=bool(run.scenarios),
+        robust=run.robust,
         training=_describe_training(finished, record.plays.values()),
         labels=_label_test(finished, scenarios, record.labels),
     )
@@ -215,6 +218,8 @@ def _label_test(finished: FinishedRun, scenarios: Scenarios, known: Labels) -> L
         choice_split=scenario_lists.find_split(run, "validation"),
         leaked_scenario=scenario_lists.find_leaked_scenario(run, objects, _list_former_scenarios(finished)),
         tunable=list_tunable(run, objects),
+        actuators=() if finished.env is None or TRAVEL in run.metrics else tuple(name_actuators(finished.env)),
+        reads_environment=objects.reads_environment,
     )
 
 

@@ -53,6 +53,7 @@ from slipstream.processes.simulator_pool import find_open_pool
 from slipstream.rollout import Environment
 from slipstream.system.clock import read_callers_clock
 from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.perturbations import Stress
 from slipstream.verdict.staging import Staging
 
 Item = TypeVar("Item")
@@ -69,6 +70,7 @@ class Quota:
         max_steps: cuts its episodes before the scheduler's limit; 0: no.
         known: the scenarios that it has played already.
         closing_check: what its controller must repeat after all its episodes.
+        stress: replaces the run's perturbations. A player that fails under it ends no test.
     """
 
     make: MakePlayer
@@ -77,6 +79,7 @@ class Quota:
     max_steps: int = 0
     known: frozenset[Key] = frozenset()
     closing_check: Reference | FirstActions | None = None
+    stress: Stress | None = None
 
 
 @dataclass
@@ -454,7 +457,7 @@ class Scheduler:
                 else:
                     yield Round(name, [episode])
         except ConfigError as error:
-            if name == leader:
+            if name == leader and quota.stress is None:
                 raise
             yield PlayerError(name, str(error))
             return
@@ -483,6 +486,8 @@ class Scheduler:
     ) -> Iterator[tuple[int, PlayedEpisode]]:
         """Play one share in each copy, and yield the episodes with their copies."""
         self.scenarios.seed_copies(env, own)
+        if quota.stress is not None:
+            vars(env)["perturber"].ranges = quota.stress.to_ranges()
         counts = np.zeros(env.copies, int)
         counts[: len(own)] = [share.episodes for share in own]
         details = quota.details if own[0].key == (0, 0) else replace(quota.details, trace_first=0)

@@ -108,7 +108,7 @@ def plan_run(
         overridden: Json = {name: {} for name in KWARGS if name in request.stated}
         request = replace(request, config=separate_large_arguments(replace(request.config, **overridden), objects))
     inherited, objects = _inherit_options(request, objects)
-    request = replace(request, inherited=inherited)
+    request = _spare_bounded_plant(replace(request, inherited=inherited))
     objects = capture_further_modules(objects, *map(request.stated.get, ("base", "init", "against")))
     is_auto = request.stated.get("device", request.config and request.config.device) == "auto"
     if is_auto:
@@ -126,6 +126,15 @@ def plan_run(
             objects = replace(objects, base_sample=ControllerSample(*facts.base.sample))
     plan = resolve(request, access, facts, describe_machine())
     return _place_learner(plan, facts) if is_auto and facts else plan, objects
+
+
+def _spare_bounded_plant(request: Request) -> Request:
+    """A user who bounds the corrections may have a real plant, so nothing is perturbed unasked."""
+    config = request.config
+    is_bounded = request.fixed.get("residual.limit") or request.stated.get("residual.noise")
+    if config is not None and config.stress is None:
+        is_bounded = is_bounded or config.residual.limit or config.residual.noise
+    return request.with_arguments({"stress": False}) if is_bounded and request.stated.get("stress") is None else request
 
 
 def _move_workers_to_threads(request: Request) -> Request:
@@ -222,6 +231,7 @@ def _make_probe_run(request: Request, access: Access) -> Run:
     has_output_noise = run.residual.form == "output"
     noise = run.residual.noise if has_output_noise else UNUSED_NOISE
     residual = Residual("none", noise, run.residual.limit, parameters=run.residual.parameters)
+    run = replace(run, robust={}, plant_scales=None)
     return replace(run, copies=copies, observation_offset=(), observation_scale=(), residual=residual)
 
 

@@ -79,6 +79,7 @@ _costs = WeakKeyDictionary[Environment, tuple[float, float]]()  # the MiB and th
 
 def open_environment(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
     """Open one copy of the environment. Agents whose spaces differ get a network per kind or per agent."""
+    run = replace(run, robust={}, plant_scales=None)  # the facts are of the unchanged plant
     *others, last = ("shared", "per-kind", "per-agent") if run.policies == "shared" else (run.policies,)
     for policies in others:
         try:

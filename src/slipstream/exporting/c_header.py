@@ -106,7 +106,7 @@ def write(s: Standalone, path: Path, about: Json) -> None:
         actions=len(s.head.sizes),
         parameters=s.head.parameters,
         choices=s.head.choices,
-        state=s.network.state_size,
+        state=s.state_size,
         work=source.size,
         fallback=fallback,
         input="double" if has_double_observations(s) else "float",

@@ -36,7 +36,7 @@ def write(standalone: Standalone, path: Path, about: Json) -> None:
         ConfigError: as `translate_policy`.
     """
     layers = None
-    if isinstance(standalone.space, spaces.Box):
+    if isinstance(standalone.space, spaces.Box) and standalone.last_action is None:
         layers = standalone.kind.list_layers(standalone.network, standalone.has_value)
     arrays = _list_program(standalone) if layers is None else _list_normalization(standalone) | layers
     arrays |= {"kind": standalone.head.kind, "sizes": np.array(standalone.head.sizes)}
@@ -57,7 +57,7 @@ def _list_program(standalone: Standalone) -> Json:
         "outputs": {name: value.name for name, value in program.outputs.items()},
     }
     offset, factor = join_affines(standalone)
-    inputs = {"offset": offset, "factor": factor, "state_size": standalone.network.state_size}
+    inputs = {"offset": offset, "factor": factor, "state_size": standalone.state_size}
     return {"program": json.dumps(listing, default=str)} | inputs | program.constants
 
 

@@ -60,17 +60,34 @@ class Translation:
         self.policy = policy
         self.network = policy.network
         self.program = Program()
-        self.state = Value("state", 1, self.network.state_size)
+        self.state = Value("state", 1, policy.state_size)
 
     def translate(self) -> Program:
         """Build the whole program."""
         program = self.program
         if isinstance(self.network, Policy):
             self._check_torsos()
-        x = self._normalize(self._encode())
+        x = given = self._encode()
+        memory = self.policy.last_action
+        if memory is not None:
+            size = self.network.state_size
+            x = memory.translate_extension(program, given, program.take_columns(self.state, size, memory.size))
+            self.state = program.take_columns(self.state, 0, size)
         program.outputs = {"value": program.add_constant(0.0), "state_after": self.state}
-        program.outputs["parameters"] = self.policy.kind.translate(self, x)
+        program.outputs["parameters"] = self.policy.kind.translate(self, self._normalize(x))
+        if memory is not None:
+            executed = memory.translate_state(program, given, self._compute_action(program.outputs["parameters"]))
+            program.outputs["state_after"] = program.join(program.outputs["state_after"], executed)
         return program
+
+    def _compute_action(self, parameters: Value) -> Value:
+        """Compute the deterministic one of real numbers."""
+        program = self.program
+        policy = self.policy
+        mean = program.take_columns(parameters, 0, len(policy.head.sizes))
+        mean = mean if policy.head.kind == "gaussian" else program.apply("tanh", mean)
+        action = program.apply("add", program.apply("multiply", mean, policy.stretch.numpy()), policy.middle.numpy())
+        return program.apply("minimum", program.apply("maximum", action, policy.low.numpy()), policy.high.numpy())
 
     # -- observations
 

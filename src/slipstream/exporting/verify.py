@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import Any
 
 import numpy as np
 from gymnasium import spaces
@@ -77,7 +78,7 @@ def _open_environments(policy: Policy) -> Environment:
     has_masks = external.owns(objects.env or run.env) or _has_masks(policy)
     stand_in = partial(external.StandIn, described.observation_space, described.action_space, has_masks=has_masks)
     alone = replace(run, base="", residual=Residual(), env_kwargs={}, max_rows=0, exclusive=False, divergence_limit=0.0)
-    alone = replace(alone, scenarios={}, metrics={}, constraints={})
+    alone = replace(alone, scenarios={}, metrics={}, constraints={}, robust={}, plant_scales=None)
     # The stand-in has the network's spaces, which with a controller are not the plant's.
     return make_environment(alone, replace(objects, env=stand_in), COPIES, derive_seeds(run, Role.EVALUATION, 1))
 
@@ -127,11 +128,32 @@ def _stack_steps(steps: list[dict[str, Array]]) -> Outputs:
     return {name: np.stack([step[name] for step in steps]) for name in steps[0]}
 
 
+class _LastActions:
+    """Those of deterministic play, as the recorded observations have sampled ones."""
+
+    def __init__(self, space: Any) -> None:
+        self.low = space.low.ravel()
+        self.high = space.high.ravel()
+        self.base = self.executed = np.zeros(len(self.low), np.float32)
+
+    def insert(self, rows: Array, starts: Array) -> Array:
+        count = len(self.low)
+        self.base = rows[:, -2 * count : -count]
+        return np.hstack([rows[:, :-count], np.where(starts[:, None], 0, self.executed - self.base)], dtype=np.float32)
+
+    def execute(self, correction: Array) -> Array:
+        """Return that part of an export's state."""
+        self.executed = np.clip(self.base + correction.reshape(self.base.shape), self.low, self.high)
+        return np.hstack([self.executed, np.ones((len(correction), 1))], dtype=np.float32)
+
+
 def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outputs:
     """Parameters, values, actions and states, by the code that acts in training and evaluation."""
     state = np.zeros((e.starts.shape[1], policy.state_size), np.float32)
     made, columns = [], np.resize(list(subject.agents) or [0], e.starts.shape[1])
+    last = _LastActions(policy.description.outer.action_space) if policy.kind.remembers_action() else None
     for t, (rows, starts) in enumerate(zip(e.obs, e.starts, strict=True)):
+        rows = rows if last is None else last.insert(rows, starts)
         seen = rows
         if policy.normalizer.obs:
             seen = np.zeros(rows.shape, np.float32)
@@ -148,6 +170,8 @@ def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outp
         value, after = params.max(-1) if is_value_based(policy.run) else v, state[:, : subject.network.state_size]
         if not subject.has_value:
             value = np.zeros_like(value)
+        if last is not None:
+            after = np.hstack([after, last.execute(action)])
         made.append({"parameters": params, "value": value, "action": action, "state_after": after})
     return _stack_steps(made)
 
@@ -156,7 +180,7 @@ def run_exported_policy(
     standalone: Standalone, run: Callable[[Sequence[Array]], Sequence[Array]], e: Experience
 ) -> Outputs:
     """Compute an exported policy's outputs from the raw observations and its own recurrent state."""
-    (T, B), shape = e.starts.shape, standalone.shape
+    (T, B), shape = e.starts.shape, standalone.encoder.shape
     parts = decode_to_raw_inputs(standalone, e.obs.reshape(T * B, -1)[:, : math.prod(shape)].reshape(-1, *shape))
     parts = [p.reshape(T, B, *p.shape[1:]) for p in parts]
     memory = next((i.shape[0] for i in standalone.inputs if i.name == "state"), 0)

@@ -92,7 +92,9 @@ def name_features(run: Run, env: Description) -> list[str]:
     plant = env.plant
     if plant is not None and env.single_box and run.residual.form == "output":
         own = _name_elements("observation", (), plant.observation_space, count_features(plant.observation_space))
-        names = own + _name_elements("base_action", (), plant.action_space, len(names) - len(own))
+        added = ["base_action", "last_action_less_base"] if run.residual.last_action else ["base_action"]
+        count = (len(names) - len(own)) // len(added)
+        names = own + [name for each in added for name in _name_elements(each, (), plant.action_space, count)]
     return names
 
 

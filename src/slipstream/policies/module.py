@@ -33,7 +33,7 @@ class PolicyModule(nn.Module):
             others = ", ".join(name for name in OUTPUTS if has_output.get(name, True))
             raise ArgumentError(f"output: this policy has no {output}; it has {others}")
         self.output = output
-        self.state_size: int = standalone.network.state_size
+        self.state_size: int = standalone.state_size
         self.value_unit = policy.value_unit
         self.eval()
 

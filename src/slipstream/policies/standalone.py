@@ -25,6 +25,7 @@ from slipstream.envs.core.spaces import (
     is_image,
     is_text,
     list_leaves,
+    make_observation_encoder,
 )
 from slipstream.experience.normalizer import CLIP
 from slipstream.experience.table_normalizer import NORMALIZED_PADDING
@@ -33,6 +34,7 @@ from slipstream.nets.distributions import MASKED
 from slipstream.nets.heads import q_values
 from slipstream.nets.tables import Tables
 from slipstream.nets.torsos.module import TorsoModule
+from slipstream.policies.action_memory import ActionMemory
 from slipstream.policies.subjects import Subject, TrainedPolicy, list_subjects
 from slipstream.rollout import Array
 
@@ -136,8 +138,8 @@ class Standalone(nn.Module):
     """`standalone(*arrays) -> (parameters [B, P], value [B], action [B, ...])`, plus a hidden state `[B, S]`.
 
     `inputs` lists the arrays: the parts of the raw observation; with action masks, `mask [B, P]`, True where an action
-    is allowed; for a recurrent policy, the previous `state [B, S]` and `starts [B]`, True where an episode begins and
-    the state is ignored.
+    is allowed; for a policy that is recurrent or keeps its last action, the previous `state [B, S]` and `starts [B]`,
+    True where an episode begins and the state is ignored.
 
     The parameters are logits (-1e9 where masked), means and log standard deviations, or Q-values, whose maximum is then
     the value. A policy without a value function gives 0. The action is deterministic, in the environment's units.
@@ -169,7 +171,14 @@ class Standalone(nn.Module):
                 part.prepare_export(policy.compiled)
         if self.encoder.parts is not None:  # see `encode`
             self.network.shape = (count_features(self.space),)
-        self.masks, self.memory = masks, self.network.state_size > 0
+        self.state_size: int = self.network.state_size
+        self.last_action = None
+        if self.kind.remembers_action():
+            self.last_action = ActionMemory(policy.description.outer.action_space)
+            self.state_size += self.last_action.size
+            self.space = self.last_action.shorten_space(self.space)
+            self.encoder = make_observation_encoder(self.space)
+        self.masks, self.memory = masks, self.state_size > 0
         self.by_value = is_value_based(policy.run)
         self.dueling = self.by_value and policy.run.dueling
         self.inputs = list_inputs(self.space)
@@ -183,7 +192,7 @@ class Standalone(nn.Module):
         if masks:
             self.inputs.append(Input("mask", (self.head.outputs,), "bool"))
         if self.memory:
-            self.inputs += [Input("state", (self.network.state_size,), "float32"), Input("starts", (), "bool")]
+            self.inputs += [Input("state", (self.state_size,), "float32"), Input("starts", (), "bool")]
         self.outputs = ["parameters", "value", "action"] if value else ["parameters", "action"]
         if self.memory:
             self.outputs.append("state_after")
@@ -208,17 +217,22 @@ class Standalone(nn.Module):
         # The factor is a float, as callers also give a grid of bytes to an input that was traced with floats.
         fault = sum((x * 0.0).sum(1, keepdim=True).float() for x in floats)  # NaN, or else 0
         if isinstance(self.space, spaces.Box):
-            obs = next(provided).reshape(-1, *self.shape)
+            obs = next(provided).reshape(-1, *self.encoder.shape)
         else:
             obs = encode(self.space, provided, self.encoder.parts is not None)
+        mask = next(provided) if self.masks else None
+        state = next(provided) if self.memory else torch.zeros(1, 0, dtype=torch.float32)
+        starts = next(provided) if self.memory else torch.zeros(1, dtype=torch.bool)
+        before = torch.where(starts.unsqueeze(1), torch.zeros_like(state), state) if self.memory else state
+        given = obs
+        if self.last_action is not None:
+            obs = self.last_action.extend(given, before[:, self.network.state_size :])
+            state = state[:, : self.network.state_size]
         if self.normalized:
             raw = obs
             obs = ((obs - self.mean) * self.scale).clamp(-CLIP, CLIP)
             if self.padding is not None:
                 obs = self.padding(raw, obs)
-        mask = next(provided) if self.masks else None
-        state = next(provided) if self.memory else torch.zeros(1, 0, dtype=torch.float32)
-        starts = next(provided) if self.memory else torch.zeros(1, dtype=torch.bool)
         (params, value), after = self.network(obs.unsqueeze(0), state, starts.unsqueeze(0))
         params, value = params[0], value[0]
         if self.by_value:
@@ -230,12 +244,14 @@ class Standalone(nn.Module):
         if not self.has_value:
             value = torch.zeros_like(params[:, 0])
         action = self._act(params)
+        if self.last_action is not None:
+            executed = self.last_action.remember(given, action)
+            after = torch.cat([after, executed], -1) if self.network.state_size else executed
         if isinstance(fault, Tensor):
             params, value = params + fault, value + fault[:, 0]
             if action.is_floating_point():
                 action = action + fault.reshape(-1, *[1] * len(self.action_space.shape)).to(action.dtype)
             if self.memory:
-                before = torch.where(starts.unsqueeze(1), torch.zeros_like(state), state)
                 after = torch.where(fault == 0, after, before)
         outputs = {"parameters": params, "value": value, "action": action, "state_after": after}
         return tuple(outputs[name] for name in self.outputs)

@@ -2,36 +2,30 @@
 
 from __future__ import annotations
 
-import json
 import os
 import warnings
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from numbers import Integral
 from pathlib import Path
 
 from slipstream.assembly.metrics import list_missing_metrics
-from slipstream.assembly.program_settings import explain_other_program
-from slipstream.assembly.user_objects import capture_modules, load_user_objects, override_env_kwargs
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import EXTERNAL, LocalValue, Run, UserObjects
+from slipstream.config.run import Run
 from slipstream.config.scenario_lists import count_listed_episodes, select_split
 from slipstream.config.values import Json
-from slipstream.envs import registry
-from slipstream.envs.controllers import Controller, name_controller
-from slipstream.envs.description import read_description
+from slipstream.envs.controllers import Controller
 from slipstream.errors import ConfigError, abbreviate_value, quote_shell_word
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.judge import count_tested_episodes
 from slipstream.evaluation.layout import POLICY_EPISODES
+from slipstream.evaluation.stress.after_win import STRESS_FRACTION
 from slipstream.evaluation.yardstick import apply_metrics, count_episodes
-from slipstream.examination.given_players import name_base, name_opponent
-from slipstream.policies.corrected import check_same_base, find_base
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.store.delivery import has_changed_since, read_case, read_last_verdict, read_proof, secure_proof
 from slipstream.store.run_lock import hold_directory
+from slipstream.tools.stored_run import capture_program, read_summary, require_run, restore_objects
 from slipstream.training.session.conclusion import conclude_run
 from slipstream.verdict.metrics import explain_missing_metrics
 from slipstream.verdict.record import FINAL
@@ -76,35 +70,22 @@ def judge(
     """
     if episodes is not None and not (isinstance(episodes, Integral) and episodes >= MIN_EPISODES):
         raise ConfigError(f"episodes: {abbreviate_value(episodes)} is not a whole number of at least {MIN_EPISODES}")
-    directory = Path(run)
-    if directory.is_file() or checkpoint.find_run_directory(directory) != directory:
-        word = quote_shell_word(directory)
-        raise ConfigError(f"{directory} is one policy or checkpoint, not a run; `slipstream eval {word}` measures it")
+    directory = require_run(run)
     if recorded:
         if any(each is not None for each in (episodes, env, torso, base, against, metrics, evaluate_time_limit)):
             raise ConfigError("recorded: plays no episode, so it takes no option of a test")
         return _judge_record(directory, show)
     loaded = checkpoint.load_newest(directory)
     options = run_from_dict(loaded.state["config"])
-    if options.env == EXTERNAL:
-        raise ConfigError(f"{directory}: only its own program can step the environment, so it has no test")
     horizon = _check_horizon(evaluate_time_limit, options, directory)
-    objects = load_user_objects(run, env, torso, bool(options.exclusive))
-    if env is not None:
-        _require_same_environment(options, objects)
-    objects = _restore_opponents(options, objects, base, against)
-    if options.base and (described := read_description(loaded.state["parts"])) is not None:
-        check_same_base(options, objects, described.outer)
-    override_env_kwargs(options, objects, directory)
+    objects = restore_objects(run, loaded, env, torso, base, against)
     if apply_metrics(options, objects, metrics, None).metrics != options.metrics:
         raise ConfigError("metrics: differ from the run's; give the same ones again, or use `eval`")
     if missing := list_missing_metrics(options, objects):
         raise ConfigError(f"metrics: {explain_missing_metrics(missing)}")
     episodes = count_episodes(select_split(options, "test"), objects, episodes, is_given=False)
-    objects = capture_modules(options, objects)
-    if other_program := explain_other_program(loaded.state["parts"].get("program")):
-        warnings.warn(other_program, stacklevel=2)
-    summary = _read_summary(directory)
+    objects = capture_program(loaded, objects)
+    summary = read_summary(directory)
     tested = count_tested_episodes(loaded, read_proof(directory))
     if episodes is not None and episodes < tested and not count_listed_episodes(options, objects, "test"):
         command = f"slipstream eval {quote_shell_word(directory)} --episodes {episodes}"
@@ -118,7 +99,8 @@ def judge(
         print(f"each player plays {episodes} episodes in {where}", flush=True)
     with hold_directory(directory):
         secure_proof(directory)
-        limits = VerdictLimits(UNLIMITED_SECONDS, episodes=episodes, horizon=horizon)
+        stress_seconds = UNLIMITED_SECONDS if options.robust else STRESS_FRACTION * summary.get("seconds", 0.0)
+        limits = VerdictLimits(UNLIMITED_SECONDS, episodes=episodes, horizon=horizon, stress_seconds=stress_seconds)
         return Verdict.from_dict(conclude_run(directory, objects, summary, limits, show)["verdict"])
 
 
@@ -149,42 +131,6 @@ def _judge_record(directory: Path, show: str) -> Verdict:
     if show in ("auto", "plain"):
         print(verdict, flush=True)
     return verdict
-
-
-def _require_same_environment(run: Run, objects: UserObjects) -> None:
-    """The same class may be given as an object, by its module or by its file."""
-    assert objects.env is not None
-    given = objects.env if isinstance(objects.env, str) else registry.get_env_name(objects.env)
-    name, stored = (text.rpartition(":")[2] for text in (given, run.env))
-    if name != stored and stored not in ("<lambda>", "callable"):  # those have no name
-        raise ConfigError(f"env: {name} is not the run's, which has {stored}; `eval` plays any environment")
-
-
-def _restore_opponents(run: Run, objects: UserObjects, base: Controller | None, against: object) -> UserObjects:
-    """Take the players that the run cannot import; raises ConfigError if they are others, or its base is missing."""
-    for option, given, stored, adopt in (
-        ("base", base, run.base, name_base),
-        ("against", against, run.against, name_opponent),
-    ):
-        if given is None:
-            continue
-        name, objects = adopt(given, objects)
-        if name_controller(name) != name_controller(stored):
-            was = f"has {name_controller(stored)}" if stored else "has none"
-            raise ConfigError(f"{option}: {name_controller(name)} is not the run's, which {was}; `eval` compares any")
-        if isinstance(given, str) and option == "base":
-            objects = replace(objects, base=name)
-        elif isinstance(given, str):
-            objects = replace(objects, against=LocalValue(name))
-    if run.base:
-        find_base(run, objects)
-    return objects
-
-
-def _read_summary(directory: Path) -> Json:
-    with suppress(OSError, ValueError):
-        return dict(json.loads((directory / "summary.json").read_bytes()))
-    return {}  # of a run that was killed
 
 
 def _choose_episodes(summary: Json) -> int:

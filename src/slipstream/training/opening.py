@@ -59,6 +59,7 @@ from slipstream.training.race.scheduling.ledger import Ledger
 from slipstream.training.segments import Segments, apply_overrides, choose_fastest_workers, join_cluster
 from slipstream.training.session.conclusion import TIME_FRACTION, format_ending
 from slipstream.training.session.first_control import control_before_training, describe_single_test, refuse_unfair_test
+from slipstream.training.session.perturbations import prepare_perturbations
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory, store_inputs
 from slipstream.training.session.yardstick import UNSAFE_TRAINING, prepare_yardstick
@@ -162,7 +163,7 @@ def finalize_plan(plan: Plan, objects: UserObjects, launcher: Launcher | None) -
 def open_plan(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | None, segments: Segments) -> Pending:
     """Give a final plan its run directory and its first segment."""
     _open_cluster(plan.run, objects, segments)
-    plan = prepare_yardstick(plan, objects)
+    plan = prepare_yardstick(prepare_perturbations(plan, objects), objects)
     options = plan.run
     is_new = not (run and Path(run).exists())
     if not parse_duration(options.time_budget):  # a budget makes its own, whose time it counts

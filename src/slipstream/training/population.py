@@ -30,6 +30,7 @@ from slipstream.config.values import flatten_options, nest_options
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.protocol.control import Control
+from slipstream.evaluation.stress.after_win import STRESS_FRACTION
 from slipstream.planning.search_ranges import get_changeable_ranges
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
@@ -161,7 +162,12 @@ class Population:
                 self._write()
         self._write()
         result = dataclasses.replace(self._build_result(ranked[0]), given=self.objects)
-        limits = VerdictLimits(allot_seconds(result, self.control), control=self.control, seed=self.template.seed)
+        limits = VerdictLimits(
+            allot_seconds(result, self.control),
+            control=self.control,
+            seed=self.template.seed,
+            stress_seconds=STRESS_FRACTION * result.seconds,
+        )
         return add_verdict(result, limits, self.show)
 
     def _save_all(self) -> None:

@@ -21,6 +21,7 @@ from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.protocol.control import Control
+from slipstream.evaluation.stress.after_win import STRESS_FRACTION
 from slipstream.planning.batch import raise_limits_for_workers
 from slipstream.planning.checks import check_resumed, check_run
 from slipstream.planning.completion import complete_run
@@ -128,7 +129,13 @@ class Segments:
         end = self.begun + limit + max(MIN_TOLERANCE_SECONDS, TIME_TOLERANCE * limit) - START_SECONDS
         seconds = min(allot_seconds(result, self.control), end - time.monotonic())
         refusal = "the run was asked to stop" if self.callbacks.progress.ending else ""
-        limits = VerdictLimits(seconds, refusal, control=self.control, overtime=allot_overtime(result, self.control))
+        limits = VerdictLimits(
+            seconds,
+            refusal,
+            control=self.control,
+            overtime=allot_overtime(result, self.control),
+            stress_seconds=min(STRESS_FRACTION * result.seconds, end - time.monotonic() - seconds),
+        )
         return add_verdict(result, limits, self.show, facts)
 
 

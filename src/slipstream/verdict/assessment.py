@@ -11,7 +11,7 @@ import numpy as np
 
 from slipstream.verdict.decision import Findings
 from slipstream.verdict.episode import PlayedEpisode, list_completed
-from slipstream.verdict.record import BASE, FINAL, PROOF, SAMPLED, TUNED, PlayerId, Role, TestRecord
+from slipstream.verdict.record import BASE, FINAL, PROOF, SAMPLED, TUNED, Play, PlayerId, Role, TestRecord
 from slipstream.verdict.staging import Staging
 from slipstream.verdict.statistics import claims
 from slipstream.verdict.statistics.catastrophes import get_worst
@@ -22,6 +22,7 @@ from slipstream.verdict.statistics.feasibility import MetricJudge, are_feasible,
 from slipstream.verdict.statistics.intervals import TAIL, allot_tail, is_far_below
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.statistics.repeats import drop_repeats
+from slipstream.verdict.stresses import StressResult, judge_stress, select_results
 
 COMPARED_TRAINING_EPISODES = 20  # earlier ones are of an older policy
 LATE_TEST = 10  # a win that even this test of the same data would grant needs no further episodes
@@ -87,6 +88,8 @@ class Assessment:
         if record.checks.listed:  # more time adds nothing to a whole list
             notes.discard(claims.TOO_FEW)
         is_incomplete |= own.played < record.checks.listed or not notes.isdisjoint(claims.LACKS_OF_TIME)
+        stresses = self._judge_stresses(player) if self._has_won_first(comparisons) else ()
+        is_incomplete |= bool(record.robust and select_results(stresses, "not played"))
         infeasible, excused = self._apply_limits_to_rivals(player, tail)
         target = record.yardstick.target
         opponents = [self.estimates[other] for other in record.opponents if other in self.estimates]
@@ -107,6 +110,20 @@ class Assessment:
             is_one_episode=own.is_one_episode,
             training_mean=None if player in (PROOF, TUNED) else self._find_distant_training_mean(own),
             better_checkpoint=self.find_better_checkpoint(player) or record.better_checkpoint,
+            stresses=stresses,
+            is_robust=bool(record.robust),
+        )
+
+    def _has_won_first(self, comparisons: dict[PlayerId, Comparison]) -> bool:
+        first = next(iter(self.record.opponents), None)
+        return first in comparisons and comparisons[first].is_won
+
+    def _judge_stresses(self, player: PlayerId) -> tuple[StressResult, ...]:
+        record = self.record
+        ours, theirs = (record.plays[each].stressed for each in (player, record.opponents[0]))
+        return tuple(
+            judge_stress(stress, ours.get(stress, Play()), theirs.get(stress, Play()), record.checks)
+            for stress in record.stresses
         )
 
     def _allot_tail(self, test_number: int) -> float:
@@ -129,7 +146,8 @@ class Assessment:
             play = self.record.plays.get(TUNED)
             return play is not None and not (play.error or play.episodes)  # it has only lacked time
         has_failures = self.estimates[TUNED].failures.fraction > claims.TOLERATED_FAILURES
-        return not has_failures and are_feasible(self.summarize_metrics(TUNED)) is not False
+        is_fragile = self.record.robust and select_results(self._judge_stresses(TUNED), "lost")
+        return not (has_failures or is_fragile) and are_feasible(self.summarize_metrics(TUNED)) is not False
 
     def _list_rivals(self, player: PlayerId) -> list[PlayerId]:
         return [*self._list_opponents(player), *(other for other in self.record.plays if other.is_baseline)]

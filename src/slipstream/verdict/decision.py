@@ -10,6 +10,7 @@ from slipstream.verdict.record import BASE, FINAL, TUNED, Conditions, PlayerId
 from slipstream.verdict.statistics import comparison
 from slipstream.verdict.statistics.comparison import Comparison
 from slipstream.verdict.statistics.metric_results import MetricResult
+from slipstream.verdict.stresses import StressResult, select_results
 
 Word = Literal["won", "lost", "undecided"]
 DeliveredPolicy = Literal["final", "clone", "peak", "proof", "tuned", "controller"]
@@ -28,6 +29,7 @@ class Findings:
         target: the mean return against the user's target; None without one.
         has_failures: the environment has raised in too many of its episodes.
         horizon: see `Comparison`.
+        stresses: against the user's first player, if it has beaten that. With `is_robust` they decide its win too.
         metrics, feasible, is_incomplete, is_one_episode, training_mean, better_checkpoint: see `Verdict`.
     """
 
@@ -47,6 +49,18 @@ class Findings:
     is_one_episode: bool = False
     training_mean: float | None = None
     better_checkpoint: Comparison | None = None
+    stresses: tuple[StressResult, ...] = ()
+    is_robust: bool = False
+
+    @property
+    def lost_stresses(self) -> list[StressResult]:
+        """The losses that cost it its win."""
+        return select_results(self.stresses, "lost") if self.is_robust else []
+
+    @property
+    def lacks_stresses(self) -> bool:
+        """Whether a stress that could cost it its win was not played."""
+        return self.is_robust and bool(select_results(self.stresses, "not played"))
 
     @property
     def defeats(self) -> list[PlayerId]:
@@ -62,6 +76,8 @@ class Findings:
         """
         if BASE not in self.comparisons or self.feasible is False or self.has_failures:
             return False
+        if self.lost_stresses or self.lacks_stresses:
+            return False
         if TUNED in self.opponents and not (TUNED in self.comparisons and self.comparisons[TUNED].is_won):
             return False
         return self.comparisons[BASE].is_won or BASE in self.infeasible
@@ -73,6 +89,8 @@ class Ground(StrEnum):
     NOT_TESTED = auto()
     VIOLATES_LIMIT = auto()
     WORSE = auto()
+    WORSE_UNDER_STRESS = auto()
+    STRESS_NOT_PLAYED = auto()
     LIMITS_NOT_SHOWN = auto()
     FAILURES = auto()
     ONE_EPISODE = auto()
@@ -138,6 +156,7 @@ class Reason(StrEnum):
     START_RACE = auto()
     LONGER_RACE = auto()
     EXPORT = auto()
+    FIND_MARGINS = auto()
 
 
 @dataclass(frozen=True)

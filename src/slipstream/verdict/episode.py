@@ -52,6 +52,7 @@ class PlayedEpisode:
         metrics: the user's.
         scenario: its name in the user's list, if there is one.
         unit: equal for the entries of that list that repeat one scenario; None without a list.
+        travel: the sum of |change of the action| of each actuator, where that is measured.
     """
 
     key: tuple[int, int]
@@ -76,6 +77,7 @@ class PlayedEpisode:
     metrics: MetricValues = field(default_factory=dict)
     scenario: str | None = None
     unit: int | None = None
+    travel: list[float] = field(default_factory=list)
 
     @property
     def has_raised(self) -> bool:

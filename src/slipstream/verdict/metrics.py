@@ -9,6 +9,7 @@ USUAL_TEST_EPISODES = 100
 TRAINING_ERRORS, CHOICE_ERRORS = 4.0, 3.0  # standard errors of the test, by which each stays within a limit
 MAX_ERROR_FRACTION = 0.125  # of the limit
 METRIC_ERRORS_KEY = "episode_metric_errors"  # in the last `info` of an episode in which a metric has failed
+TRAVEL = "travel"  # the built-in key: |change of the action|, summed over the actuators
 MetricValues = dict[str, float | None]  # of one episode; None if `info` never had the key
 
 
@@ -41,7 +42,8 @@ class Constraint:
     """sign (mean of the metric - limit) <= 0.
 
     Attributes:
-        is_relative: the limit is the controller's mean; `limit` is then that on the training data, once it is known.
+        is_relative: the limit is `factor` times the controller's mean; `limit` is then that on the training data, once
+            it is known.
         test_episodes: from which a verdict will estimate the mean.
     """
 
@@ -50,6 +52,7 @@ class Constraint:
     sign: int = 1
     is_relative: bool = False
     test_episodes: int = USUAL_TEST_EPISODES
+    factor: float = 1.0
 
     def compute_margin(self, deviation: float, errors: float) -> float:
         """Compute the distance to the limit at which a test will show feasibility, from the episodes' deviation."""
@@ -63,7 +66,8 @@ class Constraint:
         return excess / (excess + (abs(self.limit) or 1.0)) if excess > 0 else 0.0
 
     def __str__(self) -> str:
-        limit = "the controller's" if self.is_relative else f"{self.limit:g}"
+        multiple = "" if self.factor == 1 else f"{self.factor:g} times "
+        limit = f"{multiple}the controller's" if self.is_relative else f"{self.limit:g}"
         return f"at {'most' if self.sign > 0 else 'least'} {limit}"
 
 

@@ -52,7 +52,8 @@ class _Adviser:
     def advise_others(self) -> Steps:
         findings = self.findings
         steps = self._complete_test() or self._mend_test() or self._judge_limits() or self._improve_policy()
-        is_unsafe = findings.defeats or findings.has_failures or list_violations(findings.metrics)
+        has_lost = findings.defeats or findings.lost_stresses
+        is_unsafe = has_lost or findings.has_failures or list_violations(findings.metrics)
         is_unproven = findings.feasible is False and not findings.is_incomplete
         if (is_unsafe or is_unproven) and not self.keeps_controller:
             return [NextStep(Reason.DO_NOT_USE), *steps]
@@ -102,6 +103,8 @@ class _Adviser:
             return steps
         if self.overfits and not findings.beats_base:
             return [NextStep(Reason.NEEDS_DATA)]
+        if findings.lost_stresses:
+            return [self._suggest_budget()]
         if self.keeps_controller:
             return [self._suggest_budget(), NextStep(Reason.MEASURE_LEARNED, "eval")]
         controllers = [player for player, play in self.record.plays.items() if play.is_controller]

@@ -20,6 +20,8 @@ def decide_outcome(findings: Findings) -> Outcome:
         return Outcome("lost", Ground.VIOLATES_LIMIT)
     if findings.defeats:
         return Outcome("lost", Ground.WORSE, tuple(findings.defeats))
+    if findings.lost_stresses:
+        return Outcome("lost", Ground.WORSE_UNDER_STRESS, findings.opponents[:1])
     if findings.target == "worse" and not findings.opponents:
         return OF_TARGET[findings.target]
     if not findings.played:
@@ -28,6 +30,8 @@ def decide_outcome(findings: Findings) -> Outcome:
         return Outcome("undecided", Ground.LIMITS_NOT_SHOWN)
     if findings.has_failures:
         return Outcome("undecided", Ground.FAILURES)
+    if findings.lacks_stresses:
+        return Outcome("undecided", Ground.STRESS_NOT_PLAYED, findings.opponents[:1])
     return _compare_with_opponents(findings) if findings.opponents else OF_TARGET[findings.target]
 
 

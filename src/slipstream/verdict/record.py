@@ -8,6 +8,7 @@ from typing import Literal
 
 from slipstream.verdict.episode import Json, PlayedEpisode
 from slipstream.verdict.metrics import Yardstick
+from slipstream.verdict.perturbations import Stress
 from slipstream.verdict.statistics.claims import Checks
 from slipstream.verdict.statistics.comparison import Comparison
 
@@ -74,6 +75,7 @@ class Play:
         steps: of the training of its weights.
         parameters: its values of those that `tune` names, of which `on_bounds` lie at an end of their range.
         containers: see `Tuning`.
+        stressed: what it has done under each stress.
     """
 
     episodes: list[PlayedEpisode] = field(default_factory=list)
@@ -87,6 +89,7 @@ class Play:
     parameters: Json = field(default_factory=dict)
     on_bounds: tuple[str, ...] = ()
     containers: dict[str, str] = field(default_factory=dict)
+    stressed: dict[Stress, Play] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -170,6 +173,8 @@ class Labels:
         directory, checkpoint: the run, and its newest checkpoint within it.
         objects: those that a call must be given again, by their keywords.
         is_python: advice is given as calls.
+        actuators: the names of those whose travel is shown.
+        reads_environment: a controller does, and so escapes the noise.
     """
 
     directory: str = ""
@@ -187,6 +192,8 @@ class Labels:
     choice_split: str = ""
     leaked_scenario: str = ""
     tunable: tuple[str, ...] = ()
+    actuators: tuple[str, ...] = ()
+    reads_environment: bool = False
 
 
 @dataclass(frozen=True)
@@ -204,6 +211,8 @@ class TestRecord:
         has_no_end: the control experiment has not seen the end of an episode.
         lacks_training_episodes: the time did not allow all of `Play.training_episodes`.
         absent_controller: see `MetricJudge`.
+        robust: the ranges from which its episodes have drawn their perturbations.
+        stresses: those that a policy meets once it has beaten the user's first player.
     """
 
     __test__ = False  # for pytest
@@ -224,6 +233,8 @@ class TestRecord:
     training: Training = field(default_factory=Training)
     labels: Labels = field(default_factory=Labels)
     tuned_weights: str = ""
+    robust: dict[str, list[float]] = field(default_factory=dict)
+    stresses: tuple[Stress, ...] = ()
 
     def is_tuned_controller(self, player: PlayerId) -> bool:
         """Tell whether one of the run's policies is the controller with other values."""

@@ -10,6 +10,7 @@ from slipstream.digits import format_figure
 from slipstream.display import show_briefly
 from slipstream.verdict.decision import DeliveredPolicy, NextStep, Word
 from slipstream.verdict.episode import Json
+from slipstream.verdict.perturbations import describe_ranges
 from slipstream.verdict.record import Trend
 from slipstream.verdict.staging import Order
 from slipstream.verdict.statistics.comparison import ONE_EPISODE, Comparison
@@ -17,6 +18,8 @@ from slipstream.verdict.statistics.estimate import Rate, describe_interval, desc
 from slipstream.verdict.statistics.intervals import allot_tail
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.stored_form import decode, encode
+from slipstream.verdict.stresses import StressResult, describe_stresses
+from slipstream.verdict.travel import describe_travel
 from slipstream.verdict.tuning import (
     TUNED_NAME,
     Tuning,
@@ -109,6 +112,11 @@ class Verdict:
         averaged_scenarios: their number, if the list repeats them with other seeds; else 0.
         tuning: the old and the new values of `tune`, and what a network adds; `parameters` has those to install.
         tunable: the controller's numeric arguments, in a run without `tune`.
+        robust: the ranges from which the episodes have drawn their perturbations.
+        stresses: the results of the stress test; with `robust`, those on the unchanged plant and at the ends of the
+            ranges. `stress_note` says more, and how to go on.
+        travel: the mean sum of |change of the action| in an episode, of the learned policy and of the user's first
+            player, by the names of the actuators.
     """
 
     mean: float | None = None
@@ -182,6 +190,10 @@ class Verdict:
     averaged_scenarios: int = 0
     tuning: Tuning | None = None
     tunable: tuple[str, ...] = ()
+    robust: dict[str, list[float]] = field(default_factory=dict, hash=False)
+    stresses: tuple[StressResult, ...] = ()
+    stress_note: str = field(default="", repr=False)
+    travel: dict[str, tuple[float, float]] = field(default_factory=dict, hash=False)
 
     _repr_pretty_ = show_briefly
 
@@ -215,6 +227,7 @@ class Verdict:
         """Return it as JSON holds it, with its `lines`."""
         plain = {name: list(value) if isinstance(value, tuple) else value for name, value in asdict(self).items()}
         plain["corrections"] = {name: list(figures) for name, figures in self.corrections.items()}
+        plain["travel"] = {name: list(figures) for name, figures in self.travel.items()}
         plain["next_steps"] = [encode(vars(step)) for step in self.next_steps]
         if self.tuning is not None:
             plain |= {"tuning": encode(self.tuning), "parameters": self.tuning.to_install}
@@ -232,7 +245,7 @@ class Verdict:
         *first, advice = self._describe_returns().split("\n")
         metrics = [f"{name}: {result}" for name, result in label_metrics(self).items()]
         lines = [state_outcome(self), describe_infeasibility(self), *first, *metrics, describe_yardstick(self)]
-        lines += [f"{label.capitalize()}: {text}." for label, text in list_tuning_rows(self)]
+        lines += [f"{label.capitalize()}: {text}." for label, text in list_plant_rows(self) + list_tuning_rows(self)]
         return "\n".join([*filter(None, lines), advice])
 
     def _describe_returns(self) -> str:
@@ -258,6 +271,17 @@ class Verdict:
 def state_outcome(verdict: Verdict) -> str:
     """Give the first line of a verdict."""
     return f"{verdict.outcome.capitalize()}: {verdict.outcome_reason}."
+
+
+def list_plant_rows(verdict: Verdict) -> list[tuple[str, str]]:
+    """List what matters at a real plant, with labels: the perturbations, and the wear of the actuators."""
+    stresses = describe_stresses(verdict.stresses, next(iter(verdict.rules), ""))
+    rows = [
+        ("robust", describe_ranges(verdict.robust) if verdict.fresh else ""),
+        ("stress", "; ".join(filter(None, [stresses, verdict.stress_note]))),
+        ("travel", "" if verdict.delivers_base else describe_travel(verdict.travel)),
+    ]
+    return [(label, text) for label, text in rows if text]
 
 
 def list_tuning_rows(verdict: Verdict) -> list[tuple[str, str]]:
@@ -345,6 +369,7 @@ def get_base_comparison(verdict: Verdict) -> Comparison:
 
 def _describe_delivered_base(verdict: Verdict) -> str:
     kind = "policy" if verdict.feasible is None else "feasible policy"
+    kind = f"robust {kind}" if verdict.robust else kind
     when = " under today's conditions" if verdict.is_suspended else ""
     first = f"{verdict.base[0].upper()}{verdict.base[1:]} is delivered unchanged, as no {kind} has beaten it{when}."
     first = join_sentences(first, describe_lost_proof(verdict))
@@ -467,6 +492,8 @@ def describe_fresh_episodes(verdict: Verdict) -> str:
     notes = [f"{name}={value}" for name, value in verdict.env_kwargs.items()]
     if verdict.first_position:
         notes.append(f"after the {verdict.first_position} of validation")
+    if verdict.robust:
+        notes.append("perturbed")
     if verdict.cut_at:
         notes.append(f"cut at {verdict.cut_at:,} steps")
     text = _count_episodes(verdict.episodes, kind)

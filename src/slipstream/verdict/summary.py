@@ -6,13 +6,15 @@ from dataclasses import dataclass, replace
 
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.decide import decide
-from slipstream.verdict.decision import Decision, Findings, Reason
+from slipstream.verdict.decision import Decision, Findings, NextStep, Reason
 from slipstream.verdict.episode import Json
 from slipstream.verdict.record import BASE, CLONE, FINAL, PEAK, PROOF, SAMPLED, TUNED, PlayerId, TestRecord
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.statistics.estimate import Estimate, keep_finite
 from slipstream.verdict.statistics.metric_results import list_scenario_rows
 from slipstream.verdict.statistics.repeats import count_distinct
+from slipstream.verdict.stresses import ESCAPES_NOISE, meets_sensors, select_results
+from slipstream.verdict.travel import summarize_travel
 from slipstream.verdict.tuning import summarize_tuning
 from slipstream.verdict.wording import describe_outcome, describe_steps, select_main_steps
 
@@ -61,6 +63,7 @@ def judge_case(case: Case) -> tuple[Decision, Verdict]:
     if findings.player in assessment.estimates:
         figures |= _describe_policy(assessment, findings) | _describe_test(assessment, findings)
         figures |= _describe_base(assessment, findings) | _describe_scenarios(assessment, findings)
+        figures |= _describe_plant(assessment, decision)
     else:
         figures |= _describe_training_episodes(assessment, findings)
     return decision, Verdict(**figures | values)
@@ -87,6 +90,7 @@ def _describe_run(record: TestRecord, findings: Findings) -> Json:
         "trend_returns": record.training.trend_returns,
         "is_unchanged": record.training.is_unchanged and findings.player != TUNED,
         "tunable": labels.tunable,
+        "robust": record.robust,
         "lacks_rule": labels.lacks_rule,
         "base": next((player.name for player in record.plays if player == BASE), ""),
         "form": labels.form,
@@ -152,7 +156,8 @@ def _describe_policy(assessment: Assessment, findings: Findings) -> Json:
 
 
 def _repeats_by_seed(record: TestRecord) -> bool:
-    return record.checks.staging is not None and record.checks.staging.repeats_by_seed and not record.has_list
+    is_plain = not (record.has_list or record.robust)
+    return is_plain and record.checks.staging is not None and record.checks.staging.repeats_by_seed
 
 
 def _list_seeds(record: TestRecord, own: Estimate) -> tuple[int, ...]:
@@ -220,6 +225,23 @@ def _describe_base(assessment: Assessment, findings: Findings) -> Json:
     values |= {name: figure for name, figure in _describe_mean(base).items() if name != "episodes"}
     values["seeds"] = _list_seeds(record, learned) and _list_seeds(record, base)
     return values | {"base_mean": base.interval.mean, "learned_mean": learned.interval.mean}
+
+
+def _describe_plant(assessment: Assessment, decision: Decision) -> Json:
+    """The stress test of a policy that has not won would say nothing."""
+    record = assessment.record
+    findings = decision.findings
+    first = next(iter(findings.opponents), None)
+    if first not in assessment.estimates:
+        return {}
+    episodes = (assessment.estimates[player].episodes for player in (findings.player, first))
+    values: Json = {"travel": summarize_travel(record.labels.actuators, *episodes)}
+    if findings.stresses and (record.robust or findings.beats_base or decision.outcome.word == "won"):
+        notes = [ESCAPES_NOISE] if record.labels.reads_environment and meets_sensors(record.stresses) else []
+        if select_results(findings.stresses, "lost", "undecided", "not played") and not findings.lacks_stresses:
+            notes.append(describe_steps([NextStep(Reason.FIND_MARGINS, "stress")], record))
+        values |= {"stresses": findings.stresses, "stress_note": "; ".join(notes)}
+    return values
 
 
 def _describe_scenarios(assessment: Assessment, findings: Findings) -> Json:

@@ -18,6 +18,8 @@ GROUNDS = {
     Ground.NOT_TESTED: "the policy was not tested",
     Ground.VIOLATES_LIMIT: "{policy} violates the limit of {violations}",
     Ground.WORSE: "{policy} is worse than {first}",
+    Ground.WORSE_UNDER_STRESS: "{policy} is better over the ranges, but worse than {first} {stresses}",
+    Ground.STRESS_NOT_PLAYED: "{policy} is better over the ranges, but the time did not allow the test of their ends",
     Ground.LIMITS_NOT_SHOWN: "{policy} is not shown to meet the limits",
     Ground.FAILURES: "the environment fails in some of the policy's episodes",
     Ground.ONE_EPISODE: "{policy} is above {first}, but the environment has only one episode",
@@ -65,6 +67,7 @@ STEPS = {
     Reason.START_RACE: "A new run with {ten_minutes} tries other configurations",
     Reason.LONGER_RACE: "A new run with a longer {time_budget} tries other configurations",
     Reason.EXPORT: "{command} writes this policy to a file",
+    Reason.FIND_MARGINS: "{command} finds its margins",
 }
 CLAUSES = (Reason.NARROW_INTERVAL, Reason.MEASURE_LEARNED, Reason.EXPORT)  # they continue the sentence before them
 OPTIONS = {  # as a flag, and as a keyword
@@ -81,6 +84,7 @@ FUNCTIONS = {
     "judge": ("judge", ("env", "torso", "base", "against", "metrics")),
     "eval": ("evaluate", ("env", "torso", "base")),
     "export": ("export", ("env", "torso", "base")),
+    "stress": ("stress", ("env", "torso", "base", "against")),
     "replay": ("replay", ("env", "torso")),
 }
 
@@ -96,6 +100,7 @@ def describe_outcome(outcome: Outcome, findings: Findings, target: float | None,
         violations=" and ".join(list_violations(findings.metrics)),
         first=next(iter(names), ""),
         players=" and ".join(names),
+        stresses=" and ".join(str(result.stress) for result in findings.lost_stresses),
         target=format_figure(target or 0.0),
     )
     if outcome.ground is Ground.ALONE_FEASIBLE and findings.comparisons[outcome.players[0]].outcome == "worse":

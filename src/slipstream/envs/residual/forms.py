@@ -66,7 +66,10 @@ class Form:
 
 
 class OutputForm(Form):
-    """The network also sees the controller's action. It adds to a continuous one, and follows or overrules a choice."""
+    """The network also sees the controller's action. It adds to a continuous one, and follows or overrules a choice.
+
+    With `last_action` it also sees the correction that would repeat the last executed action; 0 in the first step.
+    """
 
     def __init__(self, observations: Space, actions: Space, options: Residual) -> None:
         self.actions: Any = actions
@@ -79,7 +82,11 @@ class OutputForm(Form):
             )
         self.starts = np.cumsum([0, *head.sizes[:-1]])
         self.advice: Any = None
-        self.encoded = np.zeros(head.outputs, np.float32)
+        self.remembers = bool(options.last_action)
+        if self.remembers and (head.choices or is_integer_box(actions) or options.table or _has_images(observations)):
+            raise ConfigError("residual.last_action: is for actions that are real numbers, without tables or images")
+        self.last_action: Array | None = None
+        self.encoded = np.zeros(head.outputs * (2 if self.remembers else 1), np.float32)
         self.is_flat = isinstance(observations, spaces.Box) and len(observations.shape) == 1
         self.is_dict = isinstance(observations, spaces.Dict)
         self.encoder = make_observation_encoder(observations)
@@ -114,6 +121,8 @@ class OutputForm(Form):
     def observe(self, controller: ControlledEpisode, situation: Situation, is_final: bool = False) -> Any:
         """See `Form.observe`. A controller need not have an answer after the end, or once the plant has diverged."""
         obs = situation.obs
+        if not controller.has_acted:
+            self.last_action = None
         try:
             self.advice = controller.ask(situation)
             self._encode_advice(obs)
@@ -130,6 +139,9 @@ class OutputForm(Form):
             self.choices = np.ravel(self.decoder.encode(np.asarray(self.advice)[None])).astype(np.int64)
             self.encoded[:] = 0
             self.encoded[self.starts + self.choices] = 1
+        elif self.remembers:
+            last = self.advice if self.last_action is None else self.last_action
+            self.encoded[:] = np.concatenate([self.advice, last - self.advice], None)
         else:
             self.encoded[:] = self.advice.ravel()
         if self.cells is not None:  # padding must stay all zeros
@@ -157,6 +169,7 @@ class OutputForm(Form):
             total = np.rint(total)
         total = np.minimum(np.maximum(total, self.actions.low), self.actions.high)
         self.correction = total - self.advice
+        self.last_action = total
         return np.asarray(total, self.actions.dtype)
 
 
@@ -246,6 +259,10 @@ def list_shifted_paths(observations: Space, table: str) -> list[tuple[object, ..
 
 def _is_real(leaf: Space) -> bool:
     return isinstance(leaf, spaces.Box) and not (isinstance(leaf, Padded) or is_integer_box(leaf) or is_image(leaf))
+
+
+def _has_images(observations: Space) -> bool:
+    return any(is_image(leaf) for _, leaf in list_leaf_paths(observations))
 
 
 def _rename(entry: str) -> str:

@@ -15,7 +15,7 @@ from slipstream.envs.core.open_envs import ROW
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped, strip_wrappers
 from slipstream.errors import USER_ERRORS, ConfigError, abbreviate_value, convert_exit, format_one_line
 from slipstream.rollout import Array
-from slipstream.verdict.metrics import METRIC_ERRORS_KEY, Constraint, Metric, MetricValues
+from slipstream.verdict.metrics import METRIC_ERRORS_KEY, TRAVEL, Constraint, Metric, MetricValues
 
 
 class EpisodeMeter:
@@ -25,6 +25,7 @@ class EpisodeMeter:
         logs: the costs of each row's steps since they were last taken; None unless a learner takes them.
         limited: the names of the metrics that have a limit. Any other that fails is only a missing value.
         errors: the first of each metric that has failed, for a worker that reports no `info`.
+        measures_travel: a metric has that key, and no `info` has had it yet.
     """
 
     def __init__(
@@ -35,6 +36,7 @@ class EpisodeMeter:
         self.limited = {*limited, *(constraint.metric.name for constraint in constraints)}
         self.errors: dict[str, str] = {}
         self.logs: dict[int, list[float]] | None = None
+        self.measures_travel = any(metric.key == TRAVEL for metric in metrics)
 
     def wrap(self, env: Any) -> Measured:
         """Wrap the environment of the row that is being made."""
@@ -164,6 +166,7 @@ class Measured(Delegate):
         self._tallies = [TALLIES.get(each.reduction, _Level)(each, next(limits, 0.0)) for each in self._meter.metrics]
         self._final: MetricValues | None = None
         self.metric_errors: dict[str, str] = {}
+        self._last_action: Array | None = None
 
     def reset(self, **arguments: object) -> Reset:
         """Begin an episode."""
@@ -172,14 +175,18 @@ class Measured(Delegate):
 
     def step(self, action: object) -> Stepped:
         """Step the environment."""
+        travel = self._measure_travel(action) if self._meter.measures_travel else None
         result: Stepped = self.env.step(action)
         if len(result) != 5:
             result = move_cost_to_info(result)
         obs, reward, terminated, truncated, info = result
         info = info or {}
+        if travel is not None and TRAVEL in info:
+            self._forget_travel()
+            travel = None
         costs = []
         for tally in self._tallies:
-            value = info.get(tally.key)
+            value = travel if travel is not None and tally.key == TRAVEL else info.get(tally.key)
             if value is None and tally.path:
                 value = _follow_path(info, tally.path)
             if value is None:
@@ -195,6 +202,21 @@ class Measured(Delegate):
         if logs is not None:
             logs[self._row] += costs[: len(self._limits)]
         return result
+
+    def _measure_travel(self, action: object) -> float | None:
+        """Return |change of the action| of continuous actions, which is 0 in the first step."""
+        if not (isinstance(action, np.ndarray) and action.dtype.kind == "f"):
+            return None
+        before = self._last_action
+        self._last_action = action.astype(np.float64)
+        return 0.0 if before is None else float(np.abs(self._last_action - before).sum())
+
+    def _forget_travel(self) -> None:
+        """The key is the user's, so the built-in travel of the steps so far does not count."""
+        self._meter.measures_travel = False
+        for tally in self._tallies:
+            if tally.key == TRAVEL and tally.metric.reduction in ("sum", "mean"):
+                tally.value = 0.0
 
     def _end_episode(self, costs: list[float]) -> MetricValues:
         """The whole cost of a function is in the last step."""

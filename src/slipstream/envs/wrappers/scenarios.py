@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -16,12 +17,18 @@ from slipstream.envs.core.sync_vector import close
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped
 from slipstream.errors import ConfigError, format_one_line
 
+Vary = Callable[[int], dict[str, Any]]
+
 
 class ScenarioEnv(Delegate):
     """One environment is open at a time. A scenario with other `env_kwargs` replaces it."""
 
-    def __init__(self, factory: Callable[..., Any], scenarios: Sequence[Scenario], /, **kwargs: object) -> None:
+    def __init__(
+        self, factory: Callable[..., Any], scenarios: Sequence[Scenario], vary: Vary | None = None, /, **kwargs: object
+    ) -> None:
+        """`vary` gives the arguments that a seed perturbs."""
         self._factory = partial(factory, **kwargs)
+        self._vary = vary
         self._scenarios = scenarios
         self._row = ROW.get()
         self._constructed = scenarios[0]
@@ -53,12 +60,17 @@ class ScenarioEnv(Delegate):
     def open_scenario(self, seed: int) -> tuple[Scenario, int]:
         """Construct the environment of a seed's scenario, unless it is open; returns as `choose_scenario`."""
         scenario, own_seed = choose_scenario(self._scenarios, seed)
+        if self._vary is not None and (varied := self._vary(seed)):
+            name = ", ".join(filter(None, [scenario.name, *(f"{key}={value:.4g}" for key, value in varied.items())]))
+            scenario = replace(scenario, name=name, env_kwargs=scenario.env_kwargs | varied)
         if are_same(scenario.env_kwargs, self._constructed.env_kwargs):
             return scenario, own_seed
         before = _describe_spaces(self.env)
         close(self.env)
         self.env = None  # a kept environment that is still referred to costs a full garbage collection
         self.env = make_for_row(partial(self._construct, scenario), self._row)
+        if _describe_spaces(self.env) != before and self._vary is not None and self._vary(seed):
+            raise ConfigError(f"env_kwargs: {scenario.name} changes the spaces, and one policy needs the same ones")
         if _describe_spaces(self.env) != before:
             raise ConfigError(
                 f"scenarios: {scenario.name!r} has the spaces {format_one_line(_describe_spaces(self.env))}, and "

@@ -33,7 +33,8 @@ from slipstream.verdict.statistics.claims import NO_CONTROL
 
 Item = TypeVar("Item")
 USERS_FAMILIES = ("python", "gymnasium", "pettingzoo")  # the copies of the others are ours, and are kept apart
-CONDITIONS = ("env_kwargs", "scenarios", "observation_offset", "observation_scale", "max_rows", "policies", "agent_id")
+ENCODING = ("observation_offset", "observation_scale", "max_rows", "policies", "agent_id")
+CONDITIONS = ("env_kwargs", "scenarios", "robust", *ENCODING)
 REPLAY_FRACTION = 0.1  # of the time that the first episode may take, for each replay
 MAX_REPLAY_SECONDS = 1.0
 MAX_SLOWDOWN = 1.6  # of a step beside other workers; a replay that is slower has met a first call, or a busy machine

@@ -94,9 +94,12 @@ class Scenarios:
     def seed_copies(self, env: Environment, shares: Sequence[Share]) -> None:
         """Let the next resets of each copy begin the scenarios of its share, unless the batch is vectorized."""
         count = len(vars(env).get("scenarios", ()))
-        if has_own_generators(env):
-            for copy, share in enumerate(shares):
-                vars(env)["rngs"][copy] = ListedSeeds(self, share, count) if count else self._make_generator(share)
+        is_spread = self.validation_width and "perturber" in vars(env)
+        for copy, share in enumerate(shares if has_own_generators(env) else ()):
+            if count:
+                vars(env)["rngs"][copy] = ListedSeeds(self, share, count)
+            else:
+                vars(env)["rngs"][copy] = ConsecutiveSeeds(self, share) if is_spread else self._make_generator(share)
 
     def _make_generator(self, share: Share) -> np.random.Generator:
         if self.validation_width:
@@ -133,3 +136,15 @@ class ListedSeeds:
         index = next(self.indices)
         own = np.random.default_rng(self.scenarios.derive_own_seeds(LISTED_SEEDS, index)).integers(high)
         return int(own) * self.count + index * self.stride % self.count
+
+
+class ConsecutiveSeeds:
+    """Stands for a stream's generator in a validation. Its seeds spread the perturbations over their ranges."""
+
+    def __init__(self, scenarios: Scenarios, share: Share) -> None:
+        first = int(np.random.default_rng(scenarios.derive_own_seeds(LISTED_SEEDS)).integers(2**30))
+        self.seeds = itertools.count(first + scenarios.get_index(share.key), scenarios.streams)
+
+    def integers(self, high: int) -> int:
+        """Return the next seed."""
+        return next(self.seeds)

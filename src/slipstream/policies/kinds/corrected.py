@@ -52,6 +52,9 @@ class CorrectedKind(PolicyKind):
     def is_controller_alone(self, usage: Usage) -> bool:
         return self.run.only_tunes or usage.follows_base or usage.follows_tuned
 
+    def remembers_action(self) -> bool:
+        return bool(self.run.residual.last_action)
+
     def read_parameters(self, env: Description, weights: Array, usage: Usage) -> Json:
         if usage.follows_base:
             return read_own_values(self.run.residual)

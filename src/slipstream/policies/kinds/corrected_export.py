@@ -47,7 +47,10 @@ def _explain_sum(options: Residual, env: Description, plant: Description, name: 
     if (corrections.high > limits).any():  # of a run whose network was trained beyond its limit
         steps.append(f"clip action to plus or minus {limits.ravel().tolist()}")
     rounding = "rounded to a whole number and " if is_integer_box(actions) else ""
-    return [*steps, f"execute u + action, {rounding}clipped to those bounds again"]
+    steps.append(f"execute u + action, {rounding}clipped to those bounds again")
+    if options.last_action:
+        steps.append("keep the state from step to step, as it holds the last executed action")
+    return steps
 
 
 def _explain_choice(options: Residual, env: Description, plant: Description, name: str) -> list[str]:

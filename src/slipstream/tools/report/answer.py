@@ -15,7 +15,13 @@ from slipstream.tools.report.markup import (
     render_text,
 )
 from slipstream.tools.report.run_files import RunFiles
-from slipstream.verdict.result import Verdict, describe_fresh_episodes, name_learned_policy, state_outcome
+from slipstream.verdict.result import (
+    Verdict,
+    describe_fresh_episodes,
+    list_plant_rows,
+    name_learned_policy,
+    state_outcome,
+)
 from slipstream.verdict.statistics.comparison import Comparison
 from slipstream.verdict.tuning import describe_network, format_new_value, format_value
 
@@ -28,14 +34,15 @@ def render_answer(run: RunFiles) -> str:
     if verdict is None:
         return _render_interruption(run) if run.state == "interrupted" else ""
     step = verdict.next_step
-    notes = describe_cautions(verdict), step and f"Next: {step}."
+    of_plant = [f"{label.capitalize()}: {text}." for label, text in list_plant_rows(verdict) if label != "travel"]
+    notes = describe_cautions(verdict), *of_plant, step and f"Next: {step}."
     details = _render_lines(notes) + _link_evaluation(run)
     banner = f'<div class="outcome {e(verdict.outcome)}"><strong>{e(state_outcome(verdict))}</strong>{details}</div>'
     lines = [line for line in run.summary["verdict"].get("lines", []) if line != state_outcome(verdict)]
     whole = f'<div class="verdict">{_render_lines(lines)}</div>'
     if not verdict.fresh:
         return banner + _render_tuning(verdict) + whole
-    figures = _render_returns(verdict) + _render_tuning(verdict) + _render_metrics(verdict)
+    figures = _render_returns(verdict) + _render_tuning(verdict) + _render_metrics(verdict) + _render_travel(verdict)
     return banner + figures + render_fold("The whole verdict", whole)
 
 
@@ -120,6 +127,12 @@ def _render_metrics(verdict: Verdict) -> str:
     other = next((each.other for each in verdict.metrics.values() if each.other), "controller")
     head = ["metric", "limit", name_learned_policy(verdict), other, "difference"]
     return render_table(head, rows, "Metrics") if rows else ""
+
+
+def _render_travel(verdict: Verdict) -> str:
+    rows = [[name, *map(format_number, figures)] for name, figures in verdict.travel.items()]
+    head = ["travel in an episode", name_learned_policy(verdict), *verdict.rules[:1]]
+    return render_table(head, rows, "Travel") if rows else ""
 
 
 def render_verdicts(runs: Sequence[RunFiles]) -> str:

@@ -36,6 +36,7 @@ from slipstream.tools.report.race import make_race_chart
 from slipstream.tools.report.regulator import list_model_tables, make_step_chart
 from slipstream.tools.report.returns import frame_returns
 from slipstream.tools.report.run_files import RunFiles, group_runs, list_commands
+from slipstream.tools.report.stress import make_margin_charts, read_current_margins, render_stresses
 from slipstream.verdict.statistics.comparison import Comparison, describe_reduction
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.watch.reader import read_json
@@ -129,6 +130,8 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
     figures = render_part("figures", _render_headline_figures(first, budget) if len(runs) == 1 else _render_runs(runs))
     if len(runs) == 1:
         add_chart_section("episode", "One episode", plot_episode(first))
+        margins = read_current_margins(first)
+        add_chart_section("stress", "Stress", make_margin_charts(margins), render_stresses(first.verdict, margins))
         add_chart_section("scenarios", "Scenarios", [], _render_scenarios(first))
         add_chart_section("attempts", "Trials", [make_race_chart(budget)], render_leaderboard(first))
     learning = "Learning of the best trial" if len(budget.get("attempts", ())) > 1 else "Learning"

@@ -33,7 +33,12 @@ from slipstream.training.race.delivery import LOGS, format_command
 from slipstream.training.race.keeper import Keeper
 from slipstream.training.race.ledger_file import can_use_more_time
 from slipstream.training.race.reach import describe_reach
-from slipstream.training.race.reserve import allot_verdict_seconds, can_hold_test, reserve_verdict_seconds
+from slipstream.training.race.reserve import (
+    allot_verdict_seconds,
+    can_hold_test,
+    reserve_stress_seconds,
+    reserve_verdict_seconds,
+)
 from slipstream.training.race.runner import RaceRunner
 from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
 from slipstream.training.race.scheduling.messages import TimeSlice, Train
@@ -393,6 +398,7 @@ class TimeBudget:
             control=state.control,
             seed=self.plan.run.seed,
             validated_episodes=ledger.validated_episodes,
+            stress_seconds=reserve_stress_seconds(state),
         )
         result = add_verdict(from_summary(summary, self.objects), limits, self.show, self.plan.facts)
         remove_step_log(state)

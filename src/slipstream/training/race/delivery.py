@@ -88,7 +88,8 @@ def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects,
             complete_run(again) == trained
             and request.config is None
             and request.preset
-            and not (objects.arguments or objects.clone or trained.scenarios or trained.controller_means)
+            and not (objects.arguments or objects.clone or trained.scenarios)
+            and not (trained.controller_means or trained.robust)
         )
     options.pop("time_budget", None)
     options = options if plain else {"config": str(trial / "config.yaml")}

@@ -8,16 +8,18 @@ from slipstream.config.machine import count_usable_cores
 from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.evaluation.layout import POLICY_EPISODES
 from slipstream.evaluation.protocol.control import MAX_REPLAY_SECONDS, PROCESS_SECONDS, Control
+from slipstream.evaluation.stress.after_win import STRESS_FRACTION, list_run_stresses
 from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.training.race.state import BudgetState
 from slipstream.training.session.conclusion import TIME_FRACTION
 from slipstream.training.session.first_control import measure_duration
-from slipstream.verdict.statistics.claims import MIN_EPISODES
+from slipstream.verdict.statistics.claims import MIN_EPISODES, MIN_EQUAL_EPISODES
 
 MIN_FRACTION, MAX_FRACTION, EPISODES = 0.03, 0.08, 1_000
 AMPLE_SECONDS, AMPLE_FACTOR = 30.0, 5  # times the cost of its episodes
 TEST_FRACTION = 0.16  # for the control experiment and the test against the user's own players together
 MAX_TEST_FRACTION = 0.55  # for the fewest scenarios that can win it
+STRESS_SCENARIOS = 12  # under each stress
 FEW_EPISODES = 12  # of a policy that has no such test
 MAX_WHOLE_FRACTION = 0.4  # for its control experiment and one whole episode
 REPLAYS = 3  # of that experiment: in the used environment, in the aged one, and as the test will run
@@ -28,10 +30,31 @@ MIN_SECONDS = 1.0  # however late the training has ended
 
 
 def reserve_verdict_seconds(state: BudgetState, policy_seconds: float = 0.0) -> float:
-    """Return the time for many episodes if they are cheap, and for some whole ones in any case.
+    """Return the time of the test and the stress test. `policy_seconds` are those of an episode, once measured."""
+    return _reserve_episodes(state, policy_seconds) + reserve_stress_seconds(state)
 
-    `policy_seconds` are those of one episode, once a validation has measured them.
-    """
+
+def reserve_stress_seconds(state: BudgetState) -> float:
+    """Return the time of a stress test; 0 if the run has none, or if a short one could not decide a single stress."""
+    run = state.plan.run
+    facts = state.plan.facts
+    control = state.control
+    if control is None or control.has_no_end or not can_hold_test(state):
+        return 0.0
+    is_loop = facts is not None and facts.actions == "gaussian" and facts.has_plain_actions and control.action_seconds
+    stresses = len(list_run_stresses(run)) if run.robust or is_loop else 0
+    duration = measure_duration(state.plan, control)
+    listed = count_listed_episodes(run, state.objects, "test")
+    least = listed or MIN_EQUAL_EPISODES
+    rest = max(0.0, state.ledger.seconds - state.used_before)
+    seconds = min(duration.estimate_seconds(stresses * (listed or STRESS_SCENARIOS)), STRESS_FRACTION * rest)
+    if run.robust:  # no policy wins without it
+        return max(seconds, min(SAFETY * duration.estimate_seconds(stresses * least), MAX_FRACTION_OF_REST * rest))
+    return seconds if stresses and seconds >= duration.estimate_seconds(least) else 0.0
+
+
+def _reserve_episodes(state: BudgetState, policy_seconds: float) -> float:
+    """Return the time for many episodes if they are cheap, and for some whole ones in any case."""
     policy_seconds = policy_seconds or _estimate_policy_seconds(state)
     rest = max(0.0, state.ledger.seconds - state.used_before)
     usual = min(_reserve_many_episodes(state), MAX_FRACTION_OF_REST * rest)
@@ -98,8 +121,9 @@ def _reserve_many_episodes(state: BudgetState) -> float:
 def allot_verdict_seconds(state: BudgetState) -> float:
     """Training that has ended late takes its delay from the budget's tolerance, and not from the verdict."""
     budget = state.ledger.seconds
-    left = budget - state.now
+    stress = reserve_stress_seconds(state)
+    left = budget - stress - state.now
     tolerance = max(MIN_TOLERANCE_SECONDS, TIME_TOLERANCE * budget) - START_SECONDS
-    reserved = budget - state.end_of_training
+    reserved = budget - stress - state.end_of_training
     most = max(TIME_FRACTION * budget, reserved + MIN_SECONDS)
     return min(most, max(max(0.0, left) + MIN_SECONDS, min(reserved, left + tolerance)))

@@ -79,6 +79,7 @@ class Validator:
             violation=violation,
             metrics={name: fmean(own) for name, own in values.items() if own},
             base_returns=_list_outcomes(rules.get(corrected, []) if finished.run.base else []),
+            is_base_feasible=_is_base_feasible(finished, rules),
         )
 
     def list_burdens(self, directory: Path) -> list[str]:
@@ -190,6 +191,11 @@ class Validator:
                 f"warning: validation cuts episodes after {steps:,} steps, so later rewards do not rank the trials; "
                 "a larger time_budget plays longer ones"
             )
+
+
+def _is_base_feasible(finished: FinishedRun, rules: dict[str, list[PlayedEpisode]]) -> bool:
+    episodes = rules.get(next(iter(finished.rules)), []) if finished.run.base and finished.run.constraints else []
+    return bool(episodes) and not measure_violation(read_yardstick(finished.run), episodes, episodes)
 
 
 def _list_outcomes(episodes: list[PlayedEpisode]) -> Returns:

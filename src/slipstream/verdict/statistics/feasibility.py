@@ -14,7 +14,13 @@ from slipstream.verdict.statistics import claims
 from slipstream.verdict.statistics.claims import Checks
 from slipstream.verdict.statistics.estimate import Estimate, keep_finite
 from slipstream.verdict.statistics.intervals import ROUNDING, TAIL, estimate_mean
-from slipstream.verdict.statistics.metric_results import MetricResult, list_samples, list_values, summarize_metric
+from slipstream.verdict.statistics.metric_results import (
+    MetricResult,
+    estimate_gap,
+    list_samples,
+    list_values,
+    summarize_metric,
+)
 
 AVERAGES = ("mean", "within")  # the reductions that do not grow with the length of an episode
 NO_END = "the episodes have not ended, so the rest of each is missing"
@@ -51,15 +57,19 @@ class MetricJudge:
         for constraint in self.yardstick.constraints:
             result = replace(results[constraint.metric.name], limit=str(constraint))
             note = result.note or self._find_objection(constraint, ours, theirs)
-            decided = replace(result, note=note) if note else self._decide(constraint, result, ours, tail)
+            decided = replace(result, note=note) if note else self._decide(constraint, result, ours, theirs, tail)
             results[constraint.metric.name] = decided
         return results
 
-    def _decide(self, constraint: Constraint, result: MetricResult, ours: Estimate, tail: float) -> MetricResult:
+    def _decide(
+        self, constraint: Constraint, result: MetricResult, ours: Estimate, theirs: Estimate | None, tail: float
+    ) -> MetricResult:
         values = list_samples(constraint.metric, ours.episodes)
         if constraint.is_relative:
+            assert theirs is not None
             limit = 0.0
-            ends = result.difference_low, result.difference_high
+            gap = estimate_gap(constraint.metric, ours, theirs, self.checks.order, tail, constraint.factor)
+            ends = keep_finite(gap.low), keep_finite(gap.high)
         else:
             result = self._allow_for_rare_values(constraint, result, ours, tail)
             limit = constraint.limit
@@ -137,6 +147,7 @@ def measure_violation(
         pairs = [list_values(constraint.metric, pair) for pair in zip(episodes, controller, strict=False)]
         if constraint.is_relative and (complete := [pair for pair in pairs if len(pair) == 2]):
             own, other = np.transpose(complete)
+            other = constraint.factor * other
             constraint = replace(
                 constraint,
                 limit=float(other.mean()),

@@ -101,15 +101,23 @@ def summarize_metric(
     result = replace(result, mean=own.mean, low=keep_finite(own.low), high=keep_finite(own.high))
     if theirs is None or not others:
         return result
-    pairs = [pair for pair in find_pairs(ours.episodes, theirs.episodes, order) if len(list_values(metric, pair)) == 2]
-    if pairs:
-        gaps = [metric.read_value(first.metrics) - metric.read_value(second.metrics) for first, second in pairs]
-        gap = estimate_skewed_mean(average_repeats([first for first, _ in pairs], gaps), tail)
-    else:
-        gap = subtract_means(own, estimate_skewed_mean(others, tail))
+    gap = estimate_gap(metric, ours, theirs, order, tail)
     return replace(
         result, difference=gap.mean, difference_low=keep_finite(gap.low), difference_high=keep_finite(gap.high)
     )
+
+
+def estimate_gap(
+    metric: Metric, ours: Estimate, theirs: Estimate, order: Order, tail: float, factor: float = 1.0
+) -> Interval:
+    """Estimate a metric less `factor` times the other player's. Both players have values."""
+    pairs = [pair for pair in find_pairs(ours.episodes, theirs.episodes, order) if len(list_values(metric, pair)) == 2]
+    if pairs:
+        gaps = [metric.read_value(own.metrics) - factor * metric.read_value(other.metrics) for own, other in pairs]
+        return estimate_skewed_mean(average_repeats([own for own, _ in pairs], gaps), tail)
+    others = [factor * value for value in list_samples(metric, theirs.episodes)]
+    own_mean = estimate_skewed_mean(list_samples(metric, ours.episodes), tail)
+    return subtract_means(own_mean, estimate_skewed_mean(others, tail))
 
 
 def list_scenario_rows(metrics: Sequence[Metric], players: Mapping[str, Sequence[PlayedEpisode]]) -> list[Json]:

@@ -21,6 +21,7 @@ from slipstream.nets.small.blocks import Blocks
 from slipstream.rollout import Array
 from slipstream.verdict.metrics import CHOICE_ERRORS, TRAINING_ERRORS
 
+MIN_PERTURBED_EPISODES = 2  # of a candidate; with one, a generation would meet only one end of a range
 AVERAGED_FRACTION = 0.15  # of a stage's generations, over which the challenger averages out the noise of the mean
 
 
@@ -101,7 +102,10 @@ class Director(ABC):
         self.progress.batches += 1
         rng = self._make_rng(1, self.progress.batches)
         kept = self.failures.choose(failures, rng)
-        seeds = np.concatenate([rng.integers(2**31, size=episodes), kept])
+        new = rng.integers(2**31, size=episodes)
+        if self.run.robust:  # consecutive seeds spread the perturbations over their ranges
+            new = (new[0] + np.arange(episodes)) % 2**31
+        seeds = np.concatenate([new, kept])
         return EpisodeBatch(purpose, self.progress.batches, weights, seeds, len(kept))
 
     # -- a stage
@@ -134,7 +138,7 @@ class Director(ABC):
     def _open_generation(self) -> None:
         self.progress.candidates = self.search.ask(self._make_rng(3, self.progress.batches))
         weights = self._decode(self.progress.candidates)
-        episodes = round(self.effort.episodes)
+        episodes = max(round(self.effort.episodes), MIN_PERTURBED_EPISODES if self.run.robust else 1)
         self.main = self._make_batch(Purpose.GENERATION, weights, episodes, failures=episodes // 3)
 
     def _complete_generation(self, results: Results) -> News:

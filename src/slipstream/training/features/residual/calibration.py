@@ -18,6 +18,7 @@ from slipstream.envs.controller_sample import take_sample
 from slipstream.envs.controllers import Controller, Situation, list_parameters
 from slipstream.envs.core.spaces import list_leaf_paths, make_action_decoder
 from slipstream.envs.description import describe
+from slipstream.envs.plant_scales import count_actuators
 from slipstream.envs.random_actions import sample_random_actions
 from slipstream.envs.residual.forms import MAX_UNIT_TO_ACTION, compute_limits, list_shifted_paths, measure_action_units
 from slipstream.envs.residual.noise import add_action_noise
@@ -270,6 +271,7 @@ def _measure_units(
         shifted_rows=entries[table].rows if table else 0,
         choices=0 if isinstance(actions, spaces.Box) else _count_choices(actions),
         is_tuple=isinstance(observations, spaces.Tuple),
+        has_real_actions=count_actuators(actions) > 0,
     )
 
 

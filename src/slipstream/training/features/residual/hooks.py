@@ -48,7 +48,7 @@ class Hooks(Feature):
         when="`base`",
         sets=(
             "residual.noise residual.units residual.table residual.span replay.hindsight correlated_noise "
-            "residual.parameters "
+            "residual.parameters residual.last_action "
             "net.log_std algo.noise algo.entropy algo.random_steps algo.random_share algo.explore_start "
             "algo.explore_end algo.noise_range algo.anneal_imagined_noise"
         ),
@@ -66,7 +66,8 @@ class Hooks(Feature):
         check_tuning(run)
 
     def adapt_facts(self, facts: Facts) -> Facts:
-        return options.describe_corrected_environment(facts, self.run.residual)
+        residual = replace(self.run.residual, last_action=options.needs_last_action(self.run, facts))
+        return options.describe_corrected_environment(facts, residual)
 
     def choose_options(self, facts: Facts | None, own_torso: bool) -> Json:
         return options.choose_residual_options(self.run, facts)

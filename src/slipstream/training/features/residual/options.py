@@ -6,6 +6,7 @@ import math
 from dataclasses import replace
 
 from slipstream.config.facts import BaseFacts, Facts, TableFacts
+from slipstream.config.metrics import list_constraints
 from slipstream.config.options import Residual
 from slipstream.config.run import Run
 from slipstream.config.values import Json
@@ -15,6 +16,7 @@ from slipstream.envs.tables.layout import MAX_FURTHER_ACTIONS
 from slipstream.errors import ConfigError
 from slipstream.planning.learner_kind import ExplorationNoise, find_learner
 from slipstream.planning.portfolio import DEFAULT, FIRST_VARIANT, insert_candidates
+from slipstream.verdict.metrics import TRAVEL
 
 NOISES_IN_SQUASHED_SPAN = 2  # the first actions of SAC and its relatives fill their whole range
 MAX_SPAN = 2.0  # half ranges, which reach every action from every other
@@ -38,6 +40,15 @@ def _find_corrected_table(facts: Facts) -> int | None:
     return fits.index(True) if any(fits) else None
 
 
+def needs_last_action(run: Run, facts: Facts) -> bool:
+    """Tell whether the network is to see it. The cost of a step under a limit on travel depends on it."""
+    if run.residual.last_action is not None or run.init or facts.base is None:
+        return bool(run.residual.last_action)
+    is_limited = any(each.metric.key == TRAVEL for each in list_constraints(run))
+    is_plain = facts.base.has_real_actions and not (facts.images or facts.bytes or facts.tables.names)
+    return is_limited and is_plain and run.residual.form == "output"
+
+
 def describe_corrected_environment(facts: Facts, options: Residual) -> Facts:
     """Return the facts of the environment that contains the controller."""
     base = facts.base
@@ -55,7 +66,7 @@ def describe_corrected_environment(facts: Facts, options: Residual) -> Facts:
             tables = TableFacts((base.shifted_table,), (base.shifted_rows,), is_certain=True, has_row_actions=True)
         dimensions = len(base.observation_units) * max(1, base.shifted_rows)
         return replace(facts, actions="gaussian", dimensions=dimensions, tables=tables)
-    added = base.choices or facts.dimensions
+    added = base.choices or facts.dimensions * (2 if options.last_action else 1)
     return replace(facts, features=facts.features + added, tables=_add_column(facts, base, added))
 
 
@@ -100,6 +111,8 @@ def _choose_correction(run: Run, facts: Facts | None) -> Json:
         index = _find_corrected_table(facts)
         chosen["residual.units"] = base.action_units
         chosen["residual.table"] = "" if index is None or base.is_tuple else facts.tables.names[index]
+    if needs_last_action(run, facts):
+        chosen["residual.last_action"] = True
     if run.has_replay:  # the controller's action is for the original goal
         chosen["replay.hindsight"] = "none"
     if run.correlated_noise:  # with little noise its bias grows

@@ -138,6 +138,7 @@ class Ledger:
         is_one_episode: every seed gives the same episode.
         interruption: what has stopped the last call, if that was a signal.
         base_returns: of the controller of `base` in the validation episodes, with its tuned values if it has any.
+        is_base_feasible: see `Validated`.
         tuning_steps: of the search for those values, which comes before all trials.
     """
 
@@ -171,6 +172,7 @@ class Ledger:
     interruption: str = ""
     base_returns: Returns = field(default_factory=list)
     tuning_steps: int = 0
+    is_base_feasible: bool = False
 
     def add_work(self, kind: str, core_seconds: float) -> None:
         """Account for the time of some work."""

@@ -126,6 +126,7 @@ class Validated:
     Attributes:
         is_partial: a signal has cut it short, so it does not rank the trial.
         is_solved: the trial has met the user's target.
+        is_base_feasible: the controller of `base` has played, and meets the constraints.
         verdict_seconds: the time that the verdict would need for this policy.
         rules, rule_seconds: the scores of the user's players, and the further time that they took.
         violation: of the constraints; 0 for a feasible policy, and 0.5 at twice a limit.
@@ -146,6 +147,7 @@ class Validated:
     violation: float = 0.0
     metrics: dict[str, float] = field(default_factory=dict)
     base_returns: Returns = field(default_factory=list)
+    is_base_feasible: bool = False
 
 
 @dataclass(frozen=True)

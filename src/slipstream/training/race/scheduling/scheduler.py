@@ -127,6 +127,7 @@ class Scheduler:
         ledger.add_work("validation", event.seconds + event.rule_seconds)
         ledger.rules |= event.rules
         ledger.base_returns = event.base_returns or ledger.base_returns
+        ledger.is_base_feasible |= event.is_base_feasible
         ledger.is_one_episode |= event.is_one_episode
         if event.trial == BEST_CHECKPOINT:
             if len(event.returns) >= len(ledger.best_checkpoint.returns):

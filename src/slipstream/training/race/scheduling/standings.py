@@ -14,6 +14,7 @@ ASSUMED_MARGIN = 0.25  # of a score from too few episodes for an interval
 TOLERANCE = 0.5  # standard errors, within which two checkpoints count as equal
 LEADING_FAMILIES = 2
 PASSING_VIOLATION = 0.5  # a multiplier oscillates around its limit, so less does not cost a trial its further training
+NEAR_LIMIT = 0.3  # a violation that the margin of a limit can explain alone
 LONGER_TRAINING = 1.25  # times the best checkpoint's, from which a challenger is preferred
 
 
@@ -46,10 +47,17 @@ def is_new_best_checkpoint(ledger: Ledger, event: Validated) -> bool:
     trial, holder = ledger.get_trials([event.trial, ledger.best])
     best = ledger.best_checkpoint
     if event.violation != best.violation:
-        return event.violation < best.violation
+        own = _may_beat_base(ledger, event.returns, event.violation)
+        other = _may_beat_base(ledger, best.returns, best.violation)
+        return own if own != other else event.violation < best.violation
     is_preferred = trial is holder or event.is_solved or trial.core_seconds > LONGER_TRAINING * best.core_seconds
     burden = 0 if event.is_solved else compare_burdens(trial.burdens, holder.burdens)
     return beats_best_checkpoint(event.returns, best.returns, is_preferred, burden)
+
+
+def _may_beat_base(ledger: Ledger, returns: Returns, violation: float) -> bool:
+    """A feasible controller is delivered anyway, so a policy that only equals it must not displace one near a limit."""
+    return ledger.is_base_feasible and violation < NEAR_LIMIT and is_clearly_better(returns, ledger.base_returns)
 
 
 def score_trial(trial: TrialRecord, episodes: int) -> None:

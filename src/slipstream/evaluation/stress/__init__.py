@@ -1,0 +1,1 @@
+"""Tests of a policy and the user's controller on a perturbed plant."""

@@ -1,0 +1,79 @@
+"""The stress test of a run, and its margins with both returns against the size of each perturbation."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from slipstream.errors import ConfigError
+from slipstream.store import checkpoint, delivery
+from slipstream.tools.report.charts import Chart, Lines, frame_lines
+from slipstream.tools.report.markup import DASH, e, format_interval, format_number, render_table, render_text
+from slipstream.tools.report.run_files import RunFiles
+from slipstream.tools.stress.margins import NO_PROOF, Margins, read_margins
+from slipstream.verdict.perturbations import ARGUMENTS, RELATIVE, split_name
+from slipstream.verdict.result import Verdict, name_learned_policy
+
+AXES = {
+    "delay": "steps of delay",
+    "lag": "fraction of the way that is left after a step",
+    "gain": "factor",
+    "offset": "% of the action's range",
+    "noise": "% of each feature's standard deviation",
+    "bias": "% of each feature's standard deviation",
+}
+
+
+def read_current_margins(run: RunFiles) -> Margins | None:
+    """Return the run's margins, unless it has been trained further since."""
+    margins = read_margins(run.directory)
+    with suppress(ConfigError):
+        if margins and margins.weights == delivery.identify_policy(checkpoint.load_newest(run.directory)):
+            return margins
+    return None
+
+
+def render_stresses(verdict: Verdict | None, margins: Margins | None) -> str:
+    """Render the verdict's stress test and the margins; nothing without either."""
+    html = ""
+    if verdict is not None and any(each.outcome != "not played" for each in verdict.stresses):
+        rows = [
+            [
+                str(each.stress),
+                "; ".join(filter(None, [each.outcome, each.note])),
+                format_number(each.mean),
+                format_number(each.other_mean),
+                format_interval(each.low, each.high),
+                str(each.episodes or DASH),
+            ]
+            for each in verdict.stresses
+        ]
+        head = ["stress", "outcome", name_learned_policy(verdict), verdict.rules[0], "lead (95 % interval)", "episodes"]
+        html += render_table(head, rows, "Stress test")
+    if margins is not None:
+        html += f"<p>{e(margins.describe_unchanged())}</p>"
+        if cells := margins.list_cells():
+            html += render_table(cells[0], cells[1:], "Margins")
+    notes = [*(margins.notes if margins else ()), NO_PROOF]
+    return html and f'{html}<p class="about">{render_text(" ".join(notes))}</p>'
+
+
+def make_margin_charts(margins: Margins | None) -> list[Chart]:
+    """Chart both returns against the size of each perturbation."""
+    if margins is None:
+        return []
+    charts = []
+    for index, name in enumerate(margins.ranges):
+        results = {each.stress.size: each for each in margins.results if each.stress.name == name}
+        results[margins.neutral[name]] = margins.unchanged
+        sizes = sorted(size for size, each in results.items() if None not in (each.mean, each.other_mean))
+        x = [100 * size if name in RELATIVE else size for size in sizes]
+        ours = [results[size].mean or 0.0 for size in sizes]
+        theirs = [results[size].other_mean or 0.0 for size in sizes]
+        series = [
+            {"name": margins.policy, "hue": 0, "dash": 0, "x": x, "y": ours},
+            {"name": margins.controller, "hue": 1, "dash": 1, "x": x, "y": theirs},
+        ]
+        title = name.removeprefix(f"{ARGUMENTS}.")
+        lines = Lines(f"margin-{index}", f"Return by {title}", "reward an episode", {})
+        charts.append(frame_lines(lines, split_name(name)[1] or AXES[name], series))
+    return charts

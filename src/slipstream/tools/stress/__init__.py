@@ -1,0 +1,1 @@
+"""`slipstream stress`: the margins of a policy against the user's controller."""

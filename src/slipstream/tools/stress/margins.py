@@ -1,0 +1,108 @@
+"""The result of `stress`, and its file in the run's directory."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from slipstream.config.files import write_file
+from slipstream.config.values import Json
+from slipstream.store.delivery import UNREADABLE
+from slipstream.verdict.perturbations import ARGUMENTS, UNCHANGED, format_range, format_size
+from slipstream.verdict.stored_form import decode, encode
+from slipstream.verdict.stresses import StressResult
+
+FILE = "stress.json"
+NO_PROOF = "Each perturbation was tried alone, at some sizes, in the simulator. That is no proof of stability."
+OUTCOMES = {"lost": "loses", "undecided": "is not decided", "not played": "was not played"}
+
+
+@dataclass(frozen=True)
+class Margins:
+    """How far a plant may differ from its simulator while a policy still beats the controller; `print` shows a table.
+
+    Attributes:
+        policy, controller: the names of both players.
+        ranges: for each perturbation, the lowest and the highest size up to which the policy is shown to be better. It
+            is empty if the policy does not win on the unchanged plant.
+        results: of every size that was played, with its `stress`, `outcome`, `mean` and `other_mean`.
+        edges: the first result beyond each range that is no win. A range without one ends where the search did.
+        neutral: the size of each perturbation in the unchanged plant.
+        episodes: of each player at each size.
+        notes: what else the reader must know.
+        weights: the checksum of the run's newest policy at that time.
+    """
+
+    policy: str
+    controller: str
+    ranges: dict[str, tuple[float, float]] = field(default_factory=dict, hash=False)
+    results: tuple[StressResult, ...] = field(default=(), repr=False)
+    edges: tuple[StressResult, ...] = field(default=(), repr=False)
+    neutral: dict[str, float] = field(default_factory=dict, hash=False, repr=False)
+    episodes: int = 0
+    notes: tuple[str, ...] = ()
+    weights: str = field(default="", repr=False)
+
+    @property
+    def unchanged(self) -> StressResult:
+        """The result on the unchanged plant."""
+        return next((each for each in self.results if each.stress == UNCHANGED), StressResult(UNCHANGED))
+
+    @property
+    def rows(self) -> list[Json]:
+        """A row for each result; `pandas.DataFrame` takes them."""
+        return [
+            {"perturbation": each.stress.name, "size": each.stress.size}
+            | {name: value for name, value in vars(each).items() if name != "stress"}
+            for each in self.results
+        ]
+
+    def to_dict(self) -> Json:
+        """Return it as JSON holds it."""
+        ranges = {name: list(ends) for name, ends in self.ranges.items()}
+        return dict(encode(self)) | {"ranges": ranges, "rows": self.rows}
+
+    def describe_unchanged(self) -> str:
+        """Give the result on the unchanged plant in a sentence."""
+        result = self.unchanged
+        verb = {"survived": "beats", "lost": "loses to"}.get(result.outcome, "is not shown to beat")
+        figures = result.describe_figures() or result.outcome
+        return f"On the unchanged plant {self.policy} {verb} {self.controller}: {figures}, in {self.episodes} episodes."
+
+    def list_cells(self) -> list[list[str]]:
+        """Tabulate the ranges, below a heading."""
+        cells = [["perturbation", "it still wins", "beyond that it"]]
+        for name, ends in self.ranges.items():
+            edges = [_describe_edge(each) for each in self.edges if each.stress.name == name]
+            within = format_range(name, *ends) if ends[0] < ends[1] else "at no size"
+            cells.append([name.removeprefix(f"{ARGUMENTS}."), within, next(iter(edges), "was not tried")])
+            cells += [["", "", edge] for edge in edges[1:]]
+        return cells if self.ranges else []
+
+    def __str__(self) -> str:
+        cells = self.list_cells()
+        widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+        table = "".join("  ".join(map(str.ljust, row, widths)).rstrip() + "\n" for row in cells)
+        return "\n".join([self.describe_unchanged(), "", *filter(None, [table]), *self.notes, NO_PROOF])
+
+
+def _describe_edge(result: StressResult) -> str:
+    needs_note = result.outcome == "lost" or result.mean is None
+    figures = (result if needs_note else replace(result, note="")).describe_figures()
+    text = f"{OUTCOMES[result.outcome]} at {format_size(result.stress.name, result.stress.size)}"
+    return f"{text} ({figures})" if figures else text
+
+
+def write_margins(directory: Path, margins: Margins) -> None:
+    """On a full or read-only disk the caller still has them."""
+    with suppress(OSError):
+        write_file(directory / FILE, json.dumps(margins.to_dict(), indent=1).encode())
+
+
+def read_margins(directory: Path) -> Margins | None:
+    """Read the last ones of a run."""
+    with suppress(*UNREADABLE):
+        return decode(Margins, json.loads((directory / FILE).read_bytes()))
+    return None

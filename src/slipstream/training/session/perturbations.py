@@ -1,0 +1,42 @@
+"""Prepares `robust` before training: checks its names against the environment, and measures the plant's scales."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from slipstream.config.run import UserObjects
+from slipstream.config.values import Json
+from slipstream.envs.wrappers.perturbed import check_perturbations
+from slipstream.errors import ConfigError
+from slipstream.evaluation.layout import lay_out_test
+from slipstream.evaluation.opponents import Opponents
+from slipstream.evaluation.players import Player
+from slipstream.evaluation.stress.arguments import check_argument_ranges
+from slipstream.evaluation.stress.scales import measure_plant
+from slipstream.planning.plan import Plan
+from slipstream.planning.time_limits import get_time_limit
+
+TIME_FRACTION, MAX_SECONDS = 0.02, 30.0
+
+
+def prepare_perturbations(plan: Plan, objects: UserObjects) -> Plan:
+    """Return the plan with `plant_scales`, from the user's first player or else from random play.
+
+    Raises:
+        ConfigError: a perturbation does not suit the environment.
+    """
+    run = plan.run
+    if not run.robust:
+        return plan
+    opponents = Opponents(run, objects)
+    if run.has_start and not opponents:  # random actions may harm what is being fine-tuned
+        raise ConfigError("robust: measures the plant's signals under your controller; give that as against")
+    make = next((opponent.make for opponent in opponents.values()), Player)
+    scheduler = lay_out_test(run, objects, opponents, None, split="train")
+    ranges = check_argument_ranges(run.robust, run, objects, "robust")
+    step_seconds = plan.facts.step_seconds if plan.facts else 0.0
+    steps = min(MAX_SECONDS, TIME_FRACTION * get_time_limit(run)) / max(step_seconds, 1e-6)
+    scales, observations, actions = measure_plant(scheduler, make, steps)
+    check_perturbations(list(ranges), observations, actions)
+    measured: Json = {"robust": ranges, "plant_scales": scales}
+    return replace(plan, run=replace(run, **measured), request=plan.request.with_arguments(measured))

@@ -1,0 +1,115 @@
+"""What a verdict makes of a stress test, of `robust`, and of a limit that is a multiple of the controller's."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+import pytest
+from records import COST, change_episodes, change_play, make_record
+
+from benchmarks.learning.false_wins import PID
+from slipstream.config.metrics import normalize_constraints
+from slipstream.errors import ConfigError
+from slipstream.verdict.decide import decide
+from slipstream.verdict.metrics import Constraint, Yardstick
+from slipstream.verdict.perturbations import UNCHANGED, Stress
+from slipstream.verdict.record import FINAL, PROOF, TUNED, PlayerId, TestRecord
+from slipstream.verdict.result import Verdict
+from slipstream.verdict.stored_form import decode, encode
+from slipstream.verdict.summary import Case, judge_case
+
+DELAY, NOISE = Stress("delay", 1), Stress("noise", 0.02)
+RANGES = {"delay": [0, 1]}
+
+
+def add_stresses(record: TestRecord, stressed: dict[Stress, TestRecord | None]) -> TestRecord:
+    for player in record.plays:
+        plays = {stress: own.plays[player] for stress, own in stressed.items() if own and player in own.plays}
+        record = change_play(record, player, stressed=plays)
+    return replace(record, stresses=tuple(stressed))
+
+
+def lead(by: float, count: int = 12, others: dict[PlayerId, float] | None = None, **fields: object) -> TestRecord:
+    return make_record({FINAL: by, PID: 0} | (others or {}), count, **fields)
+
+
+def test_a_loss_under_stress_is_named_and_leaves_the_outcome() -> None:
+    record = add_stresses(lead(5), {DELAY: lead(-20), NOISE: lead(5)})
+    _, verdict = judge_case(decode(Case, json.loads(json.dumps(encode(Case(record))))))
+    assert (verdict.outcome, verdict.delivery) == ("won", "final")
+    loss = f"it loses to {PID.name} with one step of delay (35.0 against 55.0)"
+    assert f"{loss}; it still wins under 1 of 2" in str(verdict)
+    assert "`slipstream stress run` finds its margins" in str(verdict)
+    assert Verdict.from_dict(json.loads(json.dumps(verdict.to_dict()))) == verdict
+
+
+@pytest.mark.parametrize(
+    ("stressed", "outcome"),
+    [
+        (lead(5), "survived"),
+        (None, "not played"),
+        (lead(50, count=4), "not played"),
+        (lead(0.1), "undecided"),
+        (change_episodes(lead(50), FINAL, slice(1), error="ValueError"), "lost"),
+        (change_episodes(lead(50), FINAL, slice(None), error="ValueError"), "lost"),
+        (change_episodes(lead(50), PID, slice(None), error="ValueError"), "undecided"),
+        (change_episodes(lead(50), FINAL, slice(None), cut=True, length=1), "undecided"),
+        (change_play(lead(50), FINAL, error="controller: raised"), "lost"),
+        (change_play(lead(50), PID, error="controller: raised"), "undecided"),
+    ],
+)
+def test_only_a_shown_win_is_called_survived(stressed: TestRecord | None, outcome: str) -> None:
+    _, verdict = judge_case(Case(add_stresses(lead(5), {DELAY: stressed})))
+    assert [each.outcome for each in verdict.stresses] == [outcome]
+    assert ("still beats" in str(verdict)) == (outcome == "survived")
+
+
+@pytest.mark.parametrize(
+    ("over_ranges", "unchanged", "at_end", "word"),
+    [
+        (5, lead(5), lead(5), "won"),
+        (5, lead(0.1), lead(-0.1), "won"),
+        (5, lead(-3), lead(9), "lost"),
+        (5, lead(9), lead(-3), "lost"),
+        (5, lead(9), None, "undecided"),
+        (0.1, lead(9), lead(9), "undecided"),
+    ],
+)
+def test_a_robust_win_needs_the_ranges_their_ends_and_the_unchanged_plant(
+    over_ranges: float, unchanged: TestRecord, at_end: TestRecord | None, word: str
+) -> None:
+    record = add_stresses(lead(over_ranges, robust=RANGES), {UNCHANGED: unchanged, DELAY: at_end})
+    _, verdict = judge_case(Case(record))
+    assert (verdict.outcome, verdict.delivery) == (word, "final" if word == "won" else "controller")
+    assert verdict.is_incomplete == (at_end is None)
+    assert not verdict.seeds
+
+
+def test_a_fragile_tuned_controller_neither_wins_nor_stands_in_the_way() -> None:
+    record = lead(3, others={TUNED: 9}, robust=RANGES, tuned_weights="values")
+    assert decide(add_stresses(record, {DELAY: lead(3, others={TUNED: -5})})).delivery.policy == "final"
+    assert decide(add_stresses(record, {DELAY: lead(3, others={TUNED: 9})})).delivery.policy == "tuned"
+
+
+def test_a_proof_is_withdrawn_by_a_loss_at_an_end_and_kept_without_time() -> None:
+    won = decide(add_stresses(lead(5, robust=RANGES), {DELAY: lead(5)}))
+    later = lead(0, others={PROOF: 5}, robust=RANGES, weights="second")
+    assert decide(add_stresses(later, {DELAY: None}), won).delivery.policy == "proof"
+    assert decide(add_stresses(later, {DELAY: lead(0, others={PROOF: -5})}), won).delivery.policy == "controller"
+
+
+@pytest.mark.parametrize(("costs", "feasible"), [([18, 19], True), ([21, 22], False), ([19, 21], None)])
+def test_a_limit_may_be_a_multiple_of_the_controllers(costs: list[float], feasible: bool | None) -> None:
+    yardstick = Yardstick((COST,), (Constraint(COST, 0.0, is_relative=True, factor=2),))
+    _, verdict = judge_case(Case(lead(5, costs={FINAL: costs, PID: [10]}, yardstick=yardstick)))
+    result = verdict.metrics["cost"]
+    assert (result.feasible, result.limit, result.other_mean) == (feasible, "at most 2 times the controller's", 10)
+
+
+def test_spellings_of_a_multiple() -> None:
+    for limit in ("2 * controller", "2*base", "controller * 1.5", ">= 0.9 x controller"):
+        assert normalize_constraints({"travel": limit}) == {"travel": limit}
+    for limit in ("0 * controller", "-1 * controller", "2 * controller * 2", "twice the controller"):
+        with pytest.raises(ConfigError, match="is not a limit"):
+            normalize_constraints({"travel": limit})
