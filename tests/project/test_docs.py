@@ -373,6 +373,7 @@ def test_options_named_exist(page: str) -> None:
         "--baselines",
         "--training-data",
         "--recorded",
+        "--sizes",
         "--max-episode-steps",
         "--deterministic",
         "--opset",

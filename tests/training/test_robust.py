@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import loops
 import numpy as np
 import pytest
 from loops import EFFECT, Loop, compute_response, regulate
@@ -25,7 +26,7 @@ pytestmark = pytest.mark.trains
 class Odometer(Loop):
     def step(self, action: np.ndarray) -> Any:
         *result, _ = super().step(action)
-        return *result, {"travel": 3.0} if self.time == 7 else {}
+        return *result, {"travel": 3.0} if self.time == self.steps else {}
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -80,6 +81,22 @@ def test_the_margins_are_those_of_python_control(fragile: ss.Result) -> None:
     assert all(text in page for text in ("Return by delay", "Return by effect", "no proof of stability", "Travel"))
 
 
+def test_no_margin_is_claimed_that_was_not_played(fragile: ss.Result) -> None:
+    sizes = {"env_kwargs": {"effect": (0.4, 9)}}
+    imported = ss.stress(fragile.directory, sizes, episodes=6, show="none")
+    assert imported.neutral == {"env_kwargs.effect": EFFECT}
+
+    def Loop(**arguments: float) -> Any:
+        return loops.Loop(arguments.get("effect", EFFECT))
+
+    hidden = ss.stress(
+        fragile, {"env_kwargs": {"effect": (0.4, 9), "unused": (1, 2)}}, episodes=6, env=Loop, show="none"
+    )
+    assert [(each.stress.size, each.outcome) for each in hidden.edges] == [(4.7, "lost")]
+    assert "at no size" in str(hidden)
+    assert "No size of env_kwargs.unused changes an episode" in str(hidden)
+
+
 def _write_report(run: ss.Result) -> str:
     assert cli.run(["report", str(run.directory)]) == 0
     return (run.directory / "report.html").read_text(encoding="utf-8")
@@ -90,7 +107,7 @@ def test_robust_tuning_bears_the_delay_and_is_replayed(tmp_path: Path, fragile: 
     run = ss.train(Loop, run=tmp_path / "run", robust=robust, **TUNED)
     verdict = run.verdict
     assert verdict.outcome == "won"
-    assert [each.outcome for each in verdict.stresses] == ["survived"] * 6
+    assert [each.outcome for each in verdict.stresses] == ["survived"] * 5 + ["no effect"]  # 40 steps are the default
     assert 0.3 < verdict.parameters["kp"] < 0.75 * fragile.verdict.parameters["kp"]
     assert ss.replay(run).identical
     assert ss.evaluate(run, verdict.played).mean == pytest.approx(verdict.mean)
@@ -162,7 +179,9 @@ def test_a_limit_on_travel_holds_in_a_plain_loop_and_in_the_module(limited: ss.R
 
 def test_a_travel_of_the_users_wins() -> None:
     def measure(env: type[Loop], **options: Any) -> float | None:
-        return ss.evaluate(regulate, 6, env=env, constraints={"travel": 100}, **options).metrics["travel"].mean
+        return (
+            ss.evaluate(regulate, 6, copies=3, env=env, constraints={"travel": 100}, **options).metrics["travel"].mean
+        )
 
     assert measure(Odometer) == 3
     assert measure(Loop, metrics={"travel": lambda env: 5.0}) == 5

@@ -6,7 +6,7 @@ import json
 from dataclasses import replace
 
 import pytest
-from records import COST, change_episodes, change_play, make_record
+from records import COST, change_episodes, change_play, limit_cost, make_record
 
 from benchmarks.learning.false_wins import PID
 from slipstream.config.metrics import normalize_constraints
@@ -35,7 +35,7 @@ def lead(by: float, count: int = 12, others: dict[PlayerId, float] | None = None
 
 
 def test_a_loss_under_stress_is_named_and_leaves_the_outcome() -> None:
-    record = add_stresses(lead(5), {DELAY: lead(-20), NOISE: lead(5)})
+    record = add_stresses(lead(5), {DELAY: lead(-20), NOISE: lead(4)})
     _, verdict = judge_case(decode(Case, json.loads(json.dumps(encode(Case(record))))))
     assert (verdict.outcome, verdict.delivery) == ("won", "final")
     loss = f"it loses to {PID.name} with one step of delay (35.0 against 55.0)"
@@ -47,7 +47,8 @@ def test_a_loss_under_stress_is_named_and_leaves_the_outcome() -> None:
 @pytest.mark.parametrize(
     ("stressed", "outcome"),
     [
-        (lead(5), "survived"),
+        (lead(4), "survived"),
+        (lead(5), "no effect"),
         (None, "not played"),
         (lead(50, count=4), "not played"),
         (lead(0.1), "undecided"),
@@ -113,3 +114,14 @@ def test_spellings_of_a_multiple() -> None:
     for limit in ("0 * controller", "-1 * controller", "2 * controller * 2", "twice the controller"):
         with pytest.raises(ConfigError, match="is not a limit"):
             normalize_constraints({"travel": limit})
+
+
+def test_a_violation_under_stress_is_not_survived_and_an_infeasible_policy_needs_no_stress() -> None:
+    def cost(amount: float, by: float = 5, **fields: object) -> TestRecord:
+        return lead(by, costs={FINAL: [amount, amount + 1], PID: [1]}, yardstick=limit_cost(5), **fields)
+
+    _, verdict = judge_case(Case(add_stresses(cost(1), {DELAY: cost(30, 4)})))
+    assert (verdict.outcome, verdict.stresses[0].outcome) == ("won", "infeasible")
+    assert "it violates a limit with one step of delay (cost is 30.5)" in str(verdict)
+    _, verdict = judge_case(Case(add_stresses(cost(30, robust=RANGES), {DELAY: None})))
+    assert (verdict.outcome, verdict.is_incomplete, verdict.stresses) == ("lost", False, ())

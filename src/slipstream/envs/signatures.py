@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from slipstream.envs.factories import Named
@@ -30,13 +30,12 @@ def list_keywords(factory: object) -> set[str] | None:
     return None if takes_any else names
 
 
-def find_default(factory: object, name: str) -> object:
-    """Return the value that a keyword has unless it is given, or None."""
-    if isinstance(factory, Named | EnvFactory):
-        return find_default(factory.target(), name)
-    with suppress(TypeError, ValueError, KeyError):
-        default = inspect.signature(factory).parameters[name].default  # type: ignore[arg-type]
-        return None if default is inspect.Parameter.empty else default
+def find_parameters(factory: object) -> Mapping[str, inspect.Parameter] | None:
+    """Return those of the user's own class or function, behind our factories; None if they cannot be read."""
+    with suppress(AttributeError, TypeError, ValueError):
+        while type(factory).__module__.startswith("slipstream."):
+            factory = factory.target()  # type: ignore[attr-defined]
+        return inspect.signature(factory).parameters  # type: ignore[arg-type]
     return None
 
 

@@ -17,6 +17,7 @@ from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.config.values import Json
 from slipstream.envs import description
+from slipstream.envs.controllers import reads_environment
 from slipstream.errors import ConfigError
 from slipstream.evaluation.last_test import read_declared_horizon
 from slipstream.evaluation.opponents import Opponents
@@ -67,6 +68,13 @@ class FinishedRun:
     def has_test_data(self) -> bool:
         """Whether its test has other data than training had."""
         return bool(self.run.evaluate_env_kwargs or self.run.scenarios.keys() - {"train"})
+
+    @property
+    def reads_environment(self) -> bool:
+        """Whether one of the user's controllers reads the environment or `info`."""
+        with suppress(ConfigError):  # its play reports that
+            return self.objects.reads_environment or any(map(reads_environment, self.rules.controllers.values()))
+        return False
 
     @property
     def final_policy(self) -> SavedPolicy:

@@ -219,7 +219,7 @@ def _label_test(finished: FinishedRun, scenarios: Scenarios, known: Labels) -> L
         leaked_scenario=scenario_lists.find_leaked_scenario(run, objects, _list_former_scenarios(finished)),
         tunable=list_tunable(run, objects),
         actuators=() if finished.env is None or TRAVEL in run.metrics else tuple(name_actuators(finished.env)),
-        reads_environment=objects.reads_environment,
+        reads_environment=finished.reads_environment,
     )
 
 

@@ -11,7 +11,7 @@ import numpy as np
 
 from slipstream.verdict.decision import Findings
 from slipstream.verdict.episode import PlayedEpisode, list_completed
-from slipstream.verdict.record import BASE, FINAL, PROOF, SAMPLED, TUNED, Play, PlayerId, Role, TestRecord
+from slipstream.verdict.record import BASE, FINAL, PROOF, SAMPLED, TUNED, PlayerId, Role, TestRecord
 from slipstream.verdict.staging import Staging
 from slipstream.verdict.statistics import claims
 from slipstream.verdict.statistics.catastrophes import get_worst
@@ -88,7 +88,8 @@ class Assessment:
         if record.checks.listed:  # more time adds nothing to a whole list
             notes.discard(claims.TOO_FEW)
         is_incomplete |= own.played < record.checks.listed or not notes.isdisjoint(claims.LACKS_OF_TIME)
-        stresses = self._judge_stresses(player) if self._has_won_first(comparisons) else ()
+        may_win = self._has_won_first(comparisons) and are_feasible(metrics) is not False
+        stresses = self._judge_stresses(player) if may_win else ()
         is_incomplete |= bool(record.robust and select_results(stresses, "not played"))
         infeasible, excused = self._apply_limits_to_rivals(player, tail)
         target = record.yardstick.target
@@ -120,11 +121,9 @@ class Assessment:
 
     def _judge_stresses(self, player: PlayerId) -> tuple[StressResult, ...]:
         record = self.record
-        ours, theirs = (record.plays[each].stressed for each in (player, record.opponents[0]))
-        return tuple(
-            judge_stress(stress, ours.get(stress, Play()), theirs.get(stress, Play()), record.checks)
-            for stress in record.stresses
-        )
+        ours = record.plays[player]
+        theirs = record.plays[record.opponents[0]]
+        return tuple(judge_stress(stress, ours, theirs, record.checks, record.yardstick) for stress in record.stresses)
 
     def _allot_tail(self, test_number: int) -> float:
         """A network and the tuned controller are two chances of a false win, so each has half (Bonferroni)."""

@@ -13,7 +13,7 @@ from slipstream.verdict.result import Verdict
 from slipstream.verdict.statistics.estimate import Estimate, keep_finite
 from slipstream.verdict.statistics.metric_results import list_scenario_rows
 from slipstream.verdict.statistics.repeats import count_distinct
-from slipstream.verdict.stresses import ESCAPES_NOISE, meets_sensors, select_results
+from slipstream.verdict.stresses import ESCAPES_NOISE, meets_sensors
 from slipstream.verdict.travel import summarize_travel
 from slipstream.verdict.tuning import summarize_tuning
 from slipstream.verdict.wording import describe_outcome, describe_steps, select_main_steps
@@ -238,7 +238,7 @@ def _describe_plant(assessment: Assessment, decision: Decision) -> Json:
     values: Json = {"travel": summarize_travel(record.labels.actuators, *episodes)}
     if findings.stresses and (record.robust or findings.beats_base or decision.outcome.word == "won"):
         notes = [ESCAPES_NOISE] if record.labels.reads_environment and meets_sensors(record.stresses) else []
-        if select_results(findings.stresses, "lost", "undecided", "not played") and not findings.lacks_stresses:
+        if any(each.outcome != "survived" for each in findings.stresses) and not findings.lacks_stresses:
             notes.append(describe_steps([NextStep(Reason.FIND_MARGINS, "stress")], record))
         values |= {"stresses": findings.stresses, "stress_note": "; ".join(notes)}
     return values

@@ -181,7 +181,7 @@ class Measured(Delegate):
             result = move_cost_to_info(result)
         obs, reward, terminated, truncated, info = result
         info = info or {}
-        if travel is not None and TRAVEL in info:
+        if self._last_action is not None and (TRAVEL in info or not self._meter.measures_travel):
             self._forget_travel()
             travel = None
         costs = []
@@ -214,9 +214,10 @@ class Measured(Delegate):
     def _forget_travel(self) -> None:
         """The key is the user's, so the built-in travel of the steps so far does not count."""
         self._meter.measures_travel = False
-        for tally in self._tallies:
-            if tally.key == TRAVEL and tally.metric.reduction in ("sum", "mean"):
-                tally.value = 0.0
+        self._last_action = None
+        for index, tally in enumerate(self._tallies):
+            if tally.key == TRAVEL:
+                self._tallies[index] = type(tally)(tally.metric, tally.limit)
 
     def _end_episode(self, costs: list[float]) -> MetricValues:
         """The whole cost of a function is in the last step."""

@@ -8,14 +8,15 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.envs.core.instances import Instance
-from slipstream.envs.signatures import find_default, list_keywords
+from slipstream.envs.signatures import OF_GYM_MAKE, find_parameters
 from slipstream.errors import ConfigError, unknown
 from slipstream.verdict.perturbations import ARGUMENTS, Ranges, split_name
 
 
 def find_unchanged_value(argument: str, run: Run, objects: UserObjects) -> float | None:
     """Return the number that the run or the constructor gives an argument, if there is one."""
-    value = run.env_kwargs.get(argument, find_default(registry.find_factory(objects.env or run.env), argument))
+    parameter = (find_parameters(registry.find_factory(objects.env or run.env)) or {}).get(argument)
+    value = run.env_kwargs.get(argument, parameter and parameter.default)
     return value if isinstance(value, Real) and not isinstance(value, bool) else None  # type: ignore[return-value]
 
 
@@ -32,9 +33,10 @@ def check_argument_ranges(ranges: Ranges, run: Run, objects: UserObjects, option
             continue
         if isinstance(objects.env, Instance):
             raise ConfigError(f"{option}.{name}: an environment object takes no arguments; give its class")
-        keywords = list_keywords(registry.find_factory(objects.env or run.env))
-        if keywords is not None and argument not in keywords:
-            raise unknown(f"{option}.{ARGUMENTS}", argument, keywords - {"self"})
+        parameters = find_parameters(registry.find_factory(objects.env or run.env))
+        takes_any = parameters is None or any(each.kind is each.VAR_KEYWORD for each in parameters.values())
+        if not takes_any and argument not in {*(parameters or ()), *OF_GYM_MAKE}:
+            raise unknown(f"{option}.{ARGUMENTS}", argument, parameters or ())
         numbers = [find_unchanged_value(argument, run, objects), *ranges[name]]
         if not all(isinstance(number, int) for number in numbers):
             checked[name] = [float(end) for end in ranges[name]]

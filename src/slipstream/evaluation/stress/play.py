@@ -32,7 +32,7 @@ class StressedTest:
         scales = scheduler.run.plant_scales
         if scales is None:
             scales, _, _ = measure_plant(scheduler, test.quotas[names[0]].make, affordable_steps)
-        run = replace(scheduler.run, robust={}, plant_scales=scales, metrics={}, constraints={})
+        run = replace(scheduler.run, robust={}, plant_scales=scales)
         self.scheduler = replace(scheduler, run=run, reference=None, least_seconds=0.0)
         self.makers = {name: test.quotas[name].make for name in names}
         self.units = number_units(list_scenarios(finished.run, finished.objects, "test"))

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from slipstream.verdict.perturbations import Stress, split_name
+from slipstream.verdict.perturbations import Stress, get_neutral_size, split_name
 from slipstream.verdict.stresses import StressResult
 
 Results = Mapping[Stress, StressResult]
@@ -20,25 +20,32 @@ BISECTIONS = 3
 
 @dataclass(frozen=True)
 class Ladder:
-    """The sizes on one side of the unchanged plant, which has the size `neutral`."""
+    """The sizes on one side of the unchanged plant, which has the size `neutral`.
+
+    Where that size `is_assumed`, it is played first.
+    """
 
     name: str
     neutral: float
     sizes: tuple[float, ...]
+    is_assumed: bool = False
 
     def choose_next(self, results: Results) -> Stress | None:
         """Return the stress to play next, or None once the margin is known."""
-        for size in self.sizes:
+        for size in (self.neutral, *self.sizes) if self.is_assumed else self.sizes:
             if Stress(self.name, size) not in results:
                 return Stress(self.name, size)
             if results[Stress(self.name, size)].outcome == "lost":
                 break
         good, bad = self.find_edge(results)
-        if bad is None:
+        if bad is None or bad.stress.size == self.neutral:
             return None
         if all(isinstance(size, int) for size in self.sizes):
             middle: float = int((good + bad.stress.size) // 2)
-        elif sum(result.stress.size not in self.sizes for result in self.list_results(results)) < BISECTIONS:
+        elif (
+            sum(result.stress.size not in (self.neutral, *self.sizes) for result in self.list_results(results))
+            < BISECTIONS
+        ):
             middle = _round_size((good + bad.stress.size) / 2)
         else:
             return None
@@ -48,14 +55,14 @@ class Ladder:
         """List those on this side, from the unchanged plant outwards."""
         side = self.sizes[0] - self.neutral
         own = [each for stress, each in results.items() if stress.name == self.name]
-        own = [each for each in own if (each.stress.size - self.neutral) * side > 0]
+        own = [each for each in own if (each.stress.size - self.neutral) * side >= 0]
         return sorted(own, key=lambda each: abs(each.stress.size - self.neutral))
 
     def find_edge(self, results: Results) -> tuple[float, StressResult | None]:
         """Return the size up to which all were survived, and the result that follows it."""
         good = self.neutral
         for result in self.list_results(results):
-            if result.outcome != "survived":
+            if result.outcome not in ("survived", "no effect"):
                 return good, result
             good = result.stress.size
         return good, None
@@ -82,7 +89,7 @@ def make_ladders(name: str, neutral: float, ends: Sequence[float]) -> list[Ladde
         steps = space(neutral, end, RUNGS + 1)[1:-1].tolist()
         sizes = [*(round(step) if is_whole else _round_size(step) for step in steps), end]
         if own := tuple(dict.fromkeys(size for size in sizes if size != neutral)):
-            ladders.append(Ladder(name, neutral, own))
+            ladders.append(Ladder(name, neutral, own, is_assumed=get_neutral_size(name) is None))
     return ladders
 
 

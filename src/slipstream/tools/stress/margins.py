@@ -5,18 +5,25 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from itertools import zip_longest
 from pathlib import Path
 
 from slipstream.config.files import write_file
 from slipstream.config.values import Json
 from slipstream.store.delivery import UNREADABLE
-from slipstream.verdict.perturbations import ARGUMENTS, UNCHANGED, format_range, format_size
+from slipstream.verdict.perturbations import ARGUMENTS, UNCHANGED, Stress, format_range, format_size
 from slipstream.verdict.stored_form import decode, encode
 from slipstream.verdict.stresses import StressResult
 
 FILE = "stress.json"
-NO_PROOF = "Each perturbation was tried alone, at some sizes, in the simulator. That is no proof of stability."
-OUTCOMES = {"lost": "loses", "undecided": "is not decided", "not played": "was not played"}
+NO_PROOF = "A stress test tries some sizes of each perturbation alone, in the simulator. It is no proof of stability."
+VERBS = {"survived": "beats", "lost": "loses to", "infeasible": "violates a limit beside"}
+OUTCOMES = {
+    "lost": "loses",
+    "infeasible": "violates a limit",
+    "undecided": "is not decided",
+    "not played": "was not played",
+}
 
 
 @dataclass(frozen=True)
@@ -67,18 +74,20 @@ class Margins:
     def describe_unchanged(self) -> str:
         """Give the result on the unchanged plant in a sentence."""
         result = self.unchanged
-        verb = {"survived": "beats", "lost": "loses to"}.get(result.outcome, "is not shown to beat")
+        verb = VERBS.get(result.outcome, "is not shown to beat")
         figures = result.describe_figures() or result.outcome
         return f"On the unchanged plant {self.policy} {verb} {self.controller}: {figures}, in {self.episodes} episodes."
 
     def list_cells(self) -> list[list[str]]:
         """Tabulate the ranges, below a heading."""
-        cells = [["perturbation", "it still wins", "beyond that it"]]
+        cells = [["perturbation", "it still wins", "there it returns", "beyond that it"]]
+        by_stress = {each.stress: each for each in self.results}
         for name, ends in self.ranges.items():
-            edges = [_describe_edge(each) for each in self.edges if each.stress.name == name]
             within = format_range(name, *ends) if ends[0] < ends[1] else "at no size"
-            cells.append([name.removeprefix(f"{ARGUMENTS}."), within, next(iter(edges), "was not tried")])
-            cells += [["", "", edge] for edge in edges[1:]]
+            last = [by_stress[Stress(name, end)] for end in ends if end != self.neutral[name]]
+            edges = [_describe_edge(each) for each in self.edges if each.stress.name == name] or ["was not tried"]
+            columns = [name.removeprefix(f"{ARGUMENTS}.")], [within], [each.describe_figures() for each in last], edges
+            cells += map(list, zip_longest(*columns, fillvalue=""))
         return cells if self.ranges else []
 
     def __str__(self) -> str:
@@ -89,7 +98,7 @@ class Margins:
 
 
 def _describe_edge(result: StressResult) -> str:
-    needs_note = result.outcome == "lost" or result.mean is None
+    needs_note = result.outcome != "undecided" or result.mean is None
     figures = (result if needs_note else replace(result, note="")).describe_figures()
     text = f"{OUTCOMES[result.outcome]} at {format_size(result.stress.name, result.stress.size)}"
     return f"{text} ({figures})" if figures else text

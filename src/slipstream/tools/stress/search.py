@@ -8,6 +8,8 @@ from contextlib import suppress
 from dataclasses import replace
 from numbers import Integral
 
+from slipstream.assembly.metrics import list_missing_metrics
+from slipstream.config.metrics import read_yardstick
 from slipstream.config.robust import normalize_robust
 from slipstream.config.scenario_lists import select_split
 from slipstream.config.user_objects import CallIdentity
@@ -31,9 +33,9 @@ from slipstream.tools.stress.margins import Margins, write_margins
 from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.verdict.decision import Delivery
 from slipstream.verdict.perturbations import UNCHANGED, Ranges, Stress, format_size, get_neutral_size, split_name
-from slipstream.verdict.record import Role
+from slipstream.verdict.record import Play, Role
 from slipstream.verdict.statistics.claims import MIN_EQUAL_EPISODES
-from slipstream.verdict.stresses import ESCAPES_NOISE, StressResult, judge_stress, meets_sensors
+from slipstream.verdict.stresses import ESCAPES_NOISE, StressResult, judge_stress, meets_sensors, select_results
 from slipstream.verdict.tuning import TUNED_NAME
 
 EPISODES = 20
@@ -83,7 +85,7 @@ def stress(
     ladders = _list_ladders(finished, ranges)
     count = count_episodes(select_split(finished.run, "test"), objects, episodes, is_given=False) or EPISODES
     # The workers keep their imports from one size to the next.
-    finished.run = replace(finished.run, metrics={}, constraints={}, keep_workers=True, cluster="", population=1)
+    finished.run = replace(finished.run, keep_workers=True, cluster="", population=1)
     announce_steps(finished.run, objects, "stress", "perturbed actions")
     open_pool(objects, None)
     try:
@@ -140,7 +142,7 @@ def _find_neutral_size(finished: FinishedRun, name: str, ends: Sequence[float]) 
         run = replace(finished.run, env_kwargs=finished.run.env_kwargs | finished.run.evaluate_env_kwargs)
         neutral = find_unchanged_value(split_name(name)[1], run, finished.objects)
     if neutral is None:
-        return sum(ends) / 2
+        neutral = sum(ends) / 2
     return int(neutral) if all(isinstance(end, int) for end in ends) else float(neutral)
 
 
@@ -179,30 +181,43 @@ class _Search:
                 print(f"playing {sizes or 'the unchanged plant'}", flush=True)
             self._play(stressed, stresses)
             is_won = self.results[UNCHANGED].outcome == "survived"
-            stresses = [each for ladder in ladders if is_won and (each := ladder.choose_next(self.results))]
+            following = (ladder.choose_next(self.results) for ladder in ladders if is_won)
+            stresses = list(dict.fromkeys(filter(None, following)))
         return self._summarize(ladders)
 
     def _play(self, stressed: StressedTest, stresses: Sequence[Stress]) -> None:
         stressed.play(stresses, self.episodes, self.episodes, self.test.scheduler.deadline)
         checks = self.test.list_checks([self.player, self.other])
+        ours, theirs = (Play(stressed=stressed.plays[name]) for name in (self.player, self.other))
+        if error := theirs.stressed[UNCHANGED].error or ours.stressed[UNCHANGED].error:
+            raise ConfigError(error)
         for each in stresses:
-            ours, theirs = (stressed.plays[name][each] for name in (self.player, self.other))
-            if each == UNCHANGED and (error := theirs.error or ours.error):
-                raise ConfigError(error)
-            self.results[each] = judge_stress(each, ours, theirs, checks)
+            self.results[each] = judge_stress(each, ours, theirs, checks, read_yardstick(self.finished.run))
+
+    def _has_no_effect(self, name: str) -> bool:
+        return {each.outcome for stress, each in self.results.items() if stress.name == name} == {"no effect"}
 
     def _summarize(self, ladders: Sequence[Ladder]) -> Margins:
         finished = self.finished
         is_won = UNCHANGED in self.results and self.results[UNCHANGED].outcome == "survived"
         ranges: dict[str, tuple[float, float]] = {}
         edges = []
-        for ladder in ladders if is_won else ():
+        unaffected = [name for name in dict.fromkeys(ladder.name for ladder in ladders) if self._has_no_effect(name)]
+        for ladder in (ladder for ladder in ladders if is_won and ladder.name not in unaffected):
             good, edge = ladder.find_edge(self.results)
             sizes = [good, *ranges.get(ladder.name, [ladder.neutral])]
             ranges[ladder.name] = min(sizes), max(sizes)
-            edges += [] if edge is None else [edge]
+            edges += [] if edge is None or edge in edges else [edge]
         notes = [] if self.is_delivered else [NOT_DELIVERED]
-        if finished.objects.reads_environment and meets_sensors(self.results):
+        if not is_won:
+            notes.append("So no perturbation was tried.")
+        if unaffected:
+            notes.append(f"No size of {' or '.join(unaffected)} changes an episode; for a sensor, name a target.")
+        if select_results([*edges, *list(self.results.values())[:1]], "undecided") and not finished.listed_episodes:
+            notes.append("More episodes may widen the margins.")
+        if missing := list_missing_metrics(finished.run, finished.objects):
+            notes.append(f"No limit of {' or '.join(missing)} was checked, as only the run's own program has it.")
+        if finished.reads_environment and meets_sensors(self.results):
             notes.append(f"{ESCAPES_NOISE.capitalize()}.")
         is_tuned = self.player == TUNED_NAME or finished.run.only_tunes
         return Margins(
