@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
+from slipstream.verdict.decide import decide_outcome
 from slipstream.verdict.decision import DeliveredPolicy, Findings
-from slipstream.verdict.outcome import decide_outcome
 from slipstream.verdict.record import CLONE, FINAL, PEAK, SAMPLED, PlayerId, Role
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.statistics.claims import TOLERATED_FAILURES

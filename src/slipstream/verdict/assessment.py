@@ -1,17 +1,21 @@
-"""Applies the statistics to the players of a record."""
+"""Applies the statistics to the players of a record, and to their episodes under stress."""
 
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import cached_property
 
 import numpy as np
 
-from slipstream.verdict.decision import Findings
+from slipstream.digits import format_figure
+from slipstream.verdict.decision import Findings, StressOutcome, StressResult, select_results
 from slipstream.verdict.episode import PlayedEpisode, list_completed
-from slipstream.verdict.record import BASE, FINAL, PROOF, SAMPLED, TUNED, PlayerId, Role, TestRecord
+from slipstream.verdict.metrics import Yardstick
+from slipstream.verdict.perturbations import UNCHANGED, Stress
+from slipstream.verdict.record import BASE, FINAL, PROOF, SAME_RETURN, SAMPLED, TUNED, Play, PlayerId, Role, TestRecord
 from slipstream.verdict.staging import Staging
 from slipstream.verdict.statistics import claims
 from slipstream.verdict.statistics.catastrophes import get_worst
@@ -22,7 +26,6 @@ from slipstream.verdict.statistics.feasibility import MetricJudge, are_feasible,
 from slipstream.verdict.statistics.intervals import TAIL, allot_tail, is_far_below
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.statistics.repeats import drop_repeats
-from slipstream.verdict.stresses import StressResult, judge_stress, select_results
 
 COMPARED_TRAINING_EPISODES = 20  # earlier ones are of an older policy
 LATE_TEST = 10  # a win that even this test of the same data would grant needs no further episodes
@@ -288,3 +291,67 @@ def _find_cycle(deterministic: Sequence[PlayedEpisode]) -> int | None:
     """Count the episodes of one cycle through the environment's data. Sampled actions would hide that it repeats."""
     cycle = len(drop_repeats(deterministic))
     return cycle if cycle < len(deterministic) else None
+
+
+def count_least_scenarios(checks: Checks) -> int:
+    """Count the scenarios from which a stress counts as played."""
+    return checks.listed or claims.MIN_EQUAL_EPISODES
+
+
+def judge_stress(stress: Stress, ours: Play, theirs: Play, checks: Checks, yardstick: Yardstick) -> StressResult:
+    """Compare the `stressed` plays of two players by the rules of the verdict."""
+    own, other = (each.stressed.get(stress, Play()) for each in (ours, theirs))
+    result = _compare_returns(stress, own, other, checks)
+    if result.outcome in ("lost", "not played") or result.mean is None:
+        return result
+    own_unchanged, other_unchanged = (each.stressed.get(UNCHANGED, each) for each in (ours, theirs))
+    if stress != UNCHANGED and _is_repeated(own, own_unchanged, False) and _is_repeated(other, other_unchanged, True):
+        return replace(result, outcome="no effect", note="")
+    if violated := _list_violations(own, other, result.episodes, checks, yardstick):
+        return replace(result, outcome="infeasible", note=violated)
+    return result
+
+
+def _is_repeated(stressed: Play, unchanged: Play, is_exact: bool) -> bool:
+    """A network rounds differently in another batch, so only its returns are compared."""
+    pairs = list(zip(stressed.episodes, unchanged.episodes, strict=False))
+    if is_exact:
+        return bool(pairs) and all(first.checksum == second.checksum for first, second in pairs)
+    return bool(pairs) and all(math.isclose(first.total, second.total, rel_tol=SAME_RETURN) for first, second in pairs)
+
+
+def _list_violations(ours: Play, theirs: Play, episodes: int, checks: Checks, yardstick: Yardstick) -> str:
+    if not yardstick.constraints:
+        return ""
+    judge = MetricJudge(yardstick, checks, occurred=[metric.name for metric in yardstick.metrics])
+    results = judge.summarize(estimate_player(ours.episodes[:episodes]), estimate_player(theirs.episodes[:episodes]))
+    return ", ".join(f"{name} is {format_figure(results[name].mean or 0.0)}" for name in list_violations(results))
+
+
+def _compare_returns(stress: Stress, ours: Play, theirs: Play, checks: Checks) -> StressResult:
+    """The rare catastrophes of training are left to the verdict."""
+    if theirs.error:
+        return StressResult(stress, "undecided", note=f"the controller fails: {_shorten_error(theirs.error)}")
+    if ours.error:
+        return StressResult(stress, "lost", note=f"it fails: {_shorten_error(ours.error)}")
+    played = min(len(ours.episodes), len(theirs.episodes))
+    if played < count_least_scenarios(checks):
+        return StressResult(stress)
+    count = len(drop_repeats(ours.episodes[:played])) if checks.order == "in order" else played
+    own, other = ours.episodes[:count], theirs.episodes[:count]
+    failures, other_failures = (count - len(list_completed(each)) for each in (own, other))
+    result = StressResult(stress, "undecided", episodes=count)
+    if count not in (failures, other_failures):
+        estimates = [replace(estimate_player(each), played=played) for each in (own, other)]
+        comparison = decide_comparison(Evidence(estimates[0], estimates[1], "the controller", checks))
+        outcome: StressOutcome = "lost" if comparison.outcome == "worse" else "undecided"
+        note = "" if comparison.is_won else comparison.withheld
+        figures = estimates[0].interval.mean, comparison.mean, comparison.low, comparison.high
+        result = StressResult(stress, "survived" if comparison.is_won else outcome, *figures, count, note)
+    if failures - other_failures > claims.TOLERATED_FAILURES * count:
+        return replace(result, outcome="lost", note=f"the environment fails in {failures} of its {count} episodes")
+    return replace(result, note=claims.FAILED) if result.mean is None else result
+
+
+def _shorten_error(error: str) -> str:
+    return error.removeprefix("controller: ").partition(" for the observation ")[0]

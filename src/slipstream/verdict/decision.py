@@ -2,18 +2,60 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum, auto
 from typing import Literal
 
+from slipstream.digits import format_figure
+from slipstream.verdict.perturbations import Stress
 from slipstream.verdict.record import BASE, FINAL, TUNED, Conditions, PlayerId
 from slipstream.verdict.statistics import comparison
 from slipstream.verdict.statistics.comparison import Comparison
 from slipstream.verdict.statistics.metric_results import MetricResult
-from slipstream.verdict.stresses import StressResult, select_results
 
 Word = Literal["won", "lost", "undecided"]
 DeliveredPolicy = Literal["final", "clone", "peak", "proof", "tuned", "controller"]
+StressOutcome = Literal["survived", "lost", "infeasible", "undecided", "no effect", "not played"]
+
+
+@dataclass(frozen=True)
+class StressResult:
+    """A policy against the user's player under one stress.
+
+    Attributes:
+        outcome: `survived` if the policy is shown to be better, and `lost` if it is shown to be worse or if it fails.
+            It is `infeasible` if it is shown to violate a limit. With `no effect`, the episodes were those of the
+            unchanged plant.
+        mean, other_mean: the returns of both, in so many `episodes`.
+        low, high: the 95 % interval of their difference.
+        note: what has failed, or why the figures decide nothing.
+    """
+
+    stress: Stress
+    outcome: StressOutcome = "not played"
+    mean: float | None = None
+    other_mean: float | None = None
+    low: float | None = None
+    high: float | None = None
+    episodes: int = 0
+    note: str = ""
+
+    def describe_figures(self) -> str:
+        """Give both returns, and the note."""
+        figures = ""
+        if self.mean is not None and self.other_mean is not None:
+            figures = f"{format_figure(self.mean)} against {format_figure(self.other_mean)}"
+        return "; ".join(filter(None, [figures, self.note]))
+
+    def __str__(self) -> str:
+        figures = self.describe_figures()
+        return f"{self.stress} ({figures})" if figures else str(self.stress)
+
+
+def select_results(results: Sequence[StressResult], *outcomes: StressOutcome) -> list[StressResult]:
+    """Select those with one of these outcomes."""
+    return [result for result in results if result.outcome in outcomes]
 
 
 @dataclass(frozen=True)

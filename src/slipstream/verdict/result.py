@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, field, replace
 from slipstream import plugins
 from slipstream.digits import format_figure
 from slipstream.display import show_briefly
-from slipstream.verdict.decision import DeliveredPolicy, NextStep, Word
+from slipstream.verdict.decision import DeliveredPolicy, NextStep, StressResult, Word
 from slipstream.verdict.episode import Json
 from slipstream.verdict.perturbations import describe_ranges
 from slipstream.verdict.record import Trend
@@ -18,7 +18,7 @@ from slipstream.verdict.statistics.estimate import Rate, describe_interval, desc
 from slipstream.verdict.statistics.intervals import allot_tail
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.stored_form import decode, encode
-from slipstream.verdict.stresses import StressResult, describe_stresses
+from slipstream.verdict.stresses import describe_stresses
 from slipstream.verdict.travel import describe_travel
 from slipstream.verdict.tuning import (
     TUNED_NAME,

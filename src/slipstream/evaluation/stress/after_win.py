@@ -15,11 +15,10 @@ from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import MIN_SECONDS, FreshEpisodes
 from slipstream.evaluation.stress.play import StressedTest
 from slipstream.policies.policy import exists_once
-from slipstream.verdict.assessment import Assessment
-from slipstream.verdict.outcome import decide_outcome
+from slipstream.verdict.assessment import Assessment, count_least_scenarios
+from slipstream.verdict.decide import decide_outcome
 from slipstream.verdict.perturbations import UNCHANGED, USUAL_RANGES, Stress, list_ends
 from slipstream.verdict.record import PROOF, TUNED, PlayerId, TestRecord
-from slipstream.verdict.stresses import count_least_scenarios
 
 STRESS_FRACTION = 0.1  # of a run's time
 SHORT_RUN_SECONDS = 6.0  # that it may take after a run without a limit of time

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from slipstream.verdict.decision import StressResult
 from slipstream.verdict.perturbations import Stress, get_neutral_size, split_name
-from slipstream.verdict.stresses import StressResult
 
 Results = Mapping[Stress, StressResult]
 FACTORS = (1.1, 1.25, 1.5, 2.0, 3.0, 5.0)

@@ -11,9 +11,9 @@ from pathlib import Path
 from slipstream.config.files import write_file
 from slipstream.config.values import Json
 from slipstream.store.delivery import UNREADABLE
+from slipstream.verdict.decision import StressResult
 from slipstream.verdict.perturbations import ARGUMENTS, UNCHANGED, Stress, format_range, format_size
 from slipstream.verdict.stored_form import decode, encode
-from slipstream.verdict.stresses import StressResult
 
 FILE = "stress.json"
 NO_PROOF = "A stress test tries some sizes of each perturbation alone, in the simulator. It is no proof of stability."

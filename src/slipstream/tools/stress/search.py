@@ -31,11 +31,12 @@ from slipstream.tools.stored_run import capture_program, read_summary, require_r
 from slipstream.tools.stress.ladders import USUAL_LADDERS, Ladder, make_ladders
 from slipstream.tools.stress.margins import Margins, write_margins
 from slipstream.training.session.stop_signals import catch_stop_signals
-from slipstream.verdict.decision import Delivery
+from slipstream.verdict.assessment import judge_stress
+from slipstream.verdict.decision import Delivery, StressResult, select_results
 from slipstream.verdict.perturbations import UNCHANGED, Ranges, Stress, format_size, get_neutral_size, split_name
 from slipstream.verdict.record import Play, Role
 from slipstream.verdict.statistics.claims import MIN_EQUAL_EPISODES
-from slipstream.verdict.stresses import ESCAPES_NOISE, StressResult, judge_stress, meets_sensors, select_results
+from slipstream.verdict.stresses import ESCAPES_NOISE, meets_sensors
 from slipstream.verdict.tuning import TUNED_NAME
 
 EPISODES = 20
