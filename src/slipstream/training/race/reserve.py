@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 
 from slipstream.config.machine import count_usable_cores
+from slipstream.config.options import Residual
 from slipstream.config.scenario_lists import count_listed_episodes
 from slipstream.evaluation.layout import POLICY_EPISODES
 from slipstream.evaluation.protocol.control import MAX_REPLAY_SECONDS, PROCESS_SECONDS, Control
@@ -19,6 +21,7 @@ MIN_FRACTION, MAX_FRACTION, EPISODES = 0.03, 0.08, 1_000
 AMPLE_SECONDS, AMPLE_FACTOR = 30.0, 5  # times the cost of its episodes
 TEST_FRACTION = 0.16  # for the control experiment and the test against the user's own players together
 MAX_TEST_FRACTION = 0.55  # for the fewest scenarios that can win it
+COLD_FACTOR = 2  # by which the first episode of a process, that of the control experiment, may be slower
 STRESS_SCENARIOS = 12  # under each stress
 FEW_EPISODES = 12  # of a policy that has no such test
 MAX_WHOLE_FRACTION = 0.4  # for its control experiment and one whole episode
@@ -44,13 +47,15 @@ def reserve_stress_seconds(state: BudgetState) -> float:
     is_loop = facts is not None and facts.actions == "gaussian" and facts.has_plain_actions and control.action_seconds
     stresses = len(list_run_stresses(run)) if run.robust or is_loop else 0
     duration = measure_duration(state.plan, control)
+    if not run.robust:  # only the winner meets the controller
+        duration = replace(duration, run=replace(run, residual=Residual()))
     listed = count_listed_episodes(run, state.objects, "test")
     least = listed or MIN_EQUAL_EPISODES
     rest = max(0.0, state.ledger.seconds - state.used_before)
     seconds = min(duration.estimate_seconds(stresses * (listed or STRESS_SCENARIOS)), STRESS_FRACTION * rest)
     if run.robust:  # no policy wins without it
         return max(seconds, min(SAFETY * duration.estimate_seconds(stresses * least), MAX_FRACTION_OF_REST * rest))
-    return seconds if stresses and seconds >= duration.estimate_seconds(least) else 0.0
+    return seconds if stresses and COLD_FACTOR * seconds >= duration.estimate_seconds(least) else 0.0
 
 
 def _reserve_episodes(state: BudgetState, policy_seconds: float) -> float:
