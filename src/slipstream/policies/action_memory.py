@@ -40,7 +40,9 @@ class ActionMemory(nn.Module):
 
     def extend(self, obs: Tensor, state: Tensor) -> Tensor:
         """Return the network's observation."""
-        return torch.cat([obs, state[:, -1:] * (state[:, :-1] - obs[:, -self.count :])], -1)
+        has_acted = state[:, -1:]
+        change = state[:, :-1] - obs[:, -self.count :]
+        return torch.cat([obs, has_acted * change], -1)
 
     def remember(self, obs: Tensor, correction: Tensor) -> Tensor:
         """Return the next state."""

@@ -95,7 +95,9 @@ class Scenarios:
         """Let the next resets of each copy begin the scenarios of its share, unless the batch is vectorized."""
         count = len(vars(env).get("scenarios", ()))
         is_spread = self.validation_width and "perturber" in vars(env)
-        for copy, share in enumerate(shares if has_own_generators(env) else ()):
+        if not has_own_generators(env):
+            return
+        for copy, share in enumerate(shares):
             if count:
                 vars(env)["rngs"][copy] = ListedSeeds(self, share, count)
             else:

@@ -64,7 +64,7 @@ def make_margin_charts(margins: Margins | None) -> list[Chart]:
     charts = []
     for index, name in enumerate(margins.ranges):
         results = {each.stress.size: each for each in margins.results if each.stress.name == name}
-        results[margins.neutral[name]] = margins.unchanged
+        results[margins.neutral[name]] = margins.unchanged_result
         sizes = sorted(size for size, each in results.items() if None not in (each.mean, each.other_mean))
         x = [100 * size if name in RELATIVE else size for size in sizes]
         ours = [results[size].mean or 0.0 for size in sizes]

@@ -53,7 +53,7 @@ class Margins:
     weights: str = field(default="", repr=False)
 
     @property
-    def unchanged(self) -> StressResult:
+    def unchanged_result(self) -> StressResult:
         """The result on the unchanged plant."""
         return next((each for each in self.results if each.stress == UNCHANGED), StressResult(UNCHANGED))
 
@@ -73,7 +73,7 @@ class Margins:
 
     def describe_unchanged(self) -> str:
         """Give the result on the unchanged plant in a sentence."""
-        result = self.unchanged
+        result = self.unchanged_result
         verb = VERBS.get(result.outcome, "is not shown to beat")
         figures = result.describe_figures() or result.outcome
         return f"On the unchanged plant {self.policy} {verb} {self.controller}: {figures}, in {self.episodes} episodes."

@@ -95,7 +95,7 @@ def stress(
             margins = search.find_margins(ladders, is_shown=show in ("auto", "plain"))
     finally:
         close_pool(objects)
-    if margins.unchanged.outcome != "not played":
+    if margins.unchanged_result.outcome != "not played":
         write_margins(directory, margins)
     if show in ("auto", "plain"):
         print(f"\n{margins}", flush=True)
