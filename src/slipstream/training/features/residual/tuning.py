@@ -20,6 +20,7 @@ from slipstream.envs.residual.parameters import Parameter, Parameters
 from slipstream.envs.seeding import set_episode_seeds
 from slipstream.errors import ConfigError, abbreviate_value, nearest
 from slipstream.evaluation.episodes import play_episodes
+from slipstream.evaluation.player import Player
 from slipstream.evaluation.players import ControllerPlayer
 from slipstream.rollout import Array, Environment
 
@@ -53,7 +54,7 @@ def check_tuning(run: Run) -> None:
         )
 
 
-class _Examiner(ControllerPlayer):
+class _Examiner(Player):
     """The controller acts. A copy with other values answers the same situations, until one of its actions differs.
 
     Attributes:
@@ -63,7 +64,8 @@ class _Examiner(ControllerPlayer):
     """
 
     def __init__(self, controller: Any, env: Environment, tune: Json) -> None:
-        super().__init__(controller, env, np.random.default_rng(0))
+        super().__init__(env, np.random.default_rng(0))
+        self.own = ControllerPlayer(controller, env, self.rng)
         self.tune = tune
         self.found: list[Parameter] = []
         self.idle: list[Parameter] = []
@@ -72,31 +74,36 @@ class _Examiner(ControllerPlayer):
         self.steps = 0
 
     def reset(self, row: int | None = None) -> None:
-        super().reset(row)
+        self.own.reset(row)
         self.copies = {}
 
+    def list_controllers(self) -> list[object]:
+        return self.own.list_controllers()
+
     def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
+        own = self.own
         if not acting[0]:
-            return super().choose(obs, mask, acting)
-        situation = self.values.get_situation(0, obs, mask)
+            return own.choose(obs, mask, acting)
+        situation = own.values.get_situation(0, obs, mask)
         if not self.found:
-            self.found, self.warnings = _find_parameters(self.controller, self.decoder, situation, self.tune)
+            self.found, self.warnings = _find_parameters(own.controller, own.decoder, situation, self.tune)
             self.idle = self.found
-        raw = super().choose(obs, mask, acting)
-        own = flatten_value(self.decoder.space, self.values.get_next_action(0))
-        self.idle = [each for each in self.idle if self._agrees(each, situation, own)]
+        raw = own.choose(obs, mask, acting)
+        action = flatten_value(own.decoder.space, own.values.get_next_action(0))
+        self.idle = [each for each in self.idle if self._agrees(each, situation, action)]
         self.steps += 1
         return raw
 
     def _agrees(self, parameter: Parameter, situation: Situation, own: object) -> bool:
+        controller, decoder = self.own.controller, self.own.decoder
         if parameter.name not in self.copies:
             ends = [{parameter.name: parameter.shape_value(end)} for end in (parameter.low, parameter.high)]
-            self.copies[parameter.name] = [ControlledEpisode(self.controller, self.decoder, False, end) for end in ends]
+            self.copies[parameter.name] = [ControlledEpisode(controller, decoder, False, end) for end in ends]
         try:
             actions = [copy.ask(situation) for copy in self.copies[parameter.name]]
         except ConfigError:  # a failure is an effect too
             return False
-        return all(flatten_value(self.decoder.space, action) == own for action in actions)
+        return all(flatten_value(decoder.space, action) == own for action in actions)
 
 
 def examine_parameters(run: Run, controller: Any, env: Environment) -> tuple[tuple[str, ...], tuple[str, ...]]:
