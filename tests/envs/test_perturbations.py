@@ -95,6 +95,15 @@ def test_consecutive_seeds_are_spread_over_every_range(first: int) -> None:
     assert np.diff(sorted([1, 2, *(each["env_kwargs.mass"] for each in draws)])).max() < 0.2
 
 
+@pytest.mark.parametrize("first", [0, 987_654_321, 2**31 - 50])
+def test_a_third_of_the_seeds_can_be_left_unchanged(first: int) -> None:
+    perturber = Perturber({"delay": (0, 1), "gain": (0.5, 2.0)}, (), includes_unchanged=True)
+    draws = [perturber.draw_sizes(first + index) for index in range(30)]
+    assert 9 <= draws.count({}) <= 11
+    assert {} in draws[:4]
+    assert 7 <= sum(each["delay"] for each in draws if each) <= 13
+
+
 @pytest.mark.parametrize(
     ("given", "ranges"),
     [

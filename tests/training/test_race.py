@@ -295,6 +295,22 @@ def test_a_feasible_trial_ranks_above_one_that_is_far_from_its_limit() -> None:
     assert [trial.score for trial in standings.rank_trials(trials)] == [500, 800, 900]
 
 
+def test_a_lead_that_holds_on_the_unchanged_plant_displaces_a_larger_one_that_does_not() -> None:
+    equal = [0.0, 10.0, 20.0, 30.0]
+    modest = [1.0, 11.1, 20.9, 31.0]
+    fragile = [-2.0, 50.0, 60.0, 70.0]
+    ledger = Ledger({}, None, 60, trials=[TrialRecord(1, "PPO", {}, 1)], best=1, base_returns=equal)
+
+    def is_new_best(challenger: list[float], holder: list[float]) -> bool:
+        ledger.best_checkpoint = BestCheckpoint(holder, is_worse_unchanged=holder is fragile)
+        event = Validated(1, challenger, 1.0, is_worse_unchanged=challenger is fragile)
+        return standings.is_new_best_checkpoint(ledger, event)
+
+    assert is_new_best(modest, fragile)
+    assert not is_new_best(fragile, modest)
+    assert is_new_best(fragile, equal)  # the ending then tells what was found
+
+
 @pytest.mark.parametrize("is_base_feasible", [True, False])
 def test_a_policy_that_equals_a_feasible_controller_displaces_none_near_the_limit(is_base_feasible: bool) -> None:
     equal = [0.0, 10.0, 20.0, 30.0]

@@ -119,6 +119,20 @@ def test_a_bounded_run_perturbs_nothing_unasked(tmp_path: Path, options: dict[st
     assert (run.verdict.outcome, run.verdict.stresses) == ("won", ())
 
 
+@pytest.mark.parametrize("constraints", [{}, {"travel": 1e6}])
+def test_only_training_without_limits_includes_the_unchanged_plant(tmp_path: Path, constraints: dict[str, Any]) -> None:
+    returns: list[float] = []
+
+    def keep(progress: ss.Progress, episode: ss.Episode) -> None:
+        returns.append(episode.total_reward)
+
+    options = QUICK | {"total_steps": 4_000, "residual": {"limit": 0.001}, "constraints": constraints}
+    robust = {"offset": {"action_0": (0, 10)}}
+    run = ss.train(Loop, run=tmp_path / "run", robust=robust, on_episode=keep, **options)
+    assert np.mean(np.array(returns) > -10) == pytest.approx(0.0 if constraints else 0.35, abs=0.15)
+    assert np.mean(np.array(ss.evaluate(run, 60).returns) > -10) < 0.15
+
+
 @pytest.mark.parametrize("algorithm", ["ppo", "sac", "mbpg", "lqr"])
 def test_each_kind_of_learner_trains_on_the_perturbed_plant(tmp_path: Path, algorithm: str) -> None:
     options = QUICK | {"algorithm": algorithm, "total_steps": 800, "verdict": False}

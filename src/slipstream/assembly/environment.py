@@ -126,7 +126,7 @@ def make_environment(
         or (training and run.group_size > 1),
     )
     meter = make_meter(run, objects, training)
-    perturber = _make_perturber(run)
+    perturber = _make_perturber(run, training)
     if objects.stand_in is None:
         wrappers = _list_wrappers(run, objects, training, meter, perturber)
         asked = replace(asked, wrappers=wrappers, vary=None if perturber is None else perturber.draw_arguments)
@@ -166,14 +166,15 @@ def make_environment(
     return made
 
 
-def _make_perturber(run: Run) -> Perturber | None:
+def _make_perturber(run: Run, training: bool) -> Perturber | None:
     if not (run.robust or run.plant_scales is not None):
         return None
     if run.plant_scales is None:
         raise ConfigError("robust: only train measures the scales of its perturbations")
+    from slipstream.config.robust import includes_unchanged_plant
     from slipstream.envs.wrappers.perturbed import Perturber
 
-    return Perturber(run.robust, run.plant_scales)
+    return Perturber(run.robust, run.plant_scales, training and includes_unchanged_plant(run))
 
 
 def _list_wrappers(

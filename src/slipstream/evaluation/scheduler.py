@@ -21,6 +21,7 @@ from typing import NamedTuple, TypeVar
 import numpy as np
 
 from slipstream.assembly.environment import make_environment, seed_worker
+from slipstream.config.robust import includes_unchanged_plant
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
 from slipstream.envs.controller_copies import list_controller_generators
@@ -488,6 +489,9 @@ class Scheduler:
         self.scenarios.seed_copies(env, own)
         if quota.stress is not None:
             vars(env)["perturber"].ranges = quota.stress.to_ranges()
+        if "perturber" in vars(env):
+            is_validation = bool(self.scenarios.validation_width)
+            vars(env)["perturber"].includes_unchanged = is_validation and includes_unchanged_plant(self.run)
         counts = np.zeros(env.copies, int)
         counts[: len(own)] = [share.episodes for share in own]
         details = quota.details if own[0].key == (0, 0) else replace(quota.details, trace_first=0)

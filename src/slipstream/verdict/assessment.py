@@ -261,7 +261,7 @@ class Assessment:
         training = self.record.training
         last = self.record.plays[FINAL].untested_returns[-COMPARED_TRAINING_EPISODES:]
         sampled = self.estimates.get(SAMPLED)
-        if training.has_time_limit or not last:
+        if training.has_time_limit or self.record.robust or not last:  # training has then had other episodes
             return None
         if training.has_test_data:
             is_distant = is_far_below(own.returns * own.played if len(own.returns) == 1 else own.returns, last)

@@ -30,19 +30,33 @@ from slipstream.verdict.perturbations import ARGUMENTS, OF_ACTUATORS, OF_SENSORS
 Sizes = dict[str, float]  # of one episode, by the names of the perturbations
 PRIMES = [n for n in range(2, 132) if all(n % factor for factor in range(2, n))]
 STRIDES = [(math.sqrt(5) - 1) / 2, *(math.sqrt(prime) % 1 for prime in PRIMES if prime != 5)]
+UNCHANGED_FRACTION = 1 / 3
+UNCHANGED_STRIDE = 0.324717957244746  # a cubic irrational, so that it is independent of the other strides
 NOISE_STREAM = 2**31 + 142  # keeps the noise apart from what the environment draws with the same seed
 
 
-class Perturber:
-    """Draws the sizes for the environments of one batch. A stress test changes `ranges` between its episodes."""
+def is_unchanged_seed(seed: int) -> bool:
+    """Tell whether an episode has no perturbation, where a `Perturber` includes the unchanged plant."""
+    return seed * UNCHANGED_STRIDE % 1 < UNCHANGED_FRACTION
 
-    def __init__(self, ranges: Ranges, scales: Sequence[float]) -> None:
+
+class Perturber:
+    """Draws the sizes for the environments of one batch. A stress test changes `ranges` between its episodes.
+
+    Attributes:
+        includes_unchanged: some episodes are of the unchanged plant, which draws from all ranges at once never give.
+    """
+
+    def __init__(self, ranges: Ranges, scales: Sequence[float], includes_unchanged: bool = False) -> None:
         """`scales` are those of `PlantScales.to_numbers`."""
         self.ranges = ranges
         self.scales = scales
+        self.includes_unchanged = includes_unchanged
 
     def draw_sizes(self, seed: int) -> Sizes:
         """Take point `seed` of a Kronecker sequence, so that consecutive seeds are spread evenly over all ranges."""
+        if self.includes_unchanged and is_unchanged_seed(seed):
+            return {}
         pairs = zip(sorted(self.ranges), STRIDES, strict=False)
         return {name: _interpolate(name, seed * stride % 1, *self.ranges[name]) for name, stride in pairs}
 

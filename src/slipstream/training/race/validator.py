@@ -13,10 +13,12 @@ from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.environment import find_spare_index
 from slipstream.config.files import load_config
 from slipstream.config.metrics import list_constraints, list_metrics, read_yardstick
+from slipstream.config.robust import includes_unchanged_plant
 from slipstream.config.scenario_lists import select_split
 from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
 from slipstream.digits import format_figure
+from slipstream.envs.wrappers.perturbed import is_unchanged_seed
 from slipstream.errors import SlipstreamError, format_one_line
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.validation import Validation, ValidationSet
@@ -58,7 +60,7 @@ class Validator:
         is_partial = state.runner.stopping.is_set() and len(episodes) < self._get_episodes().episodes
         are_whole = bool(episodes) and not self._has_early_cuts(episodes)
         episode_seconds = fmean(episode.seconds for episode in episodes) if are_whole else 0.0
-        of_controller = self._play_limiting_controller(finished, len(episodes))
+        of_controller = self._play_controller(finished, len(episodes))
         violation = measure_violation(read_yardstick(finished.run), episodes, of_controller)
         values = {metric.name: list_values(metric, episodes) for metric in list_metrics(finished.run)}
         ended = state.now
@@ -80,6 +82,7 @@ class Validator:
             metrics={name: fmean(own) for name, own in values.items() if own},
             base_returns=_list_outcomes(rules.get(corrected, []) if finished.run.base else []),
             is_base_feasible=_is_base_feasible(finished, rules),
+            is_worse_unchanged=includes_unchanged_plant(finished.run) and _is_worse_unchanged(episodes, of_controller),
         )
 
     def list_burdens(self, directory: Path) -> list[str]:
@@ -147,9 +150,10 @@ class Validator:
         self._tell_of_cut(episodes)
         return episodes
 
-    def _play_limiting_controller(self, finished: FinishedRun, episodes: int) -> list[PlayedEpisode]:
-        """Return the episodes of the controller whose metrics are limits, if there is one."""
-        is_needed = any(each.is_relative for each in list_constraints(finished.run))
+    def _play_controller(self, finished: FinishedRun, episodes: int) -> list[PlayedEpisode]:
+        """Return the controller's episodes, if its metrics are limits or its return on the unchanged plant is one."""
+        run = finished.run
+        is_needed = includes_unchanged_plant(run) or any(each.is_relative for each in list_constraints(run))
         if is_needed and finished.rules and len(self.of_controller) < episodes:
             with suppress(SlipstreamError):
                 make = next(iter(finished.rules.values())).make
@@ -159,10 +163,12 @@ class Validator:
     def _play_rules(self, finished: FinishedRun, has_repeated: bool) -> dict[str, list[PlayedEpisode]]:
         """Play the user's players. The verdict reports one that cannot play."""
         played = {}
-        for name, rule in finished.rules.items():
+        for index, (name, rule) in enumerate(finished.rules.items()):
             with suppress(SlipstreamError):
                 episodes = self._recall_episodes(finished, name, has_repeated)
-                episodes = episodes or self._open_validation(finished).play(rule.make)
+                episodes = episodes or self._open_validation(finished).play(
+                    rule.make, [] if index else self.of_controller
+                )
                 self._tell_of_cut(episodes)
                 if returns := list_returns(episodes):
                     played[name] = episodes
@@ -196,6 +202,13 @@ class Validator:
 def _is_base_feasible(finished: FinishedRun, rules: dict[str, list[PlayedEpisode]]) -> bool:
     episodes = rules.get(next(iter(finished.rules)), []) if finished.run.base and finished.run.constraints else []
     return bool(episodes) and not measure_violation(read_yardstick(finished.run), episodes, episodes)
+
+
+def _is_worse_unchanged(episodes: list[PlayedEpisode], of_controller: list[PlayedEpisode]) -> bool:
+    totals = {each.seed: each.total for each in of_controller if not each.error}
+    paired = [each for each in episodes if each.seed is not None and each.seed in totals]
+    unchanged = [each for each in paired if is_unchanged_seed(each.seed or 0)]
+    return bool(unchanged) and all(each.error or each.total < totals[each.seed] for each in unchanged)
 
 
 def _list_outcomes(episodes: list[PlayedEpisode]) -> Returns:

@@ -76,6 +76,7 @@ class BestCheckpoint:
         core_seconds: of its training.
         summary: its trial's at that time.
         is_delivered: False while its files are being copied.
+        violation, is_worse_unchanged: see `Validated`.
     """
 
     returns: Returns = field(default_factory=list)
@@ -83,6 +84,7 @@ class BestCheckpoint:
     summary: Json = field(default_factory=dict)
     is_delivered: bool = True
     violation: float = 0.0
+    is_worse_unchanged: bool = False
 
 
 @dataclass

@@ -132,6 +132,7 @@ class Scheduler:
         if event.trial == BEST_CHECKPOINT:
             if len(event.returns) >= len(ledger.best_checkpoint.returns):
                 ledger.best_checkpoint.violation = event.violation
+                ledger.best_checkpoint.is_worse_unchanged = event.is_worse_unchanged
             ledger.best_checkpoint.returns = max(event.returns, ledger.best_checkpoint.returns, key=len)
             if ledger.bracket is not None and not ledger.best_checkpoint.violation:  # else no bracket is futile
                 ledger.bracket.first_returns = ledger.best_checkpoint.returns
@@ -146,7 +147,11 @@ class Scheduler:
         if standings.is_new_best_checkpoint(ledger, event):
             ledger.best = trial.number
             ledger.best_checkpoint = BestCheckpoint(
-                event.returns, trial.core_seconds, is_delivered=False, violation=event.violation
+                event.returns,
+                trial.core_seconds,
+                is_delivered=False,
+                violation=event.violation,
+                is_worse_unchanged=event.is_worse_unchanged,
             )
             self.must_deliver = True
             self.timetable.end = min(self.timetable.end, ledger.seconds - event.verdict_seconds)

@@ -50,6 +50,10 @@ def is_new_best_checkpoint(ledger: Ledger, event: Validated) -> bool:
         own = _may_beat_base(ledger, event.returns, event.violation)
         other = _may_beat_base(ledger, best.returns, best.violation)
         return own if own != other else event.violation < best.violation
+    if event.is_worse_unchanged != best.is_worse_unchanged:  # such a policy cannot win, whatever its mean
+        other_returns = best.returns if event.is_worse_unchanged else event.returns
+        if is_clearly_better(other_returns, ledger.base_returns):
+            return best.is_worse_unchanged
     is_preferred = trial is holder or event.is_solved or trial.core_seconds > LONGER_TRAINING * best.core_seconds
     burden = 0 if event.is_solved else compare_burdens(trial.burdens, holder.burdens)
     return beats_best_checkpoint(event.returns, best.returns, is_preferred, burden)
