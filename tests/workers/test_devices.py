@@ -76,6 +76,7 @@ CASES = {
     "ppo, frames": ("ALE/Pong-v5", PPO | {"algo.rollout_steps": 6, "copies": 2}),
     "ppo, tables": ("table_envs:Heaters", PPO | {"net.torso": "table", "normalize_observations": True}),
     "dqn, tables": ("table_envs:Offers", SMALL | {"algorithm": "dqn", "net.torso": "table"}),
+    "muon": ("Pendulum-v1", SMALL | {"algorithm": "td3", "algo.optimizer": "muon"}),
     "appo": ("CartPole-v1", {"algorithm": "appo", "algo.optimizer": "rmsprop"}),
     "impala": ("CartPole-v1", {"algorithm": "impala", "net.core": "lstm", "algo.optimizer": "sgd"}),
     "dqn": ("CartPole-v1", SMALL | {"algorithm": "dqn", "replay.kind": "prioritized", "algo.quantiles": 3}),

@@ -51,7 +51,7 @@ class Hyperparameters:
     """Discount factor."""
     gae_lambda: float = option(1.0, FRACTION)
     """Lambda of generalized advantage estimation (GAE); 1 gives n-step returns."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
+    optimizer: Literal["adam", "muon", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
     learning_rate: float = option(7e-4, NOT_NEGATIVE)
     """Initial learning rate."""

@@ -81,7 +81,7 @@ class Hyperparameters:
     """Base of the ladder: environment i of N has epsilon = base^(1 + alpha i / (N - 1))."""
     ladder_alpha: float = option(7.0, NOT_NEGATIVE, acts_if=(IS_LADDER,))
     """Alpha of the ladder."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
+    optimizer: Literal["adam", "muon", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
     learning_rate: float = option(5e-4, NOT_NEGATIVE)
     """Initial learning rate."""

@@ -56,7 +56,7 @@ class Hyperparameters:
     """V-trace's bound on the importance weights of the trace."""
     trace_lambda: float = option(1.0, FRACTION)
     """V-trace's lambda; 1 is the paper's."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
+    optimizer: Literal["adam", "muon", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
     learning_rate: float = option(5e-4, NOT_NEGATIVE)
     """Initial learning rate."""

@@ -59,7 +59,7 @@ class Hyperparameters:
     """Environment steps over which epsilon decays."""
     explore_end: float | None = option(None, FRACTION)
     """Final epsilon; none: 0.1, 0.01 or 0.5 by environment, as in the paper."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
+    optimizer: Literal["adam", "muon", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
     learning_rate: float = option(1e-3, NOT_NEGATIVE)
     """Initial learning rate."""

@@ -80,7 +80,7 @@ class Hyperparameters:
     """The lowest reward, if known: target Q-values are clipped below at min(it, 0) / (1 - gamma)."""
     highest_reward: float | None = None
     """The highest reward, if known: target Q-values are clipped above at max(it, 0) / (1 - gamma)."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
+    optimizer: Literal["adam", "muon", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
     learning_rate: float = option(1e-3, NOT_NEGATIVE)
     """Initial learning rate."""

@@ -90,7 +90,7 @@ class Hyperparameters:
     """Environment steps with uniformly random actions at the start."""
     random_share: float = option(0.0, FRACTION)
     """Fraction of uniformly random actions after random_steps."""
-    optimizer: Literal["adam", "rmsprop", "sgd"] = option("adam", fixed=True)
+    optimizer: Literal["adam", "muon", "rmsprop", "sgd"] = option("adam", fixed=True)
     """The optimizer; all workers share its state."""
     learning_rate: float = option(1e-3, NOT_NEGATIVE)
     """Initial learning rate."""

@@ -13,7 +13,7 @@ from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.nets.kernels.optimizer import CompiledArithmetic
 from slipstream.rules import Rule, compression
-from slipstream.store.optimizer import SharedOptimizer
+from slipstream.store.optimizer import Arithmetic, SharedOptimizer
 from slipstream.store.parameters import Store
 from slipstream.store.step_size import StepSize
 
@@ -25,9 +25,16 @@ def make_compressor(run: Run, worker: int, incarnation: int, size: int) -> compr
     return compression.make(run.compress, size, derive_seeds(run, Role.COMPRESSION, worker, incarnation))
 
 
+def make_arithmetic(run: Run) -> Arithmetic | None:
+    """Make the optimizer's arithmetic in kernels; None stands for that of torch."""
+    kernels = get_kernels(run)
+    hyper = run.algo
+    return CompiledArithmetic(kernels, hyper.optimizer, hyper.epsilon, hyper.rmsprop_decay) if kernels else None
+
+
 def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOptimizer:
     """The optimizer over the store's slots; `sizes` are the run's `get_moment_sizes`."""
-    a, kernels = run.algo, get_kernels(run)
+    a = run.algo
     return SharedOptimizer(
         store,
         a.optimizer,
@@ -37,7 +44,7 @@ def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOpti
         options=run.rule_options,
         target_update=target_update(run),
         weight_decay=get_weight_decay(run),
-        arithmetic=CompiledArithmetic(kernels, a.optimizer, a.epsilon, a.rmsprop_decay) if kernels else None,
+        arithmetic=make_arithmetic(run),
         max_norm=a.max_gradient_norm if run.processes.joint_batch else None,
         by_kl=make_kl_control(run),
         forgets=run.forgets,

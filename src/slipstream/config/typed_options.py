@@ -162,7 +162,7 @@ class AlgoOptions(TypedDict, total=False):
     rollout_steps: int
     gamma: float
     gae_lambda: float
-    optimizer: Literal["adam", "rmsprop", "sgd"]
+    optimizer: Literal["adam", "muon", "rmsprop", "sgd"]
     learning_rate: float | Callable[[float], float]
     learning_rate_schedule: Sequence[float] | Literal["constant", "linear", "cosine"]
     epsilon: float

@@ -21,7 +21,7 @@ NEAREST = {
     "optimize_memory_usage": "leave it out, as the replay buffer always stores each observation once",
     "target_update_interval": "the target network is updated after every gradient step; lower tau instead",
     "clip_range_vf": "give a number",
-    "optimizer_class": "options={'algo': {'optimizer': ...}} selects adam, rmsprop or sgd",
+    "optimizer_class": "options={'algo': {'optimizer': ...}} selects adam, muon, rmsprop or sgd",
     "optimizer_kwargs": "options={'algo': {'epsilon': ...}} sets the optimizer's epsilon",
     "share_features_extractor": "options={'net': {'critic': ...}} selects a shared or a separate torso",
     "save_replay_buffer": "the run's own checkpoints hold the replay buffer",

@@ -42,6 +42,7 @@ class Contribution:
         stage: the worker's next stage, if workers learn from a joint batch.
         sums: statistics that are added to those of the round's other workers, with `Stage.EXCHANGE`; at the end
             of a batch, those of `StepSize`.
+        direction: Muon's for this gradient, where the worker has found it before it takes the lock.
     """
 
     gradient: NDArray[np.float32]
@@ -63,6 +64,7 @@ class Contribution:
     sources: tuple[Source, ...] = ()
     stage: int = Stage.COLLECT
     sums: NDArray[np.float64] = field(default_factory=lambda: NO_SUMS)
+    direction: NDArray[np.float32] | None = None
 
     HEAD: ClassVar[struct.Struct] = struct.Struct("<9q2d")
     """How its numbers travel between processes; arrays lie beside them."""

@@ -14,6 +14,7 @@ from numpy.typing import NDArray
 from slipstream.config.values import Json
 from slipstream.store.counters import EPISODE_RING_SIZE, ROW
 from slipstream.store.forgetting import Forgetting
+from slipstream.store.muon import HiddenMatrix
 
 STORE_MAGIC = b"SLIPSTO1"
 
@@ -96,6 +97,7 @@ class Layout:
         networks: the offset of each network in the weights, if there are several; they are clipped separately.
         unit_columns: offset and shape `[critics, inputs, outputs]` of the weights whose columns have length 1.
         forgetting: how moments are merged, if they forget.
+        matrices: the weights that Muon trains.
     """
 
     weights: int
@@ -121,6 +123,7 @@ class Layout:
     networks: tuple[int, ...] = ()
     unit_columns: tuple[tuple[int, ...], ...] = ()
     forgetting: Forgetting | None = None
+    matrices: tuple[HiddenMatrix, ...] = ()
 
     @property
     def head_bytes(self) -> int:
@@ -199,6 +202,7 @@ def layout_from_dict(fields: Json) -> Layout:
     tuples = ("uplink", "rollouts", "replay", "pieces", "networks")
     pairs: Json = {name: tuple(fields[name]) for name in tuples if name in fields}
     spans: Json = {name: tuple(map(tuple, fields.get(name, ()))) for name in ("resting", "decaying", "unit_columns")}
+    spans["matrices"] = tuple(HiddenMatrix(*each) for each in fields.get("matrices", ()))
     if fields.get("forgetting"):
         pairs["forgetting"] = Forgetting.from_dict(fields["forgetting"])
     return Layout(**{**fields, "optimizer": optimizer, **spans, **pairs})
@@ -269,6 +273,7 @@ class Snapshot:
 
     def __init__(self, weights: NDArray[np.float32], moments: int, target: NDArray[np.float32] | None = None) -> None:
         self.weights, self.target = weights, target
+        self.momentum: NDArray[np.float32] | None = None  # Muon's, of the same version, where a worker asks for it
         self.held = -1  # version at which the target network it holds last changed
         self.moments = np.zeros(moments)
         self.gathered = -1  # `Header.MOMENTS` of these

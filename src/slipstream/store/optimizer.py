@@ -14,15 +14,17 @@ from slipstream.store import step_size
 from slipstream.store.clipping import clip_gradient, count_clipping
 from slipstream.store.contribution import Contribution
 from slipstream.store.layout import Header, Slot, Stage, as_memoryview
+from slipstream.store.muon import MOMENTUM_STATE, HiddenMatrix, MuonArithmetic, find_directions, list_spans_between
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each
 from slipstream.twins import compiled_twin
 
 Gradient = NDArray[np.float32]
 TargetUpdate = Callable[[int], float]
-Kind = Literal["adam", "rmsprop", "sgd"]
+Kind = Literal["adam", "muon", "rmsprop", "sgd"]
 VERSION, STEPS = int(Header.VERSION), int(Header.STEPS)
-STATE = {"adam": ("exp_avg", "exp_avg_sq"), "rmsprop": ("square_avg",), "sgd": ()}
+ADAM_STATE = (MOMENTUM_STATE, "exp_avg_sq")
+STATE = {"adam": ADAM_STATE, "muon": ADAM_STATE, "rmsprop": ("square_avg",), "sgd": ()}
 
 
 def get_state_layout(
@@ -47,8 +49,8 @@ def get_state_layout(
     return (*((name, size) for name in names), ("step", 1), *factor)
 
 
-class Arithmetic(Protocol):
-    """The elementwise part of an optimizer: compiled kernels, or torch."""
+class Arithmetic(MuonArithmetic, Protocol):
+    """The arithmetic of an optimizer: compiled kernels, or torch."""
 
     fused: bool
     """Whether `before` may be another slot's memory than `after`, so that a step is also the copy."""
@@ -112,7 +114,9 @@ class SharedOptimizer:
         self.fills = (
             arithmetic.fused and not (self.replicas or weight_decay) and self.options.delay_compensation == "none"
         )
-        self.everything = [slice(0, store.layout.weights)]
+        self.size = store.layout.weights
+        self.matrices = store.layout.matrices
+        self.direction = np.zeros(self.size if self.matrices else 0, np.float32)
         self.states = {
             (id(slot), i): self._view_state(slot, i) for slot in store.slots for i in range(self.replicas or 1)
         }
@@ -123,22 +127,26 @@ class SharedOptimizer:
         arrays += [slot.optimizer[name][replica * size : (replica + 1) * size] for name in STATE[self.kind]]
         return State(arrays, as_memoryview(slot.optimizer["step"][replica : replica + 1]))
 
-    def _list_active_spans(self, idle: list[tuple[int, int]]) -> list[slice]:
-        """List the spans of weights that an update changes, which lie between the resting spans."""
-        ends = [0, *(at for span in idle for at in span), self.everything[0].stop]
-        return [slice(a, b) for a, b in zip(ends[::2], ends[1::2], strict=True) if a < b]
+    def step(
+        self, slot: Slot, gradient: Gradient, learning_rate: float, replica: int = 0, direction: Gradient | None = None
+    ) -> None:
+        """Apply one optimizer step to the weights of `slot`, or to a worker's replica if it has one.
 
-    def step(self, slot: Slot, gradient: NDArray[np.float32], learning_rate: float, replica: int = 0) -> None:
-        """Apply one optimizer step to the weights of `slot`, or to a worker's replica if it has one."""
+        `direction` is that of a `Contribution`.
+        """
         before, after = self.states[id(slot.source or slot), replica], self.states[id(slot), replica]
         idle = [(first, end) for first, end in self.resting if self.arithmetic.is_zero(gradient[first:end])]
-        awake = self._list_active_spans(idle) if idle else self.everything
         if self.weight_decay:
-            self._shrink(after.arrays[0], awake, learning_rate)
+            self._shrink(after.arrays[0], list_spans_between(idle, self.size), learning_rate)
         after.count[0] = before.count[0] + 1.0
-        if not idle:
+        skipped = idle
+        if self.matrices:
+            active = [each for each in self.matrices if not any(first <= each.offset < end for first, end in idle)]
+            self._step_matrices(active, gradient, direction, before, after, learning_rate)
+            skipped = idle + [each.span for each in active]
+        if not skipped:
             self.arithmetic.step(gradient, before.arrays, after.arrays, after.count[0], learning_rate)
-        for part in awake if idle else ():
+        for part in list_spans_between(skipped, self.size) if skipped else ():
             old, new = ([array[part] for array in state.arrays] for state in (before, after))
             self.arithmetic.step(gradient[part], old, new, after.count[0], learning_rate)
         for first, end in idle if slot.source else ():
@@ -147,6 +155,23 @@ class SharedOptimizer:
         for first, *shape in self.unit_columns:
             matrices = after.arrays[0][first : first + math.prod(shape)].reshape(shape)
             matrices /= np.sqrt(np.einsum("cio,cio->co", matrices, matrices))[:, None]
+
+    def _step_matrices(
+        self,
+        matrices: list[HiddenMatrix],
+        gradient: Gradient,
+        direction: Gradient | None,
+        before: State,
+        after: State,
+        learning_rate: float,
+    ) -> None:
+        """Their second moments are 0 in every slot, and need no copy."""
+        if direction is None:
+            direction = find_directions(self.arithmetic, matrices, gradient, before.arrays[1], self.direction)
+        for matrix in matrices:
+            old, new = ([matrix.view_in(array) for array in state.arrays[:2]] for state in (before, after))
+            own_gradient = matrix.view_in(gradient)
+            self.arithmetic.follow_direction(own_gradient, matrix.view_in(direction), old, new, learning_rate)
 
     def _shrink(self, weights: NDArray[np.float32], awake: list[slice], learning_rate: float) -> None:
         """Apply decoupled weight decay, as AdamW does (Loshchilov & Hutter 2019, arXiv 1711.05101)."""
@@ -214,7 +239,8 @@ class SharedOptimizer:
         if self.max_norm is not None:
             mean = mean.copy() if mean is gradients[0] else mean
             self._clip(mean, self.max_norm, len(used))
-        self.step(slot, mean, rate, used[0].worker if self.replicas else 0)
+        direction = used[0].direction if mean is used[0].gradient else None
+        self.step(slot, mean, rate, used[0].worker if self.replicas else 0, direction)
         if self.replicas:
             np.mean(slot.optimizer["replicas"].reshape(self.replicas, -1), 0, out=slot.weights)
         numbers[VERSION] = version + 1

@@ -48,6 +48,7 @@ from slipstream.store.layout import (
     compute_checksum,
     layout_from_dict,
 )
+from slipstream.store.muon import MOMENTUM_STATE
 from slipstream.store.recording import PACKED, Recorder, checksum_parameters, pack_entries
 from slipstream.store.timing import Spans
 from slipstream.system.files import open_descriptor
@@ -162,9 +163,11 @@ class Store:
         self.spans = Spans(self.row)
         self._words = as_memoryview(self.control)
         # then a read is two copies
-        more = layout.moments or layout.sums or layout.checksums or "target" in dict(layout.optimizer)
+        reads_state = layout.matrices or "target" in dict(layout.optimizer)
+        more = layout.moments or layout.sums or layout.checksums or reads_state
         plain = HAS_ORDERED_MEMORY and not more
         self._reading = self.row, self._words, self.slots, layout.slots, plain
+        self._own_state = slice(0, layout.weights)  # of an array of the optimizer's state
         if worker is not None and worker < layout.replicas:
             self.follow(worker)
         self.lock = Lock(path)
@@ -205,6 +208,8 @@ class Store:
                     into.moments[:], into.gathered = slot.moments, -1
                 if into.target is not None and into.held != slot.numbers[Header.TARGET]:
                     into.target[:], into.held = slot.optimizer["target"], -1
+                if into.momentum is not None:
+                    into.momentum[:] = slot.optimizer[MOMENTUM_STATE][self._own_state]
                 if slot.numbers[Header.STAGE] == Stage.EXCHANGE:
                     into.sums = slot.sums.copy()
             body[:] = slot.body
@@ -236,6 +241,7 @@ class Store:
 
     def follow(self, worker: int) -> None:
         """Read a worker's own weights from now on."""
+        self._own_state = slice(worker * self.layout.weights, (worker + 1) * self.layout.weights)
         for slot in self.slots:
             slot.body = as_memoryview(slot.replica(worker))
 

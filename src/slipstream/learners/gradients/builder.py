@@ -9,6 +9,7 @@ from typing import Any
 from slipstream.assembly.builder import Builder
 from slipstream.assembly.environment import describe_critics
 from slipstream.assembly.flat_network import AnyNetwork, FlatNetwork, Traits
+from slipstream.assembly.hidden_matrices import list_hidden_matrices
 from slipstream.assembly.life import Life
 from slipstream.assembly.network import target_update
 from slipstream.assembly.normalization import get_moment_sizes
@@ -104,6 +105,7 @@ def _plan_layout(run: Run, env: Environment, flat: FlatNetwork, traits: Traits) 
         resting=network.resting,
         sums=count_exchanged_sums(run, len(network.beginnings)),
         unit_columns=_list_unit_columns(run, flat),
+        matrices=list_hidden_matrices(run, flat.pieces),
     )
     if run.split.inference == "server":
         mailbox = inference_client.count_mailbox_bytes(get_inference_shapes(run, env, network))

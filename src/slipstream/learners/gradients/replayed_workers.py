@@ -251,4 +251,5 @@ def _copy_contribution(gradients: Gradients, c: Contribution) -> Contribution:
     if c.payload is not None and gradients.compressor is not None:
         gradients.compressor.decode(c.payload, gradient)  # as the server saw it
     read = None if c.read is None else c.read.copy()
-    return replace(c, gradient=gradient, moments=c.moments.copy(), read=read, payload=None)
+    direction = None if c.direction is None else c.direction.copy()
+    return replace(c, gradient=gradient, moments=c.moments.copy(), read=read, payload=None, direction=direction)

@@ -27,6 +27,7 @@ from slipstream.store.contribution import NO_SUMS, Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Stage
 from slipstream.twins import compiled_twin
+from slipstream.workers.updates.directions import DirectionFinder, is_lock_contended
 from slipstream.workers.updates.epochs import Epochs
 from slipstream.workers.updates.interface import Differentiator, UpdateSettings
 from slipstream.workers.updates.kernels import CompiledBackward
@@ -78,6 +79,9 @@ class Gradients:
         self.transforms = make_rollout_transforms(run, env, policy.normalizer)
         self.learning = make_backward(context, policy)
         self.compressor = make_compressor(run, context.index, context.incarnation, len(policy.gradient))
+        self.directions: DirectionFinder | None = None
+        if run.algo.optimizer == "muon" and is_lock_contended(run):
+            self.directions = DirectionFinder(run, policy)
         self.hooks: list[GradientHook] = []
         for feature in list_features(run):
             hook = feature.make_gradient_hook(context, policy, describe(env))
@@ -214,6 +218,9 @@ class Gradients:
         self.last_kl = NO_SUMS
         if finite:
             finite = self._fill_gradient(rows)
+        direction = None
+        if self.directions is not None and finite and rows:
+            direction = self.directions.find_direction(self.policy.gradient)
         self.epochs.advance()
         self.context.spans.add(Counter.T_GRADIENT, begun, snapshot.version)
 
@@ -222,6 +229,7 @@ class Gradients:
         contribution.weight = rows
         contribution.loss = self.loss
         contribution.norm = self.norm
+        contribution.direction = direction
         if fresh is not None:
             contribution.moments = fresh.moments
         if self.settings.needs_read:

@@ -17,6 +17,7 @@
 #include "policy_losses.h"
 #include "critic_losses.h"
 #include "optimizers.h"
+#include "muon.h"
 #include "store.h"
 #include "shards.h"
 #include "rollouts.h"
@@ -41,6 +42,7 @@ const Kernel TABLE[] = {
     ENTRY(vtrace), ENTRY(policy_loss), ENTRY(td_loss), ENTRY(quantile_loss), ENTRY(actor_loss),
     ENTRY(temperature),
     ENTRY(adam), ENTRY(rmsprop), ENTRY(sgd), ENTRY(polyak), ENTRY(any_nonzero),
+    ENTRY(muon_direction), ENTRY(muon),
     ENTRY(pull), ENTRY(commit), ENTRY(meet),
     ENTRY(signal_update), ENTRY(signal_end), ENTRY(await_update), ENTRY(sum_shards),
     ENTRY(load_step), ENTRY(store_step), ENTRY(store_flags), ENTRY(store_choices), ENTRY(store_rewards),

@@ -13,8 +13,9 @@ from slipstream.nets.device import DeviceCopy
 from slipstream.nets.transfers import upload
 from slipstream.rollout import Array
 from slipstream.store.layout import Header, Slot
+from slipstream.store.muon import list_spans_between
 from slipstream.store.optimizer import STATE, SharedOptimizer
-from slipstream.store.torch_arithmetic import TorchArithmetic
+from slipstream.store.torch_arithmetic import TorchArithmetic, compute_muon_direction, follow_muon_direction
 
 
 class DeviceOptimizer:
@@ -29,6 +30,7 @@ class DeviceOptimizer:
         self.targets = [network.weights for network in networks[1:]]
         self.state = [self.weights, *self.moments, *self.targets]
         self.gradient_parts = self.gradient.tensor_split(shared.networks)
+        self.elementwise_parts = list_spans_between((each.span for each in shared.matrices), len(self.weights))
         self.counter = self.weights.new_zeros(())
         self.step_count, self.version, self.target_version = 0.0, 0, 0
         decays = np.zeros(len(self.weights) if shared.weight_decay else 0, np.float32)
@@ -71,7 +73,13 @@ class DeviceOptimizer:
             self.weights.mul_(1 - learning_rate * self.decays)
         self.step_count += 1
         self.counter.fill_(self.step_count)
-        self.arithmetic.step_tensors(self.gradient, [self.weights, *self.moments], self.counter, learning_rate)
+        for part in self.elementwise_parts:
+            tensors = [tensor[part] for tensor in (self.weights, *self.moments)]
+            self.arithmetic.step_tensors(self.gradient[part], tensors, self.counter, learning_rate)
+        for matrix in self.shared.matrices:
+            gradient, weights, momentum = map(matrix.view_in, (self.gradient, self.weights, self.moments[0]))
+            direction = compute_muon_direction(gradient, momentum)
+            follow_muon_direction(gradient, direction, weights, momentum, learning_rate)
         for span, pairs in zip(spans, before, strict=True):  # such as TD3's actor between its updates
             has_gradient = self.gradient[span].any()
             for new, old in pairs:
