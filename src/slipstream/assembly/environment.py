@@ -171,8 +171,7 @@ def _make_perturber(run: Run, training: bool) -> Perturber | None:
         return None
     if run.plant_scales is None:
         raise ConfigError("robust: only train measures the scales of its perturbations")
-    from slipstream.config.robust import includes_unchanged_plant
-    from slipstream.envs.wrappers.perturbed import Perturber
+    from slipstream.envs.wrappers.perturbed import Perturber, includes_unchanged_plant
 
     return Perturber(run.robust, run.plant_scales, training and includes_unchanged_plant(run))
 

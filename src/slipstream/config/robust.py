@@ -5,14 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, abbreviate_value, unknown
-from slipstream.verdict.perturbations import ARGUMENTS, KINDS, USUAL_RANGES, get_neutral_size, split_name
-
-if TYPE_CHECKING:
-    from slipstream.config.run import Run
+from slipstream.verdict.perturbations import ARGUMENTS, KINDS, USUAL_RANGES, split_name
 
 MAX_DELAY = 1_000
 MAX_PERTURBATIONS = 32
@@ -48,18 +44,6 @@ def normalize_robust(given: object, option: str = "robust") -> Json:
     if len(ranges) > MAX_PERTURBATIONS:
         raise ConfigError(f"{option}: {len(ranges)} perturbations are more than the limit of {MAX_PERTURBATIONS}")
     return ranges
-
-
-def includes_unchanged_plant(run: Run) -> bool:
-    """Tell whether some episodes of training and validation have no perturbation.
-
-    They would falsify the means that constraints limit, and a range that lacks the unchanged plant excludes it.
-    """
-    neutral = {name: get_neutral_size(name) for name in run.robust}
-    is_inside = all(
-        size is None or run.robust[name][0] <= size <= run.robust[name][1] for name, size in neutral.items()
-    )
-    return bool(run.robust) and is_inside and not run.constraints
 
 
 def _list_entries(given: Mapping[object, object]) -> Iterator[tuple[str, object]]:

@@ -5,9 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from slipstream.digits import format_figure
-from slipstream.verdict import sentences
-from slipstream.verdict.result import Verdict
-from slipstream.verdict.sentences import UNCHANGED, join_sentences
+from slipstream.verdict import result as wording
+from slipstream.verdict.result import UNCHANGED, Verdict, join_sentences
 from slipstream.watch.python_advice import translate_advice
 from slipstream.watch.terminal import is_in_notebook
 from slipstream.watch.wrapping import wrap_words
@@ -19,11 +18,11 @@ def summarize_verdict(verdict: Verdict, policy: str, columns: int, directory: st
     """Give the outcome with its cautions, and then the kind of policy, its return, the comparison and the next step."""
     columns = min(max(columns, MIN_COLUMNS), MAX_COLUMNS)
     place = f"The run is in {directory}." if directory else ""
-    lines = _wrap_text(sentences.state_outcome(verdict), columns)
+    lines = _wrap_text(wording.state_outcome(verdict), columns)
     lines += [*_wrap_text(join_sentences(describe_cautions(verdict), place), columns), ""]
     rows = [("policy", policy), ("return", _summarize_return(verdict)), ("compared", _summarize_comparisons(verdict))]
-    rows += [("metric", f"{name}: {result}") for name, result in sentences.label_metrics(verdict).items()]
-    rows += sentences.list_plant_rows(verdict) + sentences.list_tuning_rows(verdict)
+    rows += [("metric", f"{name}: {result}") for name, result in wording.label_metrics(verdict).items()]
+    rows += wording.list_plant_rows(verdict) + wording.list_tuning_rows(verdict)
     for label, text in [*rows, ("next", verdict.next_step)]:
         lines += _wrap_text(text, columns, label.ljust(LABEL_COLUMNS))
     return "\n".join(lines)
@@ -39,26 +38,26 @@ def describe_cautions(verdict: Verdict) -> str:
     if verdict.delivers_base:
         own = [
             "The controller is delivered unchanged.",
-            sentences.describe_lost_proof(verdict),
-            sentences.describe_failures(verdict),
+            wording.describe_lost_proof(verdict),
+            wording.describe_failures(verdict),
         ]
     else:
         has_failures = (verdict.failures and verdict.failures.count) or verdict.training_failures
         own = [
             UNCHANGED if verdict.is_unchanged else "",
-            sentences.describe_corrections(verdict) if verdict.form == "input" else "",
-            sentences.describe_risks(verdict)
+            wording.describe_corrections(verdict) if verdict.form == "input" else "",
+            wording.describe_risks(verdict)
             if verdict.catastrophe is not None or verdict.successes or has_failures
             else "",
         ]
     return join_sentences(
-        sentences.describe_infeasibility(verdict),
+        wording.describe_infeasibility(verdict),
         *own,
-        sentences.describe_clipping(verdict),
-        sentences.describe_repeats(verdict),
-        sentences.describe_gap_to_training(verdict),
-        sentences.describe_missing_players(replace(verdict, comparisons=())),
-        sentences.describe_yardstick(verdict),
+        wording.describe_clipping(verdict),
+        wording.describe_repeats(verdict),
+        wording.describe_gap_to_training(verdict),
+        wording.describe_missing_players(replace(verdict, comparisons=())),
+        wording.describe_yardstick(verdict),
     )
 
 
@@ -68,26 +67,26 @@ def _summarize_return(verdict: Verdict) -> str:
         return f"not measured, as {verdict.reason}" if verdict.reason else "not measured"
     is_earlier_policy = verdict.delivers_clone or verdict.peak_steps or verdict.proven_steps
     if not verdict.delivers_base and (is_earlier_policy or not verdict.fresh):
-        return sentences.describe_return(verdict, mean)
+        return wording.describe_return(verdict, mean)
     actions = "" if verdict.deterministic or verdict.delivers_base else ", with sampled actions"
-    return f"{sentences.describe_mean(verdict, mean)} in {sentences.describe_fresh_episodes(verdict)}{actions}"
+    return f"{wording.describe_mean(verdict, mean)} in {wording.describe_fresh_episodes(verdict)}{actions}"
 
 
 def _summarize_comparisons(verdict: Verdict) -> str:
     """Name the user's own players, and the baselines only if there is none or the policy has not beaten them."""
     if not verdict.delivers_base:
         shown = [other for other in verdict.comparisons if other.name in verdict.rules or other.outcome != "better"]
-        text = sentences.describe_comparisons(replace(verdict, comparisons=tuple(shown) or verdict.comparisons))
+        text = wording.describe_comparisons(replace(verdict, comparisons=tuple(shown) or verdict.comparisons))
         return text.removeprefix("That is ").removesuffix(".")
     if verdict.learned_mean is None:
         return ""
-    text = f"{sentences.name_learned_policy(verdict)} ({format_figure(verdict.learned_mean)}) has not beaten it"
+    text = f"{wording.name_learned_policy(verdict)} ({format_figure(verdict.learned_mean)}) has not beaten it"
     if verdict.tuning is not None and verdict.tuning.network is not None:
         text = f"{text.removesuffix(' it')} both it and the tuned controller"
     if verdict.robust:
         text += " robustly"
     if verdict.feasible is False:
         text += " within the limits"
-    if withheld := sentences.get_base_comparison(verdict).withheld:
+    if withheld := wording.get_base_comparison(verdict).withheld:
         text += f", as {withheld}"
     return text

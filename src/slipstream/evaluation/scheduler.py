@@ -21,7 +21,6 @@ from typing import NamedTuple, TypeVar
 import numpy as np
 
 from slipstream.assembly.environment import make_environment, seed_worker
-from slipstream.config.robust import includes_unchanged_plant
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
 from slipstream.envs.controller_copies import list_controller_generators
@@ -31,6 +30,7 @@ from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.seeding import has_own_generators, set_episode_seeds
 from slipstream.envs.wrappers.global_seeds import GlobalSeeds
+from slipstream.envs.wrappers.perturbed import includes_unchanged_plant
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.evaluation.episodes import Observer, play_episodes
 from slipstream.evaluation.jobs import borrow_simulators, run_jobs

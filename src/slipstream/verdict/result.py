@@ -1,24 +1,50 @@
-"""The verdict of a run."""
+"""The verdict of a run, and its wording."""
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass, field
+import math
+from dataclasses import asdict, dataclass, field, replace
 
 from slipstream import plugins
+from slipstream.digits import format_figure
 from slipstream.display import show_briefly
 from slipstream.verdict.decision import DeliveredPolicy, NextStep, StressResult, Word
 from slipstream.verdict.episode import Json
+from slipstream.verdict.perturbations import describe_ranges
 from slipstream.verdict.record import Trend
-from slipstream.verdict.sentences import describe_verdict
 from slipstream.verdict.staging import Order
-from slipstream.verdict.statistics.comparison import Comparison
-from slipstream.verdict.statistics.estimate import Rate
+from slipstream.verdict.statistics.comparison import ONE_EPISODE, Comparison
+from slipstream.verdict.statistics.estimate import Rate, describe_interval, describe_seed
+from slipstream.verdict.statistics.intervals import allot_tail
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.stored_form import decode, encode
+from slipstream.verdict.stresses import describe_stresses
+from slipstream.verdict.travel import describe_travel
 from slipstream.verdict.tuning import (
+    TUNED_NAME,
     Tuning,
+    describe_network,
+    describe_values,
     restore_containers,
+    suggest_tuning,
 )
+
+TRENDS = {
+    "improving": "The return of training was still improving",
+    "level": "The return of training showed no clear change at the end",
+    "falling": "The return of training was falling at the end",
+    "unknown": "The run was too short to show a trend",
+}
+ORDERS = {
+    "seeded": "",
+    "in order": "The seed does not determine an episode, so each player met the first ones of a new environment.",
+    "unseeded": "The seed does not determine an episode, so the players' episodes are not paired.",
+}
+HOW_TO_ADD_A_RULE = "`--against FILE.py:NAME` (against=) compares it with your own controller"
+UNCHANGED = "Nothing was learned: the weights are unchanged since the start of the run."
+MAX_SHOWN_CORRECTIONS = 3
+FEW_DISTINCT = 0.5  # of the episodes, below which the repeats are worth a sentence
+NOTABLE_ASYMMETRY = 1.2  # the ratio of an interval's two sides from which both ends are shown
 
 
 @dataclass(frozen=True)
@@ -216,4 +242,376 @@ class Verdict:
         return verdict
 
     def __str__(self) -> str:
-        return describe_verdict(self)
+        *first, advice = self._describe_returns().split("\n")
+        metrics = [f"{name}: {result}" for name, result in label_metrics(self).items()]
+        lines = [state_outcome(self), describe_infeasibility(self), *first, *metrics, describe_yardstick(self)]
+        lines += [f"{label.capitalize()}: {text}." for label, text in list_plant_rows(self) + list_tuning_rows(self)]
+        return "\n".join([*filter(None, lines), advice])
+
+    def _describe_returns(self) -> str:
+        if self.delivers_base:
+            return _describe_delivered_base(self)
+        if self.mean is None:
+            advice = join_sentences(UNCHANGED if self.is_unchanged else "", self.advice)
+            return f"The policy was not measured, as {self.reason}.\n{advice}"
+        lines = [
+            join_sentences(_describe_defeat(self), describe_return(self, self.mean)),
+            join_sentences(describe_comparisons(self), describe_missing_players(self), describe_clipping(self)),
+            join_sentences(
+                describe_corrections(self),
+                describe_risks(self),
+                describe_repeats(self),
+                describe_gap_to_training(self),
+            ),
+            join_sentences(_describe_trend(self), self.advice),
+        ]
+        return "\n".join(filter(None, lines))
+
+
+def state_outcome(verdict: Verdict) -> str:
+    """Give the first line of a verdict."""
+    return f"{verdict.outcome.capitalize()}: {verdict.outcome_reason}."
+
+
+def list_plant_rows(verdict: Verdict) -> list[tuple[str, str]]:
+    """List what matters at a real plant, with labels: the perturbations, and the wear of the actuators."""
+    stresses = describe_stresses(verdict.stresses, next(iter(verdict.rules), ""))
+    rows = [
+        ("robust", describe_ranges(verdict.robust) if verdict.fresh else ""),
+        ("stress", "; ".join(filter(None, [stresses, verdict.stress_note]))),
+        ("travel", "" if verdict.delivers_base else describe_travel(verdict.travel)),
+    ]
+    return [(label, text) for label, text in rows if text]
+
+
+def list_tuning_rows(verdict: Verdict) -> list[tuple[str, str]]:
+    """List what there is to say of the controller's parameters, with labels."""
+    rows = [("hint", suggest_tuning(verdict.tunable))]
+    if verdict.tuning is not None:
+        rows = [("tuned", describe_values(verdict.tuning)), ("network", describe_network(verdict.tuning))]
+    return [(label, text) for label, text in rows if text]
+
+
+def name_learned_policy(verdict: Verdict) -> str:
+    """Name what has challenged the controller."""
+    return TUNED_NAME if verdict.is_of_tuned_controller else "the learned policy"
+
+
+def describe_lost_proof(verdict: Verdict) -> str:
+    """Say what has become of an earlier winner, where the controller is delivered."""
+    if not verdict.proven_steps:
+        return ""
+    policy = f"The policy of step {verdict.proven_steps:,}"
+    if verdict.is_suspended:
+        return f"{policy} won before the simulator, a controller, the data or a limit changed, and must win again."
+    return f"{policy} has lost its proof in this test."
+
+
+def label_metrics(verdict: Verdict) -> dict[str, MetricResult]:
+    """Name each metric, with its owner where the controller is delivered."""
+    owner = f" of {name_learned_policy(verdict)}" if verdict.delivers_base else ""
+    return {name + owner: result for name, result in verdict.metrics.items()}
+
+
+def describe_infeasibility(verdict: Verdict) -> str:
+    """Say who violates a limit."""
+    shown = (verdict.base,) if verdict.delivers_base else verdict.rules
+    rules = " and ".join(name for name in shown if name in verdict.infeasible_players)
+    if verdict.feasible:
+        return f"The policy is feasible, whereas {rules} violates a limit." if rules else ""
+    if verdict.feasible is None:
+        return ""
+    unmet = [
+        f"the limit of {name} is {each.status}"
+        for name, each in verdict.metrics.items()
+        if each.limit and not each.feasible
+    ]
+    text = f"No feasible policy was found: {', and '.join(unmet) or 'the limits were not tested'}."
+    return f"{text} {rules[0].upper()}{rules[1:]} violates a limit." if rules else text
+
+
+def describe_yardstick(verdict: Verdict) -> str:
+    """Say how the evidence was counted, which lists were missing, and what a limit does not promise."""
+    sentences = []
+    if verdict.horizon and not verdict.declared_horizon:
+        sentences.append("Episodes have not ended, and their later steps are untested; see evaluate_time_limit.")
+    if verdict.test_number > 1:
+        level = f"{100 - 200 * allot_tail(verdict.test_number):.4g} %"
+        sentences.append(
+            f"The run has had {verdict.test_number} tests of these data, so a win needs a {level} interval."
+        )
+    if verdict.averaged_scenarios:
+        sentences.append(f"Repeats of a scenario are averaged, so the list counts as {verdict.averaged_scenarios}.")
+    if verdict.split in ("train", "validation"):
+        sentences.append(
+            f"There is no test list, so these figures are of the {verdict.split} scenarios, which flatter it."
+        )
+    if verdict.split and verdict.choice_split != "validation":
+        sentences.append("There is no validation list, so every choice used the training data.")
+    if verdict.leaked_scenario:
+        sentences.append(
+            f"The test shares scenarios such as {verdict.leaked_scenario!r} with another list, which flatters it."
+        )
+    if verdict.feasible:
+        sentences.append("A limit on the mean is no guarantee for one episode.")
+    return join_sentences(*sentences)
+
+
+def join_sentences(*sentences: str) -> str:
+    """Join those that are not empty."""
+    return " ".join(filter(None, sentences))
+
+
+def get_base_comparison(verdict: Verdict) -> Comparison:
+    """Return the comparison with the controller of `base`."""
+    return next(other for other in verdict.comparisons if other.name == verdict.base)
+
+
+def _describe_delivered_base(verdict: Verdict) -> str:
+    kind = "policy" if verdict.feasible is None else "feasible policy"
+    kind = f"robust {kind}" if verdict.robust else kind
+    when = " under today's conditions" if verdict.is_suspended else ""
+    first = f"{verdict.base[0].upper()}{verdict.base[1:]} is delivered unchanged, as no {kind} has beaten it{when}."
+    first = join_sentences(first, describe_lost_proof(verdict))
+    if verdict.base_mean is None:
+        reason = verdict.reason or "; ".join(verdict.unmeasured)
+        second = f"The learned policy was not compared with it{', as' if verdict.reason else ':'} {reason}."
+    else:
+        other = get_base_comparison(verdict)
+        interval = "" if verdict.is_one_episode else describe_interval(other.low, other.high)
+        difference = ", ".join(filter(None, [format_figure(other.difference), interval]))
+        second = (
+            f"It returns {describe_mean(verdict, verdict.base_mean)}, and {name_learned_policy(verdict)} "
+            f"{format_figure(verdict.learned_mean or 0.0)}. The difference in {describe_fresh_episodes(verdict)} is "
+            f"{difference}."
+        )
+        if other.withheld:
+            second += f" That decides nothing, as {other.withheld}."
+        others = replace(verdict, comparisons=tuple(each for each in verdict.comparisons if each is not other))
+        compared = describe_comparisons(others, "The learned policy")
+        second = join_sentences(second, compared, describe_missing_players(verdict))
+    third = join_sentences(describe_failures(verdict), describe_repeats(verdict), describe_gap_to_training(verdict))
+    lines = [first, join_sentences(second, describe_clipping(verdict)), third, verdict.advice]
+    return "\n".join(filter(None, lines))
+
+
+def _describe_defeat(verdict: Verdict) -> str:
+    lost = [other for other in verdict.comparisons if other.name in verdict.rules and other.outcome == "worse"]
+    if not lost or (verdict.feasible and lost[0].name in verdict.infeasible_players):
+        return ""
+    how = ": every episode is worse than all of that player's" if lost[0].is_separated else ""
+    return f"The policy loses to {lost[0].name}{how}."
+
+
+def describe_clipping(verdict: Verdict) -> str:
+    """Name the players whose actions were clipped."""
+    return join_sentences(*(f"Actions of {name} exceeded the bounds, and were clipped." for name in verdict.clipped))
+
+
+def describe_corrections(verdict: Verdict) -> str:
+    """Say by how much the policy changes its controller."""
+    shown = list(verdict.corrections.items())[:MAX_SHOWN_CORRECTIONS]
+    if not shown:
+        return ""
+    has_choices = verdict.form == "output" and not verdict.travel
+    if has_choices and all({low, high} <= {0.0, 1.0} for _, (low, _, high) in shown):
+        fraction = sum(mean for _, mean, _ in verdict.corrections.values()) / len(verdict.corrections)
+        return f"It overrules {100 * fraction:.2g} % of the controller's choices."
+    ranges = ", ".join(f"{name} by {low:+.3g} to {high:+.3g}" for name, (low, _, high) in shown)
+    if len(verdict.corrections) > len(shown):
+        ranges += ", and others by less"
+    if verdict.form == "input":
+        return f"It shifts what the controller observes, which can defeat a safety check there: {ranges}."
+    return f"It corrects {ranges}."
+
+
+def _count_episodes(count: int, kind: str = "") -> str:
+    return join_sentences(str(count), kind, "episode" if count == 1 else "episodes")
+
+
+def _has_few_distinct(verdict: Verdict) -> bool:
+    return 0 < verdict.distinct < FEW_DISTINCT * verdict.episodes
+
+
+def describe_mean(verdict: Verdict, mean: float) -> str:
+    """Give a mean with its interval."""
+    text = format_figure(mean)
+    if verdict.low is not None and verdict.high is not None:
+        sides = sorted([mean - verdict.low, verdict.high - mean])
+        if sides[1] > NOTABLE_ASYMMETRY * sides[0] and not math.isclose(verdict.low, verdict.high):
+            return f"{text} ({describe_interval(verdict.low, verdict.high)})"
+    if verdict.margin is None:
+        return text
+    return f"{text} +/- {format_figure(verdict.margin)}"
+
+
+def describe_return(verdict: Verdict, mean: float) -> str:
+    """Give the delivered policy's return in a sentence."""
+    value = describe_mean(verdict, mean)
+    if not verdict.fresh and verdict.delivers_clone:
+        where = f"{_count_episodes(verdict.episodes)} of cloning, with exploration"
+        after_rl = format_figure(verdict.sampled_mean or 0.0)
+        return f"The clone is delivered: it returns {value} in {where}, and after RL {after_rl}."
+    if not verdict.fresh:
+        return (
+            f"The last {_count_episodes(verdict.episodes, 'training')} returned {value}, with exploration. The final "
+            f"policy was not evaluated, as {verdict.reason}."
+        )
+    where = describe_fresh_episodes(verdict)
+    if verdict.proven_steps:
+        newer = "The newer policy has not had a whole test."
+        if verdict.deterministic_mean is not None:
+            newer = f"The newer policy returns {format_figure(verdict.deterministic_mean)}, and has not beaten it."
+        return f"The policy of step {verdict.proven_steps:,} stays delivered: it returns {value} in {where}. {newer}"
+    if verdict.delivers_clone and verdict.deterministic_mean is None:
+        return f"The clone is delivered: it returns {value} in {where}, and after RL every episode fails."
+    other_mean = format_figure(verdict.deterministic_mean or 0.0)
+    if verdict.delivers_clone:
+        return f"The clone is delivered: it returns {value} in {where}, and after RL {other_mean}."
+    if verdict.peak_steps:
+        subject = f"The policy of step {verdict.peak_steps:,} is delivered"
+        return f"{subject}: it returns {value} in {where}, and the final one {other_mean}."
+    if verdict.is_of_tuned_controller:
+        return f"The tuned controller returns {value} in {where}."
+    if verdict.deterministic:
+        return f"The policy returns {value} in {where} with deterministic actions."
+    if verdict.split == "test" or verdict.feasible is not None:
+        reason = "as those were better" if verdict.feasible is None else "as those were better within the limits"
+        return f"The policy returns {value} in {where} with sampled actions, {reason} when it was chosen."
+    return f"The policy returns {value} in {where} and samples its actions, as deterministic ones return {other_mean}."
+
+
+def describe_fresh_episodes(verdict: Verdict) -> str:
+    """Say which episodes were played."""
+    kind = "fresh"
+    if verdict.failures is not None and verdict.failures.count:
+        kind = "completed"
+    elif verdict.is_one_episode or _has_few_distinct(verdict):
+        kind = ""
+    elif verdict.played > verdict.episodes:
+        kind = "distinct"
+    notes = [f"{name}={value}" for name, value in verdict.env_kwargs.items()]
+    if verdict.first_position:
+        notes.append(f"after the {verdict.first_position} of validation")
+    if verdict.robust:
+        notes.append("perturbed")
+    if verdict.cut_at:
+        notes.append(f"cut at {verdict.cut_at:,} steps")
+    text = _count_episodes(verdict.episodes, kind)
+    if verdict.listed:
+        text = f"the {verdict.listed} {verdict.split} scenarios"
+        if verdict.episodes < verdict.listed and not verdict.is_one_episode:
+            text = f"{verdict.episodes} of {text}"
+    elif verdict.split:
+        text += f" of the {verdict.split} scenario"
+    return f"{text} ({', '.join(notes)})" if notes else text
+
+
+def _describe_player(other: Comparison, verdict: Verdict) -> str:
+    failures = f"; {other.failures} of its episodes failed" if other.failures else ""
+    limits = "; infeasible" if other.name in verdict.infeasible_players else ""
+    if other.name in verdict.unproven_players:
+        limits = "; not shown to be feasible"
+    when = " in an earlier test" if other.is_earlier else ""
+    return f"{other.name} ({format_figure(other.mean)}{when}{failures}{limits})"
+
+
+def describe_comparisons(verdict: Verdict, subject: str = "That") -> str:
+    """Give the outcome against each player."""
+    by_relation: dict[str, list[str]] = {}
+    by_reason: dict[str, list[str]] = {}
+    for other in sorted(verdict.comparisons, key=lambda other: other.outcome, reverse=True):
+        if other.withheld:
+            by_reason.setdefault(other.withheld, []).append(_describe_player(other, verdict))
+        else:
+            by_relation.setdefault(other.relation, []).append(_describe_player(other, verdict))
+    sentences = []
+    if by_relation:
+        clauses = [f"{relation} {' and '.join(names)}" for relation, names in by_relation.items()]
+        sentences.append(f"{subject} is {', and '.join(clauses)}.")
+    for reason, names in by_reason.items():
+        if reason == ONE_EPISODE:
+            sentences.append(f"In this one episode that is above {' and '.join(names)}.")
+        else:
+            sentences.append(f"The comparison with {' and '.join(names)} is not decided, as {reason}.")
+    return join_sentences(*sentences)
+
+
+def describe_missing_players(verdict: Verdict) -> str:
+    """Name the players that were not measured, or not given."""
+    sentences = []
+    if verdict.unmeasured:
+        sentences.append(f"Not measured: {', '.join(verdict.unmeasured)}.")
+    if verdict.lacks_rule and verdict.comparisons:
+        sentences.append(f"Such baselines are weak; {HOW_TO_ADD_A_RULE}.")
+    elif verdict.lacks_rule:
+        sentences.append(f"{HOW_TO_ADD_A_RULE}.")
+    return join_sentences(*sentences)
+
+
+def describe_failures(verdict: Verdict) -> str:
+    """Tell of the learned policy's fresh episodes in which the environment has raised."""
+    if verdict.failures is None or not verdict.failures.count:
+        return ""
+    return f"The environment failed in {verdict.failures}, first with {verdict.first_error}."
+
+
+def describe_risks(verdict: Verdict) -> str:
+    """Tell of failures, successes and the worst episodes."""
+    sentences = [describe_failures(verdict)]
+    if verdict.training_failures:
+        sentences.append(f"The environment raised in {_count_episodes(verdict.training_failures)} of training.")
+    if verdict.successes is not None and not verdict.is_one_episode:
+        sentences.append(f"It succeeds in {verdict.successes}.")
+    if verdict.worst_return is not None and verdict.episodes > 1:
+        seed = f" (scenario {verdict.worst_scenario})" if verdict.listed else describe_seed(verdict.worst_seed)
+        sentences.append(f"The worst episode returns {format_figure(verdict.worst_return)}{seed}.")
+    if verdict.catastrophe is not None and verdict.low is not None:
+        if verdict.catastrophe == verdict.worst_return:
+            sentences.append("The interval allows for more such episodes.")
+        else:
+            lowest = format_figure(verdict.catastrophe)
+            sentences.append(f"The interval allows for rare returns as low as {lowest}, as in an earlier episode.")
+    return join_sentences(*sentences)
+
+
+def describe_repeats(verdict: Verdict) -> str:
+    """Tell of episodes that repeat each other."""
+    risk = "if they replay data, the policy may have learned it by heart"
+    remedy = verdict.remedy or ORDERS[verdict.order]  # an earlier version has stored only the order
+    if verdict.is_one_episode:
+        return join_sentences(f"All {verdict.played} episodes were the same one; {risk}.", verdict.remedy)
+    if _has_few_distinct(verdict):
+        return join_sentences(f"The episodes repeat {verdict.distinct} distinct ones; {risk}.", remedy)
+    counted = verdict.episodes if verdict.failures is None else verdict.failures.total
+    if verdict.played > counted:
+        return join_sentences(f"{verdict.played - counted} further episodes repeated these.", remedy)
+    return remedy
+
+
+def describe_gap_to_training(verdict: Verdict) -> str:
+    """Tell of returns that are far from those of training."""
+    if verdict.training_mean is not None and verdict.overfits:
+        return (
+            f"On the test data the learned policy is far below the {format_figure(verdict.training_mean)} of its last "
+            "training episodes: that is overfitting, unless the test data are harder."
+        )
+    if verdict.training_mean is None or verdict.sampled_mean is None:
+        return ""
+    side = "above" if verdict.sampled_mean > verdict.training_mean else "below"
+    return (
+        f"Sampled actions return {format_figure(verdict.sampled_mean)}, far {side} the "
+        f"{format_figure(verdict.training_mean)} of the last training episodes: the policy was changing fast, or a new "
+        "environment differs from a used one, as with a curriculum."
+    )
+
+
+def _describe_trend(verdict: Verdict) -> str:
+    if verdict.is_unchanged:
+        return UNCHANGED
+    if verdict.proven_steps or verdict.delivery == "tuned":
+        return ""
+    if not verdict.trend_returns:
+        return f"{TRENDS[verdict.trend]}."
+    before, after = map(format_figure, verdict.trend_returns)
+    return f"{TRENDS[verdict.trend]} ({before}, then {after})."

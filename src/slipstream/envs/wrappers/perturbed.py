@@ -17,6 +17,7 @@ from typing import Any
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.envs.columns import name_columns, split_leaves
 from slipstream.envs.core.costs import move_cost_to_info
@@ -25,7 +26,7 @@ from slipstream.envs.plant_scales import PlantScales, count_actuators, list_meas
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped
 from slipstream.errors import ConfigError, format_one_line, unknown
 from slipstream.rollout import Array
-from slipstream.verdict.perturbations import ARGUMENTS, OF_ACTUATORS, OF_SENSORS, Ranges, split_name
+from slipstream.verdict.perturbations import ARGUMENTS, OF_ACTUATORS, OF_SENSORS, Ranges, get_neutral_size, split_name
 
 Sizes = dict[str, float]  # of one episode, by the names of the perturbations
 PRIMES = [n for n in range(2, 132) if all(n % factor for factor in range(2, n))]
@@ -33,6 +34,20 @@ STRIDES = [(math.sqrt(5) - 1) / 2, *(math.sqrt(prime) % 1 for prime in PRIMES if
 UNCHANGED_FRACTION = 1 / 3
 UNCHANGED_STRIDE = 0.324717957244746  # a cubic irrational, so that it is independent of the other strides
 NOISE_STREAM = 2**31 + 142  # keeps the noise apart from what the environment draws with the same seed
+
+
+def includes_unchanged_plant(run: Run) -> bool:
+    """Tell whether some episodes of training and validation have no perturbation.
+
+    They would falsify the means that constraints limit, and a range without the unchanged plant excludes it.
+    """
+    if run.constraints or not run.robust:
+        return False
+    for name, (low, high) in run.robust.items():
+        neutral = get_neutral_size(name)
+        if neutral is not None and not low <= neutral <= high:
+            return False
+    return True
 
 
 def is_unchanged_seed(seed: int) -> bool:

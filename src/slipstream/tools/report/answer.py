@@ -15,8 +15,8 @@ from slipstream.tools.report.markup import (
     render_text,
 )
 from slipstream.tools.report.run_files import RunFiles
-from slipstream.verdict.result import Verdict
-from slipstream.verdict.sentences import (
+from slipstream.verdict.result import (
+    Verdict,
     describe_fresh_episodes,
     list_plant_rows,
     name_learned_policy,

@@ -11,8 +11,7 @@ from slipstream.tools.report.markup import DASH, e, format_interval, format_numb
 from slipstream.tools.report.run_files import RunFiles
 from slipstream.tools.stress.margins import NO_PROOF, Margins, read_margins
 from slipstream.verdict.perturbations import ARGUMENTS, RELATIVE, split_name
-from slipstream.verdict.result import Verdict
-from slipstream.verdict.sentences import name_learned_policy
+from slipstream.verdict.result import Verdict, name_learned_policy
 
 AXES = {
     "delay": "steps of delay",
