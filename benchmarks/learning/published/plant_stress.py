@@ -1,12 +1,13 @@
 """Whether the wins on ten plants of TargetGym survive a slightly different plant, by a wrapper of this file's own.
 
     make published
-    .venv-published/bin/python -m benchmarks.learning.published.plant_stress [--parts default tune robust travel]
+    .venv-published/bin/python -m benchmarks.learning.published.plant_stress [--parts default robust]
 
-default   a budget of 120 s: the stresses under which the policy loses here, and those that its ending names
-tune      the same with `tune`
-robust    180 s with `robust=True`
-travel    120 s with at most twice the controller's travel
+default      a budget of 120 s: the stresses under which the policy loses here, and those that its ending names
+tune         the same with `tune`
+robust       180 s with `robust=True`
+travel       120 s with at most twice the controller's travel
+tune-travel  the same with `tune`
 
 Each policy plays the author's ten episodes under six stresses. It loses where the 95 % interval of its paired lead over
 the PID lies below zero. The score is of the unchanged plant: 0 is the PID, and 1 the MPC.
@@ -45,6 +46,7 @@ PARTS: dict[str, tuple[float, dict[str, Any]]] = {  # the budget as a multiple o
     "tune": (1.0, {}),
     "robust": (1.5, {"robust": True}),
     "travel": (1.0, {"constraints": {"travel": "2 * controller"}}),
+    "tune-travel": (1.0, {"constraints": {"travel": "2 * controller"}}),
 }
 
 
@@ -105,7 +107,7 @@ def measure_policy(name: str, seed: int, seconds: float, part: str) -> dict[str,
     """Train, and play what is delivered."""
     get_spec(name)  # a user's script has imported its packages before it trains
     factor, options = PARTS[part]
-    options = options | ({"tune": list_gains(name)} if part == "tune" else {})
+    options = options | ({"tune": list_gains(name)} if part.startswith("tune") else {})
     with tempfile.TemporaryDirectory() as place:
         options |= {"time_budget": factor * seconds, "seed": seed, "run": f"{place}/run", "show": "none"}
         run = ss.train(functools.partial(Plant, name), base=functools.partial(PID, name), **options)
