@@ -52,6 +52,13 @@ def test_workers_orthogonalize_before_the_lock(update: str, tmp_path: Path, monk
     assert run.summary["restarts"] == 0
 
 
+def test_hogwild_learns(tmp_path: Path) -> None:
+    options = MUON | ON_POLICY | {"algorithm": "a3c", "update": "hogwild", "total_steps": 100_000, "target_return": 60}
+    run = train(tmp_path / "run", backend="thread", **options)
+    assert run.error is None
+    assert run.summary["solved_at"]
+
+
 def test_a_run_is_killed_resumed_and_replayed(tmp_path: Path) -> None:
     slow = tmp_path / "slow"
     slow.touch()

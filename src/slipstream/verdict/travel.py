@@ -24,7 +24,7 @@ def summarize_travel(names: Sequence[str], ours: Sequence[PlayedEpisode], theirs
 
 def describe_travel(travel: Mapping[str, tuple[float, float]]) -> str:
     """Give the actuators whose travel has grown most; the text is empty without any."""
-    ranked = sorted(travel, key=lambda name: -travel[name][0] / (travel[name][1] or np.finfo(np.float32).tiny))
+    ranked = sorted(travel, key=lambda name: -travel[name][0] / (travel[name][1] or 1e-30))
     parts = []
     for name in (name for name in travel if name in ranked[:MAX_SHOWN_ACTUATORS]):
         own, other = travel[name]
