@@ -144,11 +144,13 @@ class SharedOptimizer:
             active = [each for each in self.matrices if not any(first <= each.offset < end for first, end in idle)]
             self._step_matrices(active, gradient, direction, before, after, learning_rate)
             skipped = idle + [each.span for each in active]
-        if not skipped:
+        if skipped:
+            for part in list_spans_between(skipped, self.size):
+                old = [array[part] for array in before.arrays]
+                new = [array[part] for array in after.arrays]
+                self.arithmetic.step(gradient[part], old, new, after.count[0], learning_rate)
+        else:
             self.arithmetic.step(gradient, before.arrays, after.arrays, after.count[0], learning_rate)
-        for part in list_spans_between(skipped, self.size) if skipped else ():
-            old, new = ([array[part] for array in state.arrays] for state in (before, after))
-            self.arithmetic.step(gradient[part], old, new, after.count[0], learning_rate)
         for first, end in idle if slot.source else ():
             for source, array in zip(before.arrays, after.arrays, strict=True):
                 array[first:end] = source[first:end]
