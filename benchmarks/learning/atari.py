@@ -1,24 +1,44 @@
-"""The Atari preset: Pong until a mean return of 18, and the Atari-5 estimate of the median human-normalized score.
+"""The Atari presets: Pong until a mean return of 18 in 100 episodes, and games on which nothing was tuned.
 
-    python -m benchmarks.learning.atari pong --seeds 3   # about 5 minutes each on two cores
-    python -m benchmarks.learning.atari workers          # Pong with eight workers under PPO, A3C and A2C
-    python -m benchmarks.learning.atari five             # 30 to 50 minutes for each game
+    python -m benchmarks.learning.atari pong [--release CHECKOUT]  # the default algorithm, in turns with a release
+    python -m benchmarks.learning.atari workers [--only a3c ...]   # eight workers; draws docs/images/pong-workers.png
+    python -m benchmarks.learning.atari speed                      # steps/s with Muon against Adam
+    python -m benchmarks.learning.atari unseen --release CHECKOUT  # Breakout and Qbert after 1 M steps
+    python -m benchmarks.learning.atari five                       # the Atari-5 estimate
 
-Runs are kept in --runs; a second call takes the finished ones as they are and resumes the others. Atari-5 (Aitchison et
-al. 2023, arXiv 2210.02019) plays with sticky actions; a game's score is the mean of its last 100 training episodes.
+A run of Pong takes 5 to 15 minutes on two cores. Runs are kept in --runs; a second call takes the finished ones as they
+are and resumes the others. Atari-5 (Aitchison et al. 2023, arXiv 2210.02019) plays with sticky actions. A game's score
+is the mean of its last 100 training episodes.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
 import math
+import statistics
+import tempfile
 from pathlib import Path
+from typing import Any
 
-import slipstream as ss
-from benchmarks.common.figures import about
+from benchmarks.common.figures import about, median_and_range
+from benchmarks.common.kept_runs import THIS_CHECKOUT, train_once
+from benchmarks.learning.picture import draw
 
-TO_18 = {"total_steps": 2_000_000, "target_return": 18}
+PONG = "PongNoFrameskip-v4 --no-verdict"
+TO_18 = f"{PONG} --total-steps 2_000_000 --target-return 18"
+EIGHT_WORKERS = {
+    "a3c": "--algo a3c",
+    "a2c": "--algo a2c",
+    "ppo": "--algo ppo",
+    "a3c-lstm": "--algo a3c --net.core lstm",
+    "a3c-stale": "--algo a3c --algo.no-fresh-gradients",
+}
+PICTURED = ("a2c", "ppo", "a3c")  # the others get one seed
+SAME_WORK = {  # Muon's presets; Adam's have smaller batches
+    "a3c": "--algo.rollout-steps 64 --algo.fresh-gradients",
+    "ppo": "--algo.rollout-steps 64 --algo.minibatches 2",
+}
+PICTURE = THIS_CHECKOUT / "docs" / "images" / "pong-workers.png"
 GAMES = {  # weight in the estimate, score of random play, score of a human
     "BattleZone": (0.3820, 2_360.0, 37_187.5),
     "DoubleDunk": (0.0679, -18.55, -16.4),
@@ -26,47 +46,90 @@ GAMES = {  # weight in the estimate, score of random play, score of a human
     "Phoenix": (0.1241, 761.4, 7_242.6),
     "Qbert": (0.0805, 163.88, 13_455.0),
 }
+HEAD = "| | seed | steps to 18 | minutes | steps/s | staleness |\n" + "| --- " * 6 + "|"
 
 
-def trained(env: str, run: Path, **options: object) -> dict[str, float]:
-    """The result of a run, which is trained, resumed or only read."""
-    file = run / "result.json"
-    if not file.exists():
-        result = ss.resume(run, show="none") if run.exists() else ss.train(env, run=run, show="none", **options)
-        file.write_text(json.dumps(result.summary))
-    return json.loads(file.read_text())
+def print_row(name: str, seed: int, summary: dict[str, Any]) -> None:
+    """Print a run of Pong below `HEAD`."""
+    reached = f"never: {summary['mean_return']:.1f} | "
+    if summary["solved_at"]:
+        reached = f"{summary['solved_at']:,} | {summary['seconds_to_solved'] / 60:.1f}"
+    speed = f"{summary['steps_per_second']:,.0f}"
+    print(f"| {name} | {seed} | {reached} | {speed} | {summary['staleness_mean']:.1f} |", flush=True)
 
 
-def pong(runs: Path, seeds: int) -> None:
-    """Print the steps and minutes to 18 of each seed."""
-    print("| seed | steps to 18 | minutes | steps/s | deterministic policy |\n| --- | --- | --- | --- | --- |")
-    for seed in range(1, seeds + 1):
-        run = runs / f"pong-{seed}"
-        r = trained("PongNoFrameskip-v4", run, seed=seed, **TO_18)
-        reached = f"{r['solved_at']:,} | {r['seconds_to_solved'] / 60:.1f}" if r["solved_at"] else "never | "
-        print(f"| {seed} | {reached} | {r['steps_per_second']:,.0f} | {ss.evaluate(run, 8).mean:.1f} |", flush=True)
+def list_checkouts(release: Path | None) -> dict[str, Path]:
+    """Name the checkouts that take turns."""
+    return {"this": THIS_CHECKOUT} | ({} if release is None else {"release": release})
 
 
-def compare_algorithms(runs: Path) -> None:
-    """Print the steps to 18 with eight workers."""
-    print("| algorithm | steps to 18 | last mean return |\n| --- | --- | --- |")
-    for algorithm, core in (("ppo", "none"), ("a3c", "lstm"), ("a2c", "lstm")):
-        options = {"algorithm": algorithm, "net.core": core, "workers": 8, "seed": 1}
-        r = trained("PongNoFrameskip-v4", runs / f"pong-{algorithm}", **TO_18, **options)
-        print(f"| {algorithm} | {r['solved_at'] or 'never'} | {r['mean_return']:.1f} |", flush=True)
+def time_default(runs: Path, seeds: range, release: Path | None) -> None:
+    """Print the steps and minutes to 18 without options."""
+    print(HEAD)
+    seconds: dict[str, list[float]] = {}
+    for seed in seeds:
+        for name, checkout in list_checkouts(release).items():
+            summary = train_once(f"{TO_18} --seed {seed}", runs / f"pong-{name}-{seed}", checkout)
+            seconds.setdefault(name, []).append(summary["seconds_to_solved"] or math.inf)
+            print_row(name, seed, summary)
+    if release is not None:
+        ratio = statistics.median(seconds["this"]) / statistics.median(seconds["release"])
+        print(f"\nmedian time, as a fraction of the release's: {ratio:.2f}")
 
 
-def five(runs: Path, steps: int, games: list[str]) -> None:
+def compare_algorithms(runs: Path, seeds: range, names: list[str]) -> None:
+    """Print the steps to 18 with eight workers, and draw the curves."""
+    print(HEAD)
+    pictured: dict[str, list[Path]] = {}
+    for name in names:
+        for seed in seeds if name in PICTURED else seeds[:1]:
+            run = runs / f"pong-{name}-{seed}"
+            print_row(name, seed, train_once(f"{TO_18} {EIGHT_WORKERS[name]} --workers 8 --seed {seed}", run))
+            if name in PICTURED:
+                pictured.setdefault(name.upper(), []).append(run)
+    if len(pictured) == len(PICTURED):
+        draw(pictured, 18, None, str(PICTURE))
+
+
+def compare_speeds(seeds: range) -> None:
+    """Print the steps/s of short runs with either optimizer, in turns."""
+    print("| algorithm | Adam | Muon | ratio |\n| --- | --- | --- | --- |")
+    for algorithm, shape in SAME_WORK.items():
+        speeds: dict[str, list[float]] = {"adam": [], "muon": []}
+        for seed in seeds:
+            for optimizer, found in speeds.items():
+                arguments = f"{PONG} --algo {algorithm} {shape} --algo.optimizer {optimizer} --seed {seed}"
+                arguments += " --total-steps 12_288"
+                with tempfile.TemporaryDirectory() as place:
+                    found.append(train_once(arguments, Path(place) / "run")["steps_per_second"])
+        ratios = [muon / adam for adam, muon in zip(*speeds.values(), strict=True)]
+        cells = [*(median_and_range(found, ",.0f") for found in speeds.values()), median_and_range(ratios, ".2f")]
+        print(f"| {algorithm} | {' | '.join(cells)} |", flush=True)
+
+
+def play_unseen_games(runs: Path, algorithms: list[str], release: Path | None) -> None:
+    """Print the scores after a million steps."""
+    print("| game | algorithm | checkout | score | steps/s |\n" + "| --- " * 5 + "|")
+    for algorithm in algorithms:
+        for game in ("Breakout", "Qbert"):
+            for name, checkout in list_checkouts(release).items():
+                arguments = f"{game}NoFrameskip-v4 --algo {algorithm} --total-steps 1_000_000 --seed 1 --no-verdict"
+                summary = train_once(arguments, runs / f"{game}-{algorithm}-{name}", checkout)
+                figures = f"{summary['mean_return']:,.1f} | {summary['steps_per_second']:,.0f}"
+                print(f"| {game} | {algorithm} | {name} | {figures} |", flush=True)
+
+
+def estimate_median(runs: Path, steps: int, games: list[str]) -> None:
     """Print each game's score, and the estimate 10^(sum of w log10(1 + h)) - 1 if all were played."""
     print("| game | random play | score | human-normalized | steps/s |\n| --- | --- | --- | --- | --- |")
     exponent = 0.0
     for game in games:
         weight, random, human = GAMES[game]
-        r = trained(f"ALE/{game}-v5", runs / f"{game}-{steps}", total_steps=steps)
-        normalized = 100 * (r["mean_return"] - random) / (human - random)
+        summary = train_once(f"ALE/{game}-v5 --total-steps {steps} --no-verdict", runs / f"{game}-{steps}")
+        normalized = 100 * (summary["mean_return"] - random) / (human - random)
         exponent += weight * math.log10(1 + max(normalized, 0))
-        scores = f"{random:,.0f} | {r['mean_return']:,.1f} | {normalized:.0f} %"
-        print(f"| {game} | {scores} | {r['steps_per_second']:,.0f} |", flush=True)
+        scores = f"{random:,.0f} | {summary['mean_return']:,.1f} | {normalized:.0f} %"
+        print(f"| {game} | {scores} | {summary['steps_per_second']:,.0f} |", flush=True)
     if set(games) == set(GAMES):
         print(f"\nestimated median over 57 games: {10**exponent - 1:.0f} %")
 
@@ -74,19 +137,26 @@ def five(runs: Path, steps: int, games: list[str]) -> None:
 def main() -> None:
     """Train and print a table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("part", choices=("pong", "workers", "five"))
+    parser.add_argument("part", choices=("pong", "workers", "speed", "unseen", "five"))
     parser.add_argument("--runs", type=Path, default=Path("runs/atari"))
     parser.add_argument("--seeds", type=int, default=3, help="of Pong")
+    parser.add_argument("--release", type=Path, help="a checkout of another commit, with its kernels built in place")
+    parser.add_argument("--only", nargs="+", choices=list(EIGHT_WORKERS), help="the algorithms of workers or unseen")
     parser.add_argument("--steps", type=int, default=2_500_000, help="of each of the five games")
     parser.add_argument("--games", nargs="+", default=list(GAMES), choices=list(GAMES))
     a = parser.parse_args()
+    seeds = range(1, a.seeds + 1)
     print(about()["machine"])
     if a.part == "pong":
-        pong(a.runs, a.seeds)
+        time_default(a.runs, seeds, a.release)
     elif a.part == "workers":
-        compare_algorithms(a.runs)
+        compare_algorithms(a.runs, seeds, a.only or list(EIGHT_WORKERS))
+    elif a.part == "speed":
+        compare_speeds(seeds)
+    elif a.part == "unseen":
+        play_unseen_games(a.runs, a.only or ["a3c", "ppo"], a.release)
     else:
-        five(a.runs, a.steps, a.games)
+        estimate_median(a.runs, a.steps, a.games)
 
 
 if __name__ == "__main__":

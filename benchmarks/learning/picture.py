@@ -72,8 +72,8 @@ def last_frame(video: Path) -> np.ndarray:
     return np.frombuffer(last, np.uint8).reshape(height, width, 3)
 
 
-def draw(runs: list[Path], target: float | None, video: Path | None, out: str) -> None:
-    """A curve for each run, against steps and minutes; the last frame of a video beside them."""
+def draw(groups: dict[str, list[Path]], target: float | None, video: Path | None, out: str) -> None:
+    """A curve for each run in the colour of its group, against steps and minutes; a video's last frame beside them."""
     import matplotlib.pyplot as plt
 
     figure, all_axes = plt.subplots(1, 2 + (video is not None), figsize=(9, 3.2))
@@ -82,10 +82,12 @@ def draw(runs: list[Path], target: float | None, video: Path | None, out: str) -
         all_axes[0].imshow(last_frame(video))
         all_axes[0].axis("off")
     axes[1].sharey(axes[0])
-    for run in runs:
-        curve, made = history(run), load_config(run / "config.yaml")
-        for i, axis in enumerate(axes):
-            axis.plot([p[i] for p in curve], [p[2] for p in curve], label=f"{made.algorithm}, seed {made.seed}")
+    for number, (name, runs) in enumerate(groups.items()):
+        for run in runs:
+            curve = history(run)
+            label = name if run == runs[0] else None
+            for i, axis in enumerate(axes):
+                axis.plot([p[i] for p in curve], [p[2] for p in curve], color=f"C{number}", label=label)
     for axis, label in zip(axes, ("environment steps", "minutes of training"), strict=True):
         axis.set_xlabel(label)
         axis.locator_params(axis="x", nbins=5)
@@ -115,7 +117,9 @@ def main() -> None:
     import matplotlib.pyplot as plt
 
     if options.runs:
-        return draw(options.runs, options.target, options.video, options.out)
+        configs = {run: load_config(run / "config.yaml") for run in options.runs}
+        groups = {f"{config.algorithm}, seed {config.seed}": [run] for run, config in configs.items()}
+        return draw(groups, options.target, options.video, options.out)
     runs = {rule: [curve(rule, s, options.steps) for s in range(options.seeds)] for rule in RULES}
     figure, axes = plt.subplots(1, 2, figsize=(9, 3.2), sharey=True)
     for i, (axis, label) in enumerate(zip(axes, ("environment steps", "seconds of training"), strict=True)):

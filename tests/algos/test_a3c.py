@@ -14,6 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from slipstream.algos.a3c import Hyperparameters, loss
+from slipstream.nets import heads
 from slipstream.nets.policy import locate_parameters
 from slipstream.rollout import Rollout
 from slipstream.schedule import learning_rate
@@ -114,6 +115,24 @@ def test_every_term_equals_the_double_loop(head, core, masks, normalize):
         for name, value in expected.items():
             assert terms[name] == pytest.approx(value, rel=2e-5, abs=2e-5), name
         assert math.isfinite(terms["explained_variance"])
+
+
+@pytest.mark.parametrize(("head", "core", "masks"), CASES)
+def test_fresh_gradients_weigh_a_step_by_its_clipped_importance_ratio(head, core, masks):
+    policy, gradient, r = made(head, core, masks)
+    with torch.no_grad():
+        (params, _), _ = policy(*map(torch.from_numpy, (r.obs, r.state, r.starts)))
+        mask = None if r.mask is None else torch.from_numpy(r.mask)
+        own = heads.log_prob_and_entropy(policy.head, params[:-1], torch.from_numpy(r.action), mask)[0].numpy()
+
+    def differentiate(lam, ratio=None):
+        r.log_prob = own - np.float32(math.log(ratio or 0.1))
+        hyper = Hyperparameters(gae_lambda=lam, entropy=0, fresh_gradients=ratio is not None)
+        return gradient_of(policy, gradient, r, hyper)[0]
+
+    for ratio in (1, 3):
+        np.testing.assert_allclose(differentiate(0.8, ratio), differentiate(0.8), atol=1e-5)
+    np.testing.assert_allclose(differentiate(0.8, 0.5), 0.5 * differentiate(0.4), atol=1e-5)
 
 
 def test_a_loss_worked_out_by_hand():

@@ -80,7 +80,7 @@ def test_a_space_is_stored_as_strict_json_in_its_order() -> None:
 
 
 def test_the_names_of_image_torsos_are_known_without_torch() -> None:
-    assert set(list_image_torsos()) == {"nature", "nips", "a3c", "impala", "small", "codes", "board"}
+    assert set(list_image_torsos()) == {"nature", "nips", "biasfree", "a3c", "impala", "small", "codes", "board"}
 
 
 @pytest.mark.parametrize(

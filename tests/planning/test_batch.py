@@ -12,10 +12,12 @@ from plans import plan_for
 from slipstream.config import presets
 from slipstream.config.facts import Facts
 from slipstream.config.registry import list_built_in_names
-from slipstream.config.run import Run
+from slipstream.config.request import read_request
+from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
 from slipstream.errors import ConfigError
 from slipstream.examination import planning
+from slipstream.examination.planning import make_plan
 from slipstream.nets.kernels import library
 from slipstream.planning.completion import complete_run
 from slipstream.planning.plan import Plan
@@ -130,7 +132,8 @@ def test_the_users_workers_share_the_batch(workers: int, options: dict[str, Any]
 
 def test_a_preset_keeps_its_minibatch_under_another_rule() -> None:
     for options in ({}, {"workers": 8}, {"workers": 8, "update": "sync"}, {"workers": 1, "update": "sync"}):
-        assert updates(plan_for("ALE/Pong-v5", options).run) == (Fraction(3, 64), 64)
+        assert updates(plan_for("ALE/Pong-v5", options).run) == (Fraction(3, 256), 256)
+        assert updates(plan_for("ALE/Pong-v5", options | {"net.torso": "nips"}).run) == (Fraction(3, 64), 64)
 
 
 def test_atari_has_up_to_eight_workers_while_the_kl_divergence_controls_the_learning_rate() -> None:
@@ -185,3 +188,19 @@ def test_a_limit_that_the_user_gives_bounds_the_workers_or_is_refused() -> None:
 def test_a_schedule_names_what_it_excludes(options: dict[str, Any], text: str) -> None:
     with pytest.raises(ConfigError, match=text):
         complete_run(derived(**{"split.schedule": "rounds"}, **options).run)
+
+
+@pytest.mark.parametrize("workers", [1, 2, 4, 8])
+@pytest.mark.parametrize("options", [{"algorithm": "a3c"}, {"algorithm": "a2c"}])
+def test_an_update_of_atari_has_one_size_under_both_rules(options, workers):
+    run = plan_for("ALE/Pong-v5", options | {"workers": workers}).run
+    together = workers if run.update == "sync" else 1
+    assert together * run.copies * run.algo.rollout_steps == 256
+
+
+@pytest.mark.parametrize("algorithm", ["ppo", "a3c", "a2c"])
+def test_atari_has_muon_only_with_its_own_torso(algorithm):
+    for torso, optimizer in (("biasfree", "muon"), ("nips", "adam"), ("nature", "adam"), ("auto", "adam")):
+        assert plan_for("ALE/Pong-v5", {"algorithm": algorithm, "net.torso": torso}).run.algo.optimizer == optimizer
+    request = read_request("ALE/Pong-v5", {"algorithm": algorithm})
+    assert make_plan(request, UserObjects(torso=dict)).run.algo.optimizer == "adam"

@@ -79,7 +79,7 @@ def test_stated_sizes_are_refused_before_they_are_allocated(tmp_path: Path) -> N
     assert arguments.decode(fuzz.LONG) == range(10**8)
 
 
-@pytest.mark.parametrize("torso", ["nature", "nips", "a3c", "impala", "small", "codes", "board", "mlp"])
+@pytest.mark.parametrize("torso", ["nature", "nips", "biasfree", "a3c", "impala", "small", "codes", "board", "mlp"])
 def test_real_networks_are_within_the_limit(torso: str, tmp_path: Path) -> None:
     import gymnasium as gym
 

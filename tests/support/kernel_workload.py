@@ -78,7 +78,7 @@ def critics(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
 
 
 def convolutions(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
-    for torso, changed in (("nips", 0.002), ("nature", 1)):
+    for torso, changed in (("nips", 0.002), ("nature", 1), ("biasfree", 0.002)):
         policy = CompiledPolicy(library, (2, 37, 45), HEADS[0], Net(torso=torso, critic="shared", background=True))
         policy.flat.weights[:] = floats(rng, len(policy.flat.weights)) / 20
         policy.flat.get_weight("torso.background")[:] = 0

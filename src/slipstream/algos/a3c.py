@@ -17,7 +17,7 @@ from slipstream.config.declarations import check_declared_ranges, option
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
 from slipstream.errors import ConfigError
-from slipstream.returns import gae, normalized
+from slipstream.returns import gae, normalized, vtrace
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
 from slipstream.twins import compiled_twin
@@ -75,6 +75,9 @@ class Hyperparameters:
     """Standardize the advantages."""
     hindsight: int = option(0, NOT_NEGATIVE)
     """Number of HER-relabelled copies that are added to each rollout."""
+    fresh_gradients: bool = option(False, kw_only=True)
+    """A worker pulls the newest weights again before it computes a rollout's gradient, and V-trace corrects for the
+    older policy that has acted. That removes most of the staleness."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -96,11 +99,11 @@ def loss(
     """Compute the loss of one rollout, and its terms for the metrics.
 
     -log pi(a|s) A - beta H(pi) + c_v (R - V)^2 / 2, the mean over valid rows (Mnih et al. 2016, alg. S3,
-    with A and R by GAE).
+    with A and R by GAE, or by V-trace where an older policy has acted).
 
     Args:
         hyper: hyperparameters.
-        policy: the network, holding the weights the rollout was acted with.
+        policy: the network, holding the weights that have acted, or with `fresh_gradients` the newest.
         rollout: `[T, B, ...]`.
         steps: global environment steps, for the entropy schedule.
         horizon: steps at which schedules end.
@@ -113,9 +116,10 @@ def loss(
         return impala.loss(hyper.corrected(), policy, rollout, steps, horizon)
     r, T = rollout, len(rollout.action)
     (params, value), _ = policy(r.observations(), r.state, r.starts, carry=False)
-    advantage, target = r.scan(lambda values: advantages(hyper, r.host, values, policy.networks(r.host.obs)), value)
-    weight = r.valid / max(1, r.samples)
     log_prob, entropy = log_prob_and_entropy(policy.head, params[:T], r.action, r.mask)
+    networks = policy.networks(r.host.obs)
+    advantage, target = r.scan(lambda values, own: advantages(hyper, r.host, values, networks, own), value, log_prob)
+    weight = r.valid / max(1, r.samples)
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
 
     policy_loss = -(log_prob * advantage * weight).sum()
@@ -132,23 +136,34 @@ def loss(
 
 
 def advantages(
-    hyper: Hyperparameters, rollout: Rollout, predicted: Array, networks: Sequence[Any] = (slice(None),)
+    hyper: Hyperparameters,
+    rollout: Rollout,
+    predicted: Array,
+    networks: Sequence[Any] = (slice(None),),
+    log_prob: Array | None = None,
 ) -> tuple[Array, Array]:
-    """Advantages A and returns R, both `[T, B]`, from values `[T+1, B]`; `networks` gives each network's columns."""
+    """Advantages A and returns R, both `[T, B]`, from values `[T+1, B]`; `networks` gives each network's columns.
+
+    `log_prob` are those of the actions under the weights that learn. With policy lag, R is V-trace's v and A = v - V,
+    which is GAE where the two policies agree.
+    """
     r = rollout
-    advantage = gae(
-        r.reward,
-        predicted,
-        r.terminated,
-        truncated=r.truncated,
-        valid=r.valid,
-        bootstrap=r.bootstrap,
-        has_bootstrap=r.has_bootstrap,
-        gamma=hyper.gamma,
-        lam=hyper.gae_lambda,
-        flip=r.flip,
-        waits=r.waits,
-    )
+    if log_prob is not None and hyper.fresh_gradients and r.log_prob is not None:
+        advantage = vtrace(r, predicted, log_prob, hyper.gamma, hyper.gae_lambda).change
+    else:
+        advantage = gae(
+            r.reward,
+            predicted,
+            r.terminated,
+            truncated=r.truncated,
+            valid=r.valid,
+            bootstrap=r.bootstrap,
+            has_bootstrap=r.has_bootstrap,
+            gamma=hyper.gamma,
+            lam=hyper.gae_lambda,
+            flip=r.flip,
+            waits=r.waits,
+        )
     target = advantage + predicted[:-1]
     if r.bonus is not None:
         advantage = advantage + r.bonus

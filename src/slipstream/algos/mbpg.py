@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Generic, Literal, NamedTuple, TypeVar
 
 from slipstream.config.declarations import option
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, FRACTION_BELOW_ONE, POSITIVE, Range
@@ -45,6 +45,8 @@ class Hyperparameters:
     """Of the policy and the critic. It decays linearly to a twentieth."""
     model_learning_rate: float = option(0.003, POSITIVE)
     """Of the dynamics model and the reward model. It decays likewise."""
+    model_optimizer: Literal["adam", "muon"] = option("adam", fixed=True, kw_only=True)
+    """The optimizer of those two models."""
     horizon: int = option(64, UP_TO_512)
     """Steps of an imagined rollout."""
     rollouts: int = option(32, UP_TO_512)

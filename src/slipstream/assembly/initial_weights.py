@@ -9,6 +9,7 @@ from slipstream.assembly.flat_network import Compiled, FlatNetwork, Traits
 from slipstream.config.run import Run
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.nets.numpy_network import NumpyNetwork
+from slipstream.nets.torsos.kind import list_torsos
 from slipstream.rollout import Array, Environment
 
 BACKGROUND_STEPS = 100
@@ -47,6 +48,10 @@ def initialize(run: Run, flat: FlatNetwork, env: Environment, own_torso: bool = 
         weight = pieces.get(f"{name.rpartition('.')[0]}.weight")
         if weight is not None and weight.decays and not (own_torso and ("torso." in name or "encoder." in name)):
             piece.view_in(flat.weights)[...] = rng.uniform(-1, 1, piece.shape) / np.sqrt(np.prod(weight.shape[1:]))
+    if not own_torso and run.net.torso in list_torsos():
+        for name, piece in pieces.items():
+            if name.split(".")[-2:] == ["v", "weight"]:
+                piece.view_in(flat.weights)[...] *= list_torsos()[run.net.torso].value_gain
     return traits
 
 

@@ -135,7 +135,7 @@ def keeps_behaviour(run: Run) -> bool:
     """Whether rollouts hold the probabilities of the actions taken: they are learned from by another policy."""
     if run.has_replay:
         return False
-    return run.processes.has_learner or run.decoupled or needs_raw_observations(run)
+    return run.processes.has_learner or run.learns_with_newer_weights or needs_raw_observations(run)
 
 
 def normalizes_late(run: Run) -> bool:

@@ -13,6 +13,7 @@ from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.nets.kernels.optimizer import CompiledArithmetic
 from slipstream.rules import Rule, compression
+from slipstream.store.muon import MuonArithmetic
 from slipstream.store.optimizer import Arithmetic, SharedOptimizer
 from slipstream.store.parameters import Store
 from slipstream.store.step_size import StepSize
@@ -30,6 +31,15 @@ def make_arithmetic(run: Run) -> Arithmetic | None:
     kernels = get_kernels(run)
     hyper = run.algo
     return CompiledArithmetic(kernels, hyper.optimizer, hyper.epsilon, hyper.rmsprop_decay) if kernels else None
+
+
+def make_muon_arithmetic(run: Run) -> MuonArithmetic:
+    """Make what finds Muon's directions outside the shared optimizer; that needs no epsilon or decay."""
+    if kernels := get_kernels(run):
+        return CompiledArithmetic(kernels, "muon", 0.0, 0.0)
+    from slipstream.store.torch_arithmetic import TorchArithmetic
+
+    return TorchArithmetic("muon", 0.0, 0.0, flush=False)
 
 
 def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOptimizer:

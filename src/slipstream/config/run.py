@@ -527,8 +527,16 @@ class Run(Compatibility):
     @property
     def decoupled(self) -> bool:
         """Whether PPO's decoupled objective is in effect: it is on, and there is policy lag."""
-        if not vars(self.algo).get("decoupled"):
-            return False
+        return bool(vars(self.algo).get("decoupled")) and self.has_policy_lag
+
+    @property
+    def learns_with_newer_weights(self) -> bool:
+        """Whether a gradient is computed with newer weights than those that have collected its rollout."""
+        return self.decoupled or (bool(vars(self.algo).get("fresh_gradients")) and self.has_policy_lag)
+
+    @property
+    def has_policy_lag(self) -> bool:
+        """Whether the weights change while a rollout is collected."""
         layout = self.processes
         return layout.has_learner or (self.worker_count > 1 and not self.update_rule.meets and not layout.joint_batch)
 

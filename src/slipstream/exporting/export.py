@@ -117,7 +117,7 @@ def export(
     if format is None:
         format = FORMAT_BY_SUFFIX.get(Path(out or "").suffix.lower())
     if format is not None and format not in KINDS + OF_VALUES:
-        raise unknown("format", format, KINDS + OF_VALUES)
+        raise unknown("format", str(format), KINDS + OF_VALUES)
     if not tolerance >= 0:
         raise ConfigError(f"tolerance: {tolerance} is negative")
     if opset is not None and format not in (None, "onnx"):

@@ -104,9 +104,8 @@ def draft_run(request: Request, access: Access, unparsed: Iterable[str] = ()) ->
         )
         below = run_from_dict({"env": request.env, "algorithm": options.get("algorithm") or next(able, "ppo")})
     else:
-        below = run_from_dict(
-            {"env": request.env, **find_preset_for_options(request.env, options.get("algorithm"), options)}
-        )
+        preset = find_preset_for_options(request.env, options.get("algorithm"), options, access.own_torso)
+        below = run_from_dict({"env": request.env, **preset})
     run = run_from_dict(nest_options(options), below)
     forced, _ = _find_forced_options(request, access, request.stated)
     return replace(run, **{"exclusive": False, **forced}).as_new()
@@ -283,7 +282,7 @@ def _find_forced_options(request: Request, access: Access, stated: Json) -> tupl
 def _apply_preset(plan: Plan, options: Json) -> Plan:
     """Lay the options over the environment's preset."""
     env, limit = plan.request.env, plan.access.most_copies
-    preset = find_preset_for_options(env, options.get("algorithm"), options)
+    preset = find_preset_for_options(env, options.get("algorithm"), options, plan.access.own_torso)
     tuned = run_from_dict({"env": env, **preset})
     origins = dict.fromkeys(
         ["algorithm", *flatten_options(preset)], Origin(OptionSource.PRESET, f"from the preset of {env}")

@@ -42,8 +42,8 @@ class Worker:
         self.policy = self.actor.policy
         self.gradients = Gradients(context, self.policy, self.actor.env)
         self.late = normalizes_late(context.run)
-        # A pull between collecting and learning brings the whole batch's statistics, or the proximal policy.
-        self.pulls_again = self.late or context.run.decoupled
+        # A pull between collecting and learning brings the whole batch's statistics, or newer weights.
+        self.pulls_again = self.late or context.run.learns_with_newer_weights
         self.held: Rollout | None = None  # the rollout that waits for that pull
         self.before = np.zeros(0)  # the normalizer's moments with which it was collected
 

@@ -12,13 +12,18 @@ import gymnasium as gym
 import harness
 import numpy as np
 import pytest
+import torch
 from gymnasium.spaces import Box, Dict
 
 import slipstream as ss
 from slipstream.algos import mbpg
+from slipstream.learners.model_based.adam import Adam
 from slipstream.learners.model_based.findings import read_findings
+from slipstream.learners.model_based.muon import Muon
 from slipstream.learners.model_based.state import Count
+from slipstream.nets.skip_mlp import SkipMLP
 from slipstream.store.checkpoint import load_newest
+from slipstream.store.torch_arithmetic import TorchArithmetic, compute_muon_direction
 from slipstream.tools.report.write import report
 
 pytestmark = pytest.mark.trains
@@ -104,6 +109,28 @@ def test_killed_processes_lose_nothing_and_the_resumed_run_is_replayed(tmp_path:
     replayed = ss.replay(run)
     assert (replayed.steps, replayed.compared_with_checkpoint) == (resumed.result.steps, True)
     assert ss.replay(run, begin=f"{stopped.state['steps']}").final_checksum == replayed.final_checksum
+
+
+def test_muon_fits_the_models_and_is_replayed(tmp_path: Path) -> None:
+    checksums = set()
+    for optimizer in ("adam", "muon"):
+        options = QUICK | {"algo": QUICK["algo"] | {"model_optimizer": optimizer}}
+        run = harness.train(tmp_path / optimizer, env=Room, workers=1, total_steps=1_000, backend="thread", **options)
+        checksums.add(run.state["weights_checksum"])
+    assert len(checksums) == 2
+    assert ss.replay(run.directory).final_checksum == run.state["weights_checksum"]
+
+
+def test_a_step_of_muon_is_adams_outside_the_hidden_matrices() -> None:
+    sizes, rng = SkipMLP(5, 16, 3, "relu"), np.random.default_rng(0)
+    weights, states = np.zeros((2, sizes.size), np.float32), np.zeros((2, 2 * sizes.size + 1), np.float32)
+    gradient = rng.standard_normal(sizes.size, np.float32)
+    assert Adam(weights[0], states[0], 0.9).step(gradient.copy(), 0.01)
+    assert Muon(sizes, weights[1], states[1], TorchArithmetic("muon", 0, 0, flush=False)).step(gradient.copy(), 0.01)
+    for i, (adam, muon) in enumerate(zip(*map(sizes.view_layers, weights), strict=True)):
+        own = torch.from_numpy(sizes.view_layers(gradient)[i])
+        expected = -0.01 * compute_muon_direction(own, torch.zeros_like(own)).numpy() if i in (0, 2) else adam
+        np.testing.assert_allclose(muon, expected, atol=1e-5)
 
 
 def test_a_copy_of_its_file_trains_by_its_own_losses(tmp_path: Path) -> None:

@@ -57,6 +57,18 @@ def test_skipping_zeros_changes_no_bit_and_keeps_nan() -> None:
     assert np.isnan(sparse).all(1).tolist() == [row == 3 for row in range(40)]
 
 
+@pytest.mark.parametrize("rows", [1, 3, 16])
+def test_few_sparse_rows_have_the_bits_of_a_dense_product(rows: int) -> None:
+    rng = np.random.default_rng(rows)
+    x, y, bias = floats(rng, 40, 2592), floats(rng, 2592, 144), floats(rng, 144)
+    x[:rows] *= rng.random((rows, 2592)) < 0.1
+    dense, sparse = np.empty((40, 144), np.float32), np.empty((rows, 144), np.float32)
+    for start, add in ((None, False), (bias, False), (None, True)):
+        kernels().product(np.asfortranarray(x), np.asfortranarray(y), start, add, dense)
+        kernels().product(x[:rows], y, start, add, sparse)
+        assert np.array_equal(sparse, dense[:rows])
+
+
 F = np.zeros((4, 4), np.float32)
 
 

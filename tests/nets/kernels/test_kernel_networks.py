@@ -54,13 +54,13 @@ def test_mlps_and_lstms(seed: int) -> None:
     compare(compiled, module, share_weights(compiled, module, seed), obs, seed)
 
 
-@pytest.mark.parametrize("seed", range(18))
+@pytest.mark.parametrize("seed", range(26))
 def test_convolutions_on_differences(seed: int) -> None:
     rng, changed = np.random.default_rng(seed), [0.0, 0.001, 0.01, 1.0][seed % 4]
     planar = int(rng.choice([1, 3, 4])), *rng.integers(36, 60, 2).tolist()
     shape = (*planar[1:], planar[0]) if seed % 5 == 1 else planar
     net = Net(
-        torso=["nips", "nature", "a3c"][seed % 3],
+        torso=["nips", "nature", "a3c"][seed % 3] if seed < 18 else "biasfree",
         critic="shared",
         centre=bool(seed % 7),
         background=seed != 5,
@@ -86,3 +86,14 @@ def test_the_work_follows_the_changed_pixels() -> None:
     obs[1, 2, 40, 41] = 1
     compiled.forward(obs)
     assert [len(stage.windows) - 2 for stage in compiled.encoder.kept[2]] == [2 * 2, 3 * 3]
+
+
+def test_without_biases_the_background_has_no_features() -> None:
+    net = Net(torso="biasfree", critic="shared", background=True)
+    compiled = CompiledPolicy(kernels(), (4, 84, 84), Head("categorical", (4,)), net)
+    compiled.flat.weights[:] = floats(np.random.default_rng(0), len(compiled.flat.weights))
+    obs = np.full((2, 4, 84, 84), 87, np.uint8)
+    compiled.encoder.set_background(obs)
+    obs[1, 2, 41, 41] = 236
+    maps = compiled.encoder.encode(obs, 2, False).reshape(2, 32, -1)
+    assert maps.any(1).sum(1).tolist() == [0, 3 * 3]

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from slipstream.algos.compiled.returns import gae, vtrace
+from slipstream.algos.compiled.returns import vtrace
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import scheduled
@@ -66,7 +66,9 @@ def differentiate_a3c(hyper: A3C, net: CompiledPolicy, rollout: Rollout, steps: 
     if hyper.hindsight:
         return differentiate_impala(hyper.corrected(), net, rollout, steps, horizon)
     outputs = RolloutPass(net, rollout)
-    advantage = gae(net.library, rollout, outputs.value, hyper.gamma, hyper.gae_lambda)
+    log_prob = outputs.log_prob if hyper.fresh_gradients and rollout.log_prob is not None else None
+    settings = hyper.gamma, hyper.gae_lambda, 1.0, 1.0
+    advantage = vtrace(net.library, rollout, outputs.value, log_prob, settings)[0].change
     target = advantage + outputs.value[:-1]
     if rollout.bonus is not None:
         advantage += rollout.bonus

@@ -14,8 +14,16 @@ from slipstream.config.run import Run
 from slipstream.config.values import Json, flatten_options
 from slipstream.config.yaml_files import read_yaml
 
+OWN_TORSO = ""  # stands for one that is given as an object, and so has no name
 
-def find_preset(env: str, algorithm: str | None = None, explore: str | None = None, every: int | None = None) -> Json:
+
+def find_preset(
+    env: str,
+    algorithm: str | None = None,
+    explore: str | None = None,
+    every: int | None = None,
+    given: Mapping[str, Any] | None = None,
+) -> Json:
     """The preset's options for an environment id (also `module:Id`) and an algorithm; may be empty.
 
     Precedence, lowest first: the preset's general options, the algorithm's own `PRESETS`, and the preset's section for
@@ -26,14 +34,27 @@ def find_preset(env: str, algorithm: str | None = None, explore: str | None = No
 
     `every` is the requested `hierarchy.every`. A preset's `algo.gamma` is the discount per high-level step, so it is
     rescaled for another step length.
+
+    `given` are the user's options by their dotted names, on which a section's `when` depends.
     """
     options = _build_preset(env, algorithm)
+    for conditions, further in options.pop("when", {}).items():
+        if any(_is_met(condition, given or {}, options) for condition in conditions.split()):
+            options = merge_options(options, further)
     if explore is not None and explore != options.get("explore", Run.explore):
         options.pop("explore_bonus", None)
     own, gamma = options.get("hierarchy", {}).get("every"), options.get("algo", {}).get("gamma")
     if every is not None and own and gamma:
         options["algo"]["gamma"] = round(gamma ** (max(every, 1) / own), 4)
     return options
+
+
+def _is_met(condition: str, given: Mapping[str, Any], preset: Json) -> bool:
+    """`NAME=VALUE` holds if the user gives that value, and `NAME` if they give another one than the preset's."""
+    name, _, value = condition.partition("=")
+    if name not in given:
+        return False
+    return bool(given[name] == value if value else given[name] != flatten_options(preset).get(name))
 
 
 def has_preset(env: str, algorithm: str | None = None) -> bool:
@@ -58,12 +79,17 @@ def find_preset_target(env: str) -> Json:
     return {} if target is None else {"target_return": target}
 
 
-def find_preset_for_options(env: str, algorithm: str | None, options: Mapping[str, Any]) -> Json:
+def find_preset_for_options(
+    env: str, algorithm: str | None, options: Mapping[str, Any], own_torso: bool = False
+) -> Json:
     """Find the preset that suits a run's `options`, which are nested or have dotted names."""
     provided = flatten_options(dict(options))
+    if own_torso:
+        provided["net.torso"] = OWN_TORSO
     every = provided.get("hierarchy.every")
     name = find_variant(env, provided.get("env_kwargs"))
-    return find_preset(name, algorithm, provided.get("explore"), every if isinstance(every, int) else None)
+    every = every if isinstance(every, int) else None
+    return find_preset(name, algorithm, provided.get("explore"), every, provided)
 
 
 def find_variant(env: str, kwargs: object) -> str:

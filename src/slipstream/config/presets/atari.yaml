@@ -10,26 +10,38 @@ ALE/*-v5 *NoFrameskip-v4:
     update: lock
     copies: 8
     normalize_rewards: true
-    net: &small
-      torso: nips
+    net:
+      torso: biasfree
       core_size: 256
     algo:
-      rollout_steps: 128
+      rollout_steps: 64
       epochs: 3
-      minibatches: 16  # of 64 steps each; see normalize_over
+      minibatches: 2  # of 256 steps each, which repay the cost of Muon
       normalize_over: rollout
       gamma: 0.99
-      gae_lambda: 0.9
+      gae_lambda: 0.92
+      optimizer: muon
+      decoupled: true  # the first gradient of a rollout is then as fresh as the others
       learning_rate: 1.0e-3
       desired_kl: 0.03  # lowers the learning rate once the policy is sensitive to it
       clip_range: 0.2
       value_coefficient: 2.0
       entropy: 0.003  # with 0.01 play stays too random
       entropy_schedule: linear
+    when:
+      net.torso algo.optimizer:  # without LayerNorm, Muon's large steps leave units inactive
+        algo:
+          optimizer: adam
+          decoupled: null
+          rollout_steps: 128
+          minibatches: 16
+          gae_lambda: 0.9
   appo:
     workers: 1  # three passes over each step take its learner longer than an actor takes for the next
     copies: 8
-    net: *small
+    net:
+      torso: nips
+      core_size: 256
     split:
       max_lag: 1000
     algo:
@@ -59,21 +71,43 @@ ALE/*-v5 *NoFrameskip-v4:
       learning_rate_schedule: linear
       entropy: 0.002
       entropy_schedule: linear
-  a3c:  # found by runs on Pong with an LSTM
+  a3c:  # found on Pong
     copies: 4
     total_steps: 2_500_000
-    normalize_rewards: true
     net:
-      torso: nips
+      torso: biasfree
       core_size: 256
     algo:
-      rollout_steps: 16
+      fresh_gradients: true
+      rollout_steps: 64
       gamma: 0.99
-      gae_lambda: 0.95
-      learning_rate: 4.0e-4
+      gae_lambda: 0.92
+      optimizer: muon
+      learning_rate: 1.0e-3
       learning_rate_schedule: linear
-      entropy: 0.002  # at 0.01 it outweighs the rare rewards, and play stays random
+      epsilon: 1.0e-6
+      value_coefficient: 0.4
+      max_gradient_norm: 5.0
+      entropy: 0.001  # at 0.01 it outweighs the rare rewards, and play stays random
       entropy_schedule: linear
+    when:
+      update=sync:  # two workers' rollouts together make an update of the same size
+        copies: 8
+        algo:
+          rollout_steps: 16
+      net.torso algo.optimizer:
+        copies: 4
+        normalize_rewards: true
+        algo:
+          optimizer: adam
+          fresh_gradients: false
+          rollout_steps: 16
+          gae_lambda: 0.95
+          learning_rate: 4.0e-4
+          epsilon: 1.0e-5
+          value_coefficient: 0.5
+          max_gradient_norm: 0.5
+          entropy: 0.002
   dqn:  # found on Pong
     workers: 1
     copies: 8

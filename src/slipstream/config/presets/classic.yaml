@@ -1,6 +1,8 @@
 # Classic control. Keys are environment ids (several with the same options: separated by spaces). What is below the
 # name of an algorithm is laid over the rest when that algorithm is asked for; `algo` outside is A3C's. With
 # `derived: true` only the algorithms with a section have a preset; the configuration of the others is derived.
+# A section's `when` has further options for conditions, of which one must hold: NAME=VALUE if the user gives that, and
+# NAME if they give another value than the preset's.
 CartPole-v1 slipstream/CartPoleVaried-v1:
   copies: 8
   total_steps: 500_000

@@ -12,6 +12,7 @@ import numpy as np
 
 from slipstream.algos.compiled.mbpg import accumulate_returns
 from slipstream.algos.mbpg import Imagined, Networks
+from slipstream.assembly.updates import make_muon_arithmetic
 from slipstream.config.files import run_to_dict
 from slipstream.config.metrics import list_constraints
 from slipstream.config.run import Run
@@ -25,6 +26,7 @@ from slipstream.learners.model_based.dataset import Dataset, Scales
 from slipstream.learners.model_based.diagnosis import compare_returns, measure_model_error, predict_sequence
 from slipstream.learners.model_based.gradients import Gradients, choose_gradients
 from slipstream.learners.model_based.hazard import restrict_termination
+from slipstream.learners.model_based.muon import Muon
 from slipstream.learners.model_based.policy import IMAGINED_NOISE, PolicyNetwork
 from slipstream.learners.model_based.shared_steps import add_shared_steps
 from slipstream.learners.model_based.state import Count, State, size_networks
@@ -62,6 +64,10 @@ class Trainer:
         self.weights = Networks(own["model"], own["reward"], self.policy.mlp, own["critic"])
         moments = [own[f"{name}_adam"] for name in Networks._fields]
         self.optimizers = Networks(*map(Adam, self.weights, moments, MOMENTA))
+        if self.hyper.model_optimizer == "muon":
+            arithmetic = make_muon_arithmetic(run)
+            model, reward = (Muon(self.sizes[i], self.weights[i], moments[i], arithmetic) for i in range(2))
+            self.optimizers = self.optimizers._replace(model=model, reward=reward)
         self.make_gradients = choose_gradients(run, self.sizes, self.weights)
         self.shared = self.state.transitions[:0]
         self.on_update: Callable[[], None] = lambda: None

@@ -12,6 +12,7 @@ from slipstream.nets.relative_goals import RelativeGoals
 from slipstream.rollout import Array, allocate_aligned
 
 ACTIVATIONS = {"none": 0, "tanh": 1, "relu": 2, "silu": 3}  # as in c/layers.h
+NO_BIAS = -1  # in the place of its offset
 
 
 class Layer(NamedTuple):

@@ -138,6 +138,11 @@ class Torso:
     has_own_critic = False
     """The value function has a second torso of this kind by default, as that costs little."""
 
+    @property
+    def value_gain(self) -> float:
+        """The factor of the value head's initial weights."""
+        return 1.0
+
     def make_module(self, inputs: Inputs, net: Net) -> TorsoModule:
         """Make the torch module; raise ConfigError if it does not fit the observations."""
         raise NotImplementedError

@@ -84,9 +84,8 @@ class Backward:
         self.derivatives: list[list[Any]] = [[] for _ in self.each]
         plain = run.precision == "float32" and not run.compile and not self.twins
         self.autograd = run.autograd or not plain or run.split.threads > 1  # for an auxiliary loss
-        corrected = (
-            run.decoupled or run.processes.topology is Topology.INDEPENDENT
-        )  # the NumPy derivatives have no such weights
+        # The NumPy derivatives have no importance weights.
+        corrected = run.learns_with_newer_weights or run.processes.topology is Topology.INDEPENDENT
         if plain and self.algorithm.differentiate is not None and not corrected:
             from slipstream.compat import by_hand
 

@@ -9,7 +9,7 @@ import numpy as np
 
 from slipstream.assembly.hidden_matrices import list_hidden_matrices
 from slipstream.assembly.policy_copy import PolicyCopy
-from slipstream.assembly.updates import make_arithmetic
+from slipstream.assembly.updates import make_muon_arithmetic
 from slipstream.config.run import Run
 from slipstream.rollout import Array
 from slipstream.store.muon import find_directions
@@ -31,12 +31,7 @@ class DirectionFinder:
         self.momentum = np.zeros_like(policy.gradient)
         self.direction = np.zeros_like(policy.gradient)
         policy.snapshot.momentum = self.momentum
-        arithmetic = make_arithmetic(run)
-        if arithmetic is None:
-            from slipstream.store.torch_arithmetic import TorchArithmetic
-
-            arithmetic = TorchArithmetic("muon", run.algo.epsilon, run.algo.rmsprop_decay, flush=False)
-        self.arithmetic = arithmetic
+        self.arithmetic = make_muon_arithmetic(run)
 
     def find_direction(self, gradient: Array) -> Array:
         """Return `Contribution.direction`, which the next call overwrites."""

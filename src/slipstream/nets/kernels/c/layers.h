@@ -6,7 +6,7 @@ enum { BATCH = 96 }; /* rows at a time where no activations are kept, so that th
 /* One row of a plan; `layers.py` makes them. */
 typedef struct {
     Index inputs, outputs;
-    Index weight, bias; /* offsets in the flat vectors */
+    Index weight, bias; /* offsets in the flat vectors; a negative `bias`: the layer has none */
     Index activation, layer_norm;
     Index inputs_first; /* the weights are [inputs, outputs], not [outputs, inputs] */
     Index skip_zeros;
@@ -38,8 +38,9 @@ INLINE Matrix weights_of(const Layer *l, const float *flat) {
 static Index plan_size(const Layer *plan, Index layers, Index weights, Index inputs, Index outputs, Index rows) {
     Index size = 0;
     for (const Layer *l = plan; l < plan + layers; inputs = l++->outputs) {
-        if (l->inputs != inputs || l->outputs < 1 || l->weight < 0 || l->bias < 0) return -1;
-        if (l->outputs > weights - l->bias || l->inputs > (weights - l->weight) / l->outputs) return -1;
+        if (l->inputs != inputs || l->outputs < 1 || l->weight < 0) return -1;
+        if (l->bias >= 0 && l->outputs > weights - l->bias) return -1;
+        if (l->inputs > (weights - l->weight) / l->outputs) return -1;
         size += kept_size(l, rows);
     }
     return layers && inputs == outputs ? size : -1;
@@ -84,7 +85,7 @@ static bool forward(const Layer *plan, Index layers, const float *weights, Matri
     const Index rows = x.rows;
     for (const Layer *l = plan; l < plan + layers; memory += kept_size(l++, rows)) {
         const Kept kept = kept_at(l, memory, rows);
-        const Matrix bias = repeated(weights + l->bias, rows, l->outputs);
+        const Matrix bias = l->bias < 0 ? ABSENT : repeated(weights + l->bias, rows, l->outputs);
         if (!multiply(x, weights_of(l, weights), bias, row_major(kept.sums, rows, l->outputs), l->skip_zeros))
             return false;
         if (l->layer_norm) FOR(i, rows) kept.inverse_std[i] = normalize_row(kept.sums + i * l->outputs, l->outputs);
@@ -172,8 +173,10 @@ KERNEL(layers_backward, const int64_t *plan OF(L, F); const float *weights OF(W)
         const Matrix seen = block(inputs, a.first, a.learned, 0, l->inputs), own = block(g, 0, a.learned, 0, O);
         const Matrix dw = weights_of(l, a.gradient), back = transposed(weights_of(l, a.weights));
         const Matrix next = row_major(g.at == room ? room + half : room, a.M, l->inputs);
-        memset(a.gradient + l->bias, 0, O * sizeof(float));
-        add_rows(own, a.gradient + l->bias);
+        if (l->bias >= 0) {
+            memset(a.gradient + l->bias, 0, O * sizeof(float));
+            add_rows(own, a.gradient + l->bias);
+        }
         const bool under_one_output = i && i == a.L - 2 && a.O == 1 && l[1].activation == IDENTITY && !l[1].layer_norm;
         if (under_one_output && l->activation == RELU && !l->layer_norm && l->skip_zeros && O >= 2 * SIDE) {
             const float *weight = a.weights + l[1].weight;
@@ -201,8 +204,10 @@ KERNEL(activate, Index kind; float *x OF(N); Size N) {
 }
 
 /* Pass a gradient through the ReLU that gave `y`, in place, and set the gradient of the biases before it. */
-KERNEL(relu_backward, const float *y OF(N, C); float *gradient OF(N, C); float *by_bias OF(C); Size N, C) {
+KERNEL(relu_backward, const float *y OF(N, C); float *gradient OF(N, C); OPTIONAL float *by_bias OF(C);
+       Size N, C) {
     through_activation(RELU, a.y, a.y, a.gradient, a.N * a.C);
+    if (!a.by_bias) return DONE;
     memset(a.by_bias, 0, a.C * sizeof(float));
     add_rows(row_major(a.gradient, a.N, a.C), a.by_bias);
     return DONE;

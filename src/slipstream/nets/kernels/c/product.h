@@ -110,6 +110,28 @@ static void multiply_sparse(Matrix a, Matrix b, Matrix start, Matrix out) {
         }
 }
 
+/* As `multiply_sparse`, for too few rows to repay packing `b`. It reads only the rows of `b` that count. */
+static void multiply_sparse_rows(Matrix a, Matrix b, Matrix start, Matrix out) {
+    FOR(i, a.rows) {
+        float *sums = out.at + i * out.down;
+        FOR(j, out.columns) sums[j] = start.at ? start.at[i * start.down + j] : 0;
+        FOR(k, a.columns) {
+            const float factor = a.at[i * a.down + k], *terms = b.at + k * b.down;
+            if (factor == 0) continue;
+            for (Index j = 0; j < out.columns; j += LANES)
+                store(sums + j, vector_fma(splat(factor), load(terms + j), load(sums + j)));
+        }
+    }
+}
+
+/* Whether `b` is too large for the cache, and the few rows of `a` are mostly zeros. */
+static bool has_sparse_rows(Matrix a, Matrix b) {
+    if (a.rows > 16 || a.across != 1 || b.across != 1 || b.columns % LANES || b.rows * b.columns < 1 << 18) return false;
+    Index nonzero = 0;
+    FOR(i, a.rows) FOR(k, a.columns) nonzero += a.at[i * a.down + k] != 0;
+    return nonzero < 2 * a.columns && 2 * nonzero < a.rows * a.columns;
+}
+
 /* Whether skipping the zeros of `a` pays, estimated from up to eight of its lines. */
 static bool is_sparse(Matrix a) {
     if (a.rows < 12 || a.columns < 16) return false;
@@ -137,8 +159,14 @@ static bool multiply(Matrix a, Matrix b, Matrix start, Matrix out, bool skip_zer
         if (!(aside = allocate(out.rows * width))) return false;
         out = start.at ? (start = pack(start, width, aside)) : row_major(aside, out.rows, width);
     }
-    const Index sparse = skip_zeros && b.columns >= SIDE && is_sparse(a) ? b.columns / SIDE * SIDE : 0;
-    if (sparse) multiply_sparse(a, b, start, block(out, 0, out.rows, 0, sparse));
+    Index sparse = 0;
+    if (skip_zeros && has_sparse_rows(a, b)) {
+        sparse = width;
+        multiply_sparse_rows(a, b, start, out);
+    } else if (skip_zeros && b.columns >= SIDE && is_sparse(a)) {
+        sparse = b.columns / SIDE * SIDE;
+        multiply_sparse(a, b, start, block(out, 0, out.rows, 0, sparse));
+    }
     if (sparse < width)
         multiply_dense(a, block(b, 0, b.rows, sparse, width), block(start, 0, out.rows, sparse, width),
                        block(out, 0, out.rows, sparse, width));

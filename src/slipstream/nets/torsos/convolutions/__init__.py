@@ -15,21 +15,32 @@ from slipstream.nets.torsos.kind import CompiledTorso, Inputs, StatedSize, Torso
 if TYPE_CHECKING:
     from slipstream.nets.torsos.module import TorsoModule
 
+BIAS_FREE_VALUE_GAIN = 0.01  # normalized features are large, and would make the first values noisy
+
 
 @dataclass
 class PlainCNN(Torso):
-    """See `Torso`. `layers` are the channels, kernel size and stride of each convolution."""
+    """See `Torso`. `layers` are the channels, kernel size and stride of each convolution.
+
+    `bias_free`: no layer has biases, and LayerNorm comes before the last ReLU. The background then has features of 0,
+    which cannot grow to hide a small object, and large steps of the weights do not leave all units inactive.
+    """
 
     name: str
     layers: tuple[tuple[int, int, int], ...]
     features: int
+    bias_free: bool = False
     takes_images = True
+
+    @property
+    def value_gain(self) -> float:
+        return BIAS_FREE_VALUE_GAIN if self.bias_free else 1.0
 
     def make_module(self, inputs: Inputs, net: Net) -> TorsoModule:
         from slipstream.nets.torsos.convolutions.module import Convolutions
         from slipstream.nets.torsos.image_inputs import add_background
 
-        module = Convolutions(inputs.shape, self.layers, self.features)
+        module = Convolutions(inputs.shape, self.layers, self.features, self.bias_free)
         module.centre = net.centre
         if net.background:
             add_background(module, inputs.shape)
@@ -56,14 +67,17 @@ class PlainCNN(Torso):
             shapes.append((f"{prefix}.background", (channels, height, width)))
         for number, (outputs, side, stride) in enumerate(self.layers):
             shapes.append((f"{prefix}.layers.{number}.weight", (outputs, channels, side, side)))
-            shapes.append((f"{prefix}.layers.{number}.bias", (outputs,)))
+            if not self.bias_free:
+                shapes.append((f"{prefix}.layers.{number}.bias", (outputs,)))
             channels = outputs
             height = (height - side) // stride + 1
             width = (width - side) // stride + 1
+        if self.bias_free:
+            return [*shapes, (f"{prefix}.fc.weight", (channels * height * width, self.features))], self.features
         return shapes + list_linear_shapes(f"{prefix}.fc", channels * height * width, self.features), self.features
 
     def make_compiled(self, flat: Parameters, prefix: str, inputs: Inputs, net: Net) -> CompiledTorso:
-        return CompiledConvolutions(flat, inputs.shape, self.layers, net.centre)
+        return CompiledConvolutions(flat, inputs.shape, self.layers, net.centre, self.bias_free)
 
 
 TORSOS = [
@@ -71,5 +85,6 @@ TORSOS = [
     PlainCNN("nature", ((32, 8, 4), (64, 4, 2), (64, 3, 1)), 512),
     # Mnih et al. 2013, "Playing Atari with deep reinforcement learning", and A3C's: half of nature's work
     PlainCNN("nips", ((16, 8, 4), (32, 4, 2)), 256),
-    PlainCNN("a3c", ((32, 8, 4), (64, 4, 2)), 256),  # the same with twice the channels
+    PlainCNN("biasfree", ((16, 8, 4), (32, 4, 2)), 256, bias_free=True),
+    PlainCNN("a3c", ((32, 8, 4), (64, 4, 2)), 256),  # nips with twice the channels
 ]

@@ -15,7 +15,7 @@ from itertools import pairwise
 import numpy as np
 
 from slipstream.nets import images
-from slipstream.nets.kernels.layers import ACTIVATIONS, plan_of
+from slipstream.nets.kernels.layers import ACTIVATIONS, NO_BIAS, Layer, plan_of
 from slipstream.nets.kernels.parameters import F32, Parameters
 from slipstream.nets.torsos.kind import CompiledTorso
 from slipstream.rollout import Array, allocate_aligned
@@ -34,6 +34,13 @@ def covers_layers(layers: tuple[tuple[int, int, int], ...]) -> bool:
         if channels % CHANNEL_BLOCK or channels * side**2 > PATCH_BLOCK_FLOATS:
             return False
     return True
+
+
+def _plan_normalized_layer(parameters: Parameters) -> list[Layer]:
+    """Plan the twin of `module.NormalizedLinear`, with its ReLU."""
+    weight = parameters.places["torso.fc.weight"]
+    inputs, outputs = weight.shape
+    return [Layer(inputs, outputs, weight.offset, NO_BIAS, ACTIVATIONS["relu"], layer_norm=True, inputs_first=True)]
 
 
 @dataclass
@@ -58,12 +65,14 @@ class CompiledConvolutions(CompiledTorso):
         shape: tuple[int, ...],
         convolutions: tuple[tuple[int, int, int], ...],
         centre: bool,
+        bias_free: bool = False,
     ) -> None:
         self.parameters, self.library, self.centre = parameters, parameters.library, centre
         *planar, self.channels_last = images.require_image_layout(shape)
         self.shape = shape
         self.convolutions = convolutions
-        self.layers = plan_of(parameters, "torso.fc", "relu")
+        self.bias_free = bias_free
+        self.layers = _plan_normalized_layer(parameters) if bias_free else plan_of(parameters, "torso.fc", "relu")
         stored = "torso.background" in parameters.places
         self.background = parameters.get_weight("torso.background") if stored else np.zeros(planar, F32)
         self.patches = allocate_aligned((PATCH_BLOCK_FLOATS,), F32)
@@ -105,7 +114,8 @@ class CompiledConvolutions(CompiledTorso):
             active, rows = np.empty(size, np.uint8), np.empty(size, np.int32)
             windows = np.empty((rows.size + n, 3), np.int32)
             count = int(library.select_windows(changed, side, stride, active, rows, windows))
-            weights, bias = (self.parameters.get_weight(f"torso.layers.{i}.{name}") for name in ("weight", "bias"))
+            weights = self.parameters.get_weight(f"torso.layers.{i}.weight")
+            bias = None if self.bias_free else self.parameters.get_weight(f"torso.layers.{i}.bias")
             weights = (weights.transpose(0, 2, 3, 1) if i else weights).reshape(channels, -1)
             stage = ConvolutionStage(side, rows, windows[:count], weights, np.empty((count, channels), F32))
             stages.append(stage)
@@ -144,7 +154,8 @@ class CompiledConvolutions(CompiledTorso):
         by_maps = by_features.reshape(learned, grad.shape[1], -1)
         library.scatter_maps(grad, last.rows[:learned].reshape(learned, -1), by_maps)
         for i, stage in reversed(list(enumerate(stages))):
-            dw, db = (self.parameters.get_gradient(f"torso.layers.{i}.{name}") for name in ("weight", "bias"))
+            dw = self.parameters.get_gradient(f"torso.layers.{i}.weight")
+            db = None if self.bias_free else self.parameters.get_gradient(f"torso.layers.{i}.bias")
             library.relu_backward(stage.outputs, grad, db)
             count = len(pixels) + int(np.searchsorted(stage.windows[len(pixels) :, 0], learned))
             by_weights = np.zeros_like(stage.weights)
