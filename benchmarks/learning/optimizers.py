@@ -25,7 +25,7 @@ from slipstream.examination.planning import make_plan
 
 FACTORS = (1 / 3, 1.0, 3.0)
 OPTIMIZERS = ("adam", "muon")
-MBPG_STEPS = 8_000
+MBPG_STEPS = 6_000
 
 
 class Task(NamedTuple):
@@ -38,11 +38,11 @@ class Task(NamedTuple):
 
 
 PAIRS = {
-    "ppo": (Task("LunarLander-v3", 200, 20, 30), Task("HalfCheetah-v5", 1_500, 8, 90)),
+    "ppo": (Task("LunarLander-v3", 100, 20, 25), Task("HalfCheetah-v4", 500, 16, 40)),
     "impala": (Task("CartPole-v1", 475, 20, 15), Task("Acrobot-v1", -100, 20, 20)),
-    "dqn": (Task("CartPole-v1", 400, 20, 15), Task("LunarLander-v3", 150, 20, 45)),
-    "sac": (Task("Pendulum-v1", -250, 10, 30), Task("InvertedPendulum-v5", 500, 5, 45)),
-    "mbpg": (Task("BallBeam"), Task("Distillation")),
+    "dqn": (Task("CartPole-v1", 300, 20, 15), Task("LunarLander-v3", 100, 20, 35)),
+    "sac": (Task("Pendulum-v1", -400, 8, 60), Task("InvertedPendulum-v5", 300, 5, 60)),
+    "mbpg": (Task("Distillation"), Task("Reservoir")),
 }
 
 
@@ -70,7 +70,7 @@ def train_task(algorithm: str, task: Task, optimizer: str, factor: float, seed: 
     with tempfile.TemporaryDirectory() as place:
         run = ss.train(env, run=Path(place) / "run", show="none", **options)
         if task.target is not None:
-            return Outcome(run.summary["seconds_to_solved"] or math.inf, run.summary["mean_return"] or -math.inf)
+            return Outcome(run.summary["seconds_to_solved"] or math.inf, run.summary["mean_return"] or math.nan)
         naive, reference = measure_rules(task.env)
         return Outcome(run.seconds, (play_policy(task.env, ss.load(run)).mean() - naive) / (reference - naive))
 
@@ -82,13 +82,14 @@ def format_outcomes(task: Task, outcomes: list[Outcome]) -> str:
     return " · ".join(f"{each.seconds:.1f}" if each.seconds < math.inf else "failed" for each in outcomes)
 
 
-def choose_factor(algorithm: str, task: Task, optimizer: str) -> float:
-    """Try each learning rate once."""
+def choose_factor(algorithm: str, task: Task, optimizer: str) -> float | None:
+    """Try each learning rate once; None if all fail."""
     outcomes = {factor: train_task(algorithm, task, optimizer, factor, 0) for factor in FACTORS}
     print(f"{algorithm}, {task.env}, {optimizer}, by rate: {format_outcomes(task, [*outcomes.values()])}", flush=True)
     if task.target is None:
         return max(FACTORS, key=lambda factor: outcomes[factor].score)
-    return min(FACTORS, key=lambda factor: (outcomes[factor].seconds, -outcomes[factor].score))
+    best = min(FACTORS, key=lambda factor: outcomes[factor].seconds)
+    return best if outcomes[best].seconds < math.inf else None
 
 
 def main() -> None:
@@ -101,6 +102,8 @@ def main() -> None:
     for algorithm in a.only:
         first, unseen = PAIRS[algorithm]
         factors = {optimizer: choose_factor(algorithm, first, optimizer) for optimizer in OPTIMIZERS}
+        if None in factors.values():
+            continue
         found: dict[str, list[Outcome]] = {optimizer: [] for optimizer in OPTIMIZERS}
         for seed in range(1, a.seeds + 1):
             for optimizer, factor in factors.items():

@@ -79,7 +79,7 @@ def test_a_bias_free_policy_is_judged_and_exported(tmp_path: Path) -> None:
     options = FRESH | PIXELS
     run = ss.train(options.pop("env"), run=tmp_path / "run", show="none", **options)
     assert run.verdict is not None
-    ss.export(run, "onnx", tmp_path / "policy.onnx")
+    ss.export(run, out=tmp_path / "policy.onnx")
     session = onnxruntime.InferenceSession(tmp_path / "policy.onnx")
     policy, env = ss.load(run), gym.make("slipstream/Catch-v0")
     for seed in range(8):

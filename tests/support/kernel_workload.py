@@ -77,8 +77,10 @@ def critics(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
         yield target.flat.weights
 
 
-def convolutions(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
-    for torso, changed in (("nips", 0.002), ("nature", 1), ("biasfree", 0.002)):
+def convolutions(
+    library: Library, rng: np.random.Generator, cases: tuple[tuple[str, float], ...] = (("nips", 0.002), ("nature", 1))
+) -> Iterator[np.ndarray]:
+    for torso, changed in cases:
         policy = CompiledPolicy(library, (2, 37, 45), HEADS[0], Net(torso=torso, critic="shared", background=True))
         policy.flat.weights[:] = floats(rng, len(policy.flat.weights)) / 20
         policy.flat.get_weight("torso.background")[:] = 0
@@ -86,6 +88,10 @@ def convolutions(library: Library, rng: np.random.Generator) -> Iterator[np.ndar
         yield policy.forward(obs)[0]
         policy.backward(floats(rng, 3, 5), floats(rng, 3))
         yield policy.flat.gradient
+
+
+def bias_free(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
+    return convolutions(library, rng, (("biasfree", 0.002),))
 
 
 def tables(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
@@ -119,7 +125,7 @@ def penalties(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray
 def digests(library: Library) -> dict[str, str]:
     """Of each kind of work; adding 0 makes one zero of the two."""
     found = {}
-    for work in (products, policy_gradients, critics, convolutions, tables, penalties):
+    for work in (products, policy_gradients, critics, convolutions, bias_free, tables, penalties):
         results = [np.nan_to_num(array) + 0 for array in work(library, np.random.default_rng(0))]
         assert sum(map(np.count_nonzero, results)) > 1000
         found[work.__name__] = sha256(b"".join(array.tobytes() for array in results)).hexdigest()[:16]

@@ -122,13 +122,15 @@ def test_a_loss_for_numpy_learns_on_a_device(device, tmp_path):
 
 
 @pytest.mark.heavy
-def test_1024_steps_of_pong_copy_little_and_seldom_wait(simulated):
+@pytest.mark.parametrize(("torso", "updates"), [("nips", 48), ("biasfree", 12)])
+def test_1024_steps_of_pong_copy_little_and_seldom_wait(torso, updates, simulated):
     pytest.importorskip("ale_py")
-    with closing(Lockstep("ALE/Pong-v5", {"device": "cuda", "copies": 8, "algo.rollout_steps": 128})) as run:
+    options = {"device": "cuda", "copies": 8, "algo.rollout_steps": 128, "net.torso": torso}
+    with closing(Lockstep("ALE/Pong-v5", options)) as run:
         assert isinstance(run.actor.policy.network, CompiledPolicy)
         simulated.counts.clear()
         run.learn(1)
-        assert run.store.progress() == (48, 1024)
+        assert run.store.progress() == (updates, 1024)
     assert simulated.counts["bytes"] < 20e6
     assert simulated.counts["synchronizations"] == 2  # for GAE, and to publish
 

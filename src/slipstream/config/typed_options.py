@@ -174,6 +174,7 @@ class AlgoOptions(TypedDict, total=False):
     max_gradient_norm: float
     normalize_advantages: bool
     hindsight: int
+    fresh_gradients: bool
     epochs: int
     minibatches: int
     clip_range: float | Callable[[float], float]
@@ -214,6 +215,7 @@ class AlgoOptions(TypedDict, total=False):
     rivals: int
     td_lambda: float
     model_learning_rate: float
+    model_optimizer: Literal["adam", "muon"]
     horizon: int
     rollouts: int
     warmup_steps: int

@@ -24,6 +24,7 @@ EXPECTED = {
     "policy_gradients": "2182afd22b0f098a",
     "critics": "e81be59277b1a09d",
     "convolutions": "b1cc0e79170071ba",
+    "bias_free": "af5f0bfbfdfedbb2",
     "tables": "4f489d60170d5339",
     "penalties": "dd8a3a4d44d1af97",
 }
