@@ -213,6 +213,17 @@ def test_the_command_trains_the_same(tmp_path: Path, options: dict[str, Any]) ->
     assert complete_run(train_options(words[2:])[0]) == load_config(run / "config.yaml")
 
 
+@pytest.mark.parametrize("algorithm", ["ppo", "a3c", "a2c"])
+@pytest.mark.parametrize("given", ["", "--algo.optimizer adam", "--net.torso nips --algo.optimizer muon"])
+def test_the_command_has_the_options_that_a_preset_depends_on(tmp_path: Path, algorithm: str, given: str) -> None:
+    pytest.importorskip("ale_py")
+    config = complete_run(train_options(f"ALE/Pong-v5 --algo {algorithm} --workers 2 {given}".split())[0])
+    run = make(tmp_path / "run")
+    save_config(config, run / "config.yaml")
+    words = shlex.split(dict(list_commands(read_run(run)))["Train the same again"])
+    assert complete_run(train_options(words[2:])[0]) == config
+
+
 def test_what_every_new_run_has_was_not_chosen_for_it(tmp_path: Path) -> None:
     run = make(tmp_path / "run", {"net": {"parts": True, "background": True, "sparse": True, "fast_lstm": False}})
     words = shlex.split(dict(list_commands(read_run(run)))["Train the same again"])

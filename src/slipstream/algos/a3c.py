@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal
 import numpy as np
 
 from slipstream.algos import former_names, impala, tensor_loss
-from slipstream.config.declarations import check_declared_ranges, option
+from slipstream.config.declarations import check_declared_ranges, option, requires
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
 from slipstream.errors import ConfigError
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 DEFAULTS_OF = "a3c"
 BONUS = TURNS = True  # see `advantages`
+HAS_POLICY_LAG = requires("run.has_policy_lag", "no other worker changes the weights during a rollout")
 SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-4, 1e-2),
     "rollout_steps": [8, 16, 32, 64],
@@ -75,7 +76,7 @@ class Hyperparameters:
     """Standardize the advantages."""
     hindsight: int = option(0, NOT_NEGATIVE)
     """Number of HER-relabelled copies that are added to each rollout."""
-    fresh_gradients: bool = option(False, kw_only=True)
+    fresh_gradients: bool = option(False, acts_if=(HAS_POLICY_LAG,), kw_only=True)
     """A worker pulls the newest weights again before it computes a rollout's gradient, and V-trace corrects for the
     older policy that has acted. That removes most of the staleness."""
 

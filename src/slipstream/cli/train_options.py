@@ -245,7 +245,10 @@ def select_options(arguments: list[str], parsed: object) -> Json:
 
 def _draft_for_parser(env: str | None, arguments: list[str]) -> Run:
     """Return the run that the flags are parsed over, which gives their types and the values in --help."""
-    texts = {name: _find_option_value(arguments, f"--{name}") for name in ("config", "algorithm", "update", "explore")}
+    names = ["config", "algorithm", "update", "explore"]
+    if "--help" in arguments:  # these change no type, but a preset's values
+        names += ["net.torso", "algo.optimizer"]
+    texts = {name: _find_option_value(arguments, f"--{name}") for name in names}
     settings: Json = {name: text for name, text in texts.items() if text is not None}
     if (every := _find_option_value(arguments, "--hierarchy.every") or "").isdecimal():
         settings["hierarchy.every"] = int(every)

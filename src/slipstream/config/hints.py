@@ -72,4 +72,5 @@ def explain_foreign_option(unknown: str, run: Run) -> str:
     owners = [name for name in list_built_in_names("algorithm") if leaf in vars(get_hyperparameter_class(name)())]
     if group not in ("", "algo") or not owners or leaf in vars(run.algo):
         return ""
-    return f" It is a hyperparameter of {', '.join(owners)}, and not of {shorten_name(run.algorithm)}."
+    own = "".join(f" That has algo.{name}." for name in vars(run.algo) if name.endswith(f"_{leaf}"))
+    return f" It is a hyperparameter of {', '.join(owners)}, and not of {shorten_name(run.algorithm)}.{own}"

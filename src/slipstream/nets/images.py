@@ -27,7 +27,7 @@ def require_image_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool]:
     if known is None:
         raise ConfigError(
             f"net.torso: convolutions need images of at least {MIN_CNN_SIDE}x{MIN_CNN_SIDE} pixels and at most "
-            f"{MAX_CHANNELS} channels, observations are {shape}; use --net.torso mlp"
+            f"{MAX_CHANNELS} channels, observations are {shape}; use --net.torso auto"
         )
     return known
 

@@ -284,9 +284,10 @@ def _import_torso(name: str) -> Callable[..., Any]:
     except (ImportError, ValueError, AttributeError) as error:
         names = ["auto", *sorted(list_torsos())]
         hint = "".join(f" Did you mean {near}?" for near in nearest(name, names)[:1])
+        cause = f" ({error})" if path else ""
         raise ConfigError(
-            f"net.torso: {name!r} is neither one of {', '.join(names)} nor an importable 'package.module.Torso' "
-            f"({error}).{hint}"
+            f"net.torso: {name!r} is neither one of {', '.join(names)} nor an importable 'package.module.Torso'"
+            f"{cause}.{hint}"
         ) from None
     return factory
 

@@ -119,6 +119,8 @@ def _check(
         if here.get(name) != there.get(name):
             was, now = (list(shapes[name]) if name in shapes else "missing" for shapes in (there, here))
             torso = f", and torso= must be {source.custom_torso}" if source.custom_torso else ""
+            if not torso and (own := source.options["net"]["torso"]) != run.net.torso:
+                torso = f", and net.torso is {own} there and {run.net.torso} here"
             raise ConfigError(
                 f"init: {name} is {was} in {run.init}, and {now} in this run; the spaces and the options of net must "
                 f"be the same{torso}"

@@ -57,6 +57,13 @@ def _is_met(condition: str, given: Mapping[str, Any], preset: Json) -> bool:
     return bool(given[name] == value if value else given[name] != flatten_options(preset).get(name))
 
 
+def list_deciding_options(env: str, algorithm: str, given: Mapping[str, Any]) -> list[str]:
+    """List those of the options that change the preset's other options."""
+    preset = _build_preset(env, algorithm)
+    conditions = " ".join(preset.pop("when", {})).split()
+    return [condition.partition("=")[0] for condition in conditions if _is_met(condition, given, preset)]
+
+
 def has_preset(env: str, algorithm: str | None = None) -> bool:
     """Whether a preset says how to train an environment. With `derived: true` only for the algorithms it names."""
     if algorithm and not find_algorithm(algorithm).has_loss:  # the presets are for gradients

@@ -15,7 +15,7 @@ from slipstream.assembly.builder import Findings, make_builder, make_policy_kind
 from slipstream.assembly.policy_kind import PolicyTraits
 from slipstream.config import registry
 from slipstream.config.files import read_config, run_from_dict, run_to_dict
-from slipstream.config.presets import find_preset, find_preset_for_options, has_preset
+from slipstream.config.presets import find_preset, find_preset_for_options, has_preset, list_deciding_options
 from slipstream.config.registry import list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.source_files import hide_folder
@@ -304,8 +304,9 @@ def build_train_command(left: RunFiles) -> str:
     words = ["slipstream", "train", env]
     if algorithm != find_preset(env).get("algorithm", Run.algorithm):
         words += ["--algorithm", algorithm]
+    deciding = list_deciding_options(env, algorithm, left.options)
     for name, value in left.options.items():
-        if name in ("env", "algorithm") or preset.get(name, math.nan) == value:
+        if name in ("env", "algorithm") or (preset.get(name, math.nan) == value and name not in deciding):
             continue
         words.append(f"--{name.replace('_', '-')}")
         words += [json.dumps(value)] if isinstance(value, dict) else map(str, value if _is_sequence(value) else [value])
