@@ -275,6 +275,7 @@ FLAGS = (
     "normalize-rewards",
     "watch.tensorboard",
     "algo.normalize-advantages",
+    "algo.fresh-gradients",
     "trace",
     "net.centre",
     "unit-invariant",

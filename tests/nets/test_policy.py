@@ -386,7 +386,7 @@ def test_a_torso_keeps_its_own_initialization():
         ("helpers.MODES", "helpers.MODES"),
         ("helpers.Missing", "helpers.Missing"),
         ("nowhere.Torso", "nowhere.Torso"),
-        ("cnn", "neither one of auto, a3c, board, codes, impala, mlp"),
+        ("cnn", "neither one of auto, a3c, biasfree, board, codes, impala, mlp"),
         ("helpers.each", "out_features"),
     ],
 )
