@@ -88,7 +88,7 @@ ALE/*-v5 *NoFrameskip-v4:
       epsilon: 1.0e-6
       value_coefficient: 0.4
       max_gradient_norm: 5.0
-      entropy: 0.001  # at 0.01 it outweighs the rare rewards, and play stays random
+      entropy: 0.001
       entropy_schedule: linear
     when:
       update=sync:  # two workers' rollouts together make an update of the same size
