@@ -6,7 +6,7 @@
     python -m benchmarks.learning.atari unseen --release CHECKOUT  # Breakout and Qbert after 1 M steps
     python -m benchmarks.learning.atari five                       # the Atari-5 estimate
 
-A run of Pong takes 5 to 15 minutes on two cores. Runs are kept in --runs; a second call takes the finished ones as they
+A run of Pong takes 8 to 20 minutes on two cores. Runs are kept in --runs; a second call takes the finished ones as they
 are and resumes the others. Atari-5 (Aitchison et al. 2023, arXiv 2210.02019) plays with sticky actions. A game's score
 is the mean of its last 100 training episodes.
 """
@@ -51,7 +51,7 @@ HEAD = "| | seed | steps to 18 | minutes | steps/s | staleness |\n" + "| --- " *
 
 def print_row(name: str, seed: int, summary: dict[str, Any]) -> None:
     """Print a run of Pong below `HEAD`."""
-    reached = f"never: {summary['mean_return']:.1f} | "
+    reached = f"only {summary['mean_return']:.1f} after {summary['steps']:,} | {summary['seconds'] / 60:.1f}"
     if summary["solved_at"]:
         reached = f"{summary['solved_at']:,} | {summary['seconds_to_solved'] / 60:.1f}"
     speed = f"{summary['steps_per_second']:,.0f}"
@@ -63,7 +63,7 @@ def list_checkouts(release: Path | None) -> dict[str, Path]:
     return {"this": THIS_CHECKOUT} | ({} if release is None else {"release": release})
 
 
-def time_default(runs: Path, seeds: range, release: Path | None) -> None:
+def time_default(runs: Path, seeds: list[int], release: Path | None) -> None:
     """Print the steps and minutes to 18 without options."""
     print(HEAD)
     seconds: dict[str, list[float]] = {}
@@ -77,21 +77,22 @@ def time_default(runs: Path, seeds: range, release: Path | None) -> None:
         print(f"\nmedian time, as a fraction of the release's: {ratio:.2f}")
 
 
-def compare_algorithms(runs: Path, seeds: range, names: list[str]) -> None:
+def compare_algorithms(runs: Path, seeds: list[int], names: list[str], minutes: float) -> None:
     """Print the steps to 18 with eight workers, and draw the curves."""
     print(HEAD)
     pictured: dict[str, list[Path]] = {}
     for name in names:
         for seed in seeds if name in PICTURED else seeds[:1]:
             run = runs / f"pong-{name}-{seed}"
-            print_row(name, seed, train_once(f"{TO_18} {EIGHT_WORKERS[name]} --workers 8 --seed {seed}", run))
+            arguments = f"{TO_18} {EIGHT_WORKERS[name]} --workers 8 --seed {seed} --limits.max-seconds {60 * minutes}"
+            print_row(name, seed, train_once(arguments, run))
             if name in PICTURED:
                 pictured.setdefault(name.upper(), []).append(run)
     if len(pictured) == len(PICTURED):
         draw(pictured, 18, None, str(PICTURE))
 
 
-def compare_speeds(seeds: range) -> None:
+def compare_speeds(seeds: list[int]) -> None:
     """Print the steps/s of short runs with either optimizer, in turns."""
     print("| algorithm | Adam | Muon | ratio |\n| --- | --- | --- | --- |")
     for algorithm, shape in SAME_WORK.items():
@@ -107,14 +108,14 @@ def compare_speeds(seeds: range) -> None:
         print(f"| {algorithm} | {' | '.join(cells)} |", flush=True)
 
 
-def play_unseen_games(runs: Path, algorithms: list[str], release: Path | None) -> None:
-    """Print the scores after a million steps."""
+def play_unseen_games(runs: Path, algorithms: list[str], steps: int, release: Path | None) -> None:
+    """Print the scores after so many steps."""
     print("| game | algorithm | checkout | score | steps/s |\n" + "| --- " * 5 + "|")
     for algorithm in algorithms:
         for game in ("Breakout", "Qbert"):
             for name, checkout in list_checkouts(release).items():
-                arguments = f"{game}NoFrameskip-v4 --algo {algorithm} --total-steps 1_000_000 --seed 1 --no-verdict"
-                summary = train_once(arguments, runs / f"{game}-{algorithm}-{name}", checkout)
+                arguments = f"{game}NoFrameskip-v4 --algo {algorithm} --total-steps {steps} --seed 1 --no-verdict"
+                summary = train_once(arguments, runs / f"{game}-{algorithm}-{steps}-{name}", checkout)
                 figures = f"{summary['mean_return']:,.1f} | {summary['steps_per_second']:,.0f}"
                 print(f"| {game} | {algorithm} | {name} | {figures} |", flush=True)
 
@@ -139,24 +140,24 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("part", choices=("pong", "workers", "speed", "unseen", "five"))
     parser.add_argument("--runs", type=Path, default=Path("runs/atari"))
-    parser.add_argument("--seeds", type=int, default=3, help="of Pong")
+    parser.add_argument("--seeds", type=int, nargs="+", default=[1, 2, 3], help="of Pong")
     parser.add_argument("--release", type=Path, help="a checkout of another commit, with its kernels built in place")
     parser.add_argument("--only", nargs="+", choices=list(EIGHT_WORKERS), help="the algorithms of workers or unseen")
-    parser.add_argument("--steps", type=int, default=2_500_000, help="of each of the five games")
+    parser.add_argument("--steps", type=int, help="of each game; default: 1 M for unseen, 2.5 M for five")
+    parser.add_argument("--minutes", type=float, default=0.0, help="after which a run of workers is given up")
     parser.add_argument("--games", nargs="+", default=list(GAMES), choices=list(GAMES))
     a = parser.parse_args()
-    seeds = range(1, a.seeds + 1)
     print(about()["machine"])
     if a.part == "pong":
-        time_default(a.runs, seeds, a.release)
+        time_default(a.runs, a.seeds, a.release)
     elif a.part == "workers":
-        compare_algorithms(a.runs, seeds, a.only or list(EIGHT_WORKERS))
+        compare_algorithms(a.runs, a.seeds, a.only or list(EIGHT_WORKERS), a.minutes)
     elif a.part == "speed":
-        compare_speeds(seeds)
+        compare_speeds(a.seeds)
     elif a.part == "unseen":
-        play_unseen_games(a.runs, a.only or ["a3c", "ppo"], a.release)
+        play_unseen_games(a.runs, a.only or ["a3c", "ppo"], a.steps or 1_000_000, a.release)
     else:
-        estimate_median(a.runs, a.steps, a.games)
+        estimate_median(a.runs, a.steps or 2_500_000, a.games)
 
 
 if __name__ == "__main__":
