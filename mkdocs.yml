@@ -78,6 +78,7 @@ nav:
   - Agents, games and pixels:
       - guides/multi-agent.md
       - guides/self-play.md
+      - guides/matches.md
       - guides/jax.md
       - guides/traffic.md
       - guides/atari.md

@@ -130,6 +130,7 @@ def write_typed_options() -> str:
     ):
         choices = [*algo.get(name, kind).split(" | "), *kind.split(" | ")]
         algo[name] = " | ".join(dict.fromkeys(choices + ["Callable[[float], float]"] * (name in SCHEDULES)))
+    classes["PoolOptions"]["anchors"] = "Sequence[object]"
     classes["ReplayOptions"]["demonstrations"] = "object"
     run = classes["TrainOptions"] = annotate_fields(ss.Run) | dict.fromkeys(ALIASES, "int")
     run |= {

@@ -1,4 +1,4 @@
-"""A game of your own: Nim as a PettingZoo AEC environment, trained by self-play and then played against.
+"""A game of your own: Nim as a PettingZoo AEC environment, trained by self-play and tested against a script.
 
 Run it with: python examples/own_game.py
 """
@@ -56,6 +56,15 @@ class Nim(AECEnv):
         return "(take {1} from heap {0})".format(*self.moves[action])
 
 
+def leave_twins(obs, env):
+    """The opponent to beat: it knows that two equal heaps win, and otherwise takes one match."""
+    heaps = obs["observation"]
+    smallest, middle, largest = sorted(heaps)
+    count = largest - middle if smallest == 0 and largest > middle else 1
+    return env.moves.index((np.argmax(heaps), count))
+
+
 if __name__ == "__main__":
-    run = ss.train(f"{__file__}:Nim", total_steps=300_000)  # by this name, later commands find the class
+    # By these names, later commands find the class and the function.
+    run = ss.train(f"{__file__}:Nim", against=f"{__file__}:leave_twins", total_steps=300_000, show="plain")
     print(f"Play against it: slipstream play {run.directory}")

@@ -82,7 +82,9 @@ def test_own_environment(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_own_game(tmp_path: Path) -> None:
     pytest.importorskip("pettingzoo")
-    run = script("own_game.py", tmp_path).split()[-1]
+    said = script("own_game.py", tmp_path)
+    assert "Won: the policy beats leave_twins." in said
+    run = said.split()[-1]
     command = [sys.executable, "-m", "slipstream", "play", run, "--seat", "1", "--json"]
     moves = "0\n3\n7\n" * 40  # one match from the first heap that has any
     done = subprocess.run(command, cwd=tmp_path, input=moves, capture_output=True, text=True, check=True)

@@ -1,4 +1,4 @@
-"""Small games in turns with PettingZoo's AEC API."""
+"""Small games with PettingZoo's two APIs, and scripted players of them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 from gymnasium import spaces
-from pettingzoo import AECEnv
+from pettingzoo import AECEnv, ParallelEnv
 
 
 class Race(AECEnv):
@@ -70,3 +70,53 @@ class DeclaredRace(Race):
 
     def __init__(self, flaw: str = "", render_mode: str | None = None):
         super().__init__(2, flaw, render_mode=render_mode, information="perfect", zero_sum=True)
+
+
+class Duel(ParallelEnv):
+    """Each agent shoots at one of three places, or holds fire. A shot costs a little, and a hit gives its team a point.
+
+    An agent's team is its name's first letter. It gets `of_other` for each hit of another team.
+    """
+
+    def __init__(self, agents: tuple[str, ...] = ("red", "blue"), of_other: float = -1.0, cost: float = 0.02):
+        self.metadata = {"name": "duel"}
+        self.possible_agents, self.of_other, self.cost = list(agents), of_other, cost
+
+    def observation_space(self, agent: str) -> spaces.Space:
+        return spaces.Discrete(3)
+
+    def action_space(self, agent: str) -> spaces.Space:
+        return spaces.Discrete(4)
+
+    def draw_targets(self) -> dict[str, int]:
+        self.targets = {agent: int(self.rng.integers(3)) for agent in self.possible_agents}
+        return dict(self.targets)
+
+    def reset(self, seed: int | None = None, options: Any = None) -> tuple[dict, dict]:
+        self.rng, self.agents, self.time = np.random.default_rng(seed), list(self.possible_agents), 0
+        return self.draw_targets(), {agent: {} for agent in self.agents}
+
+    def step(self, actions: dict[str, int]) -> tuple[dict, ...]:
+        everyone = self.possible_agents
+        hits = [agent[0] for agent in everyone if actions[agent] == self.targets[agent]]
+        rewards = {
+            agent: sum(1.0 if team == agent[0] else self.of_other for team in hits) - self.cost * (actions[agent] < 3)
+            for agent in everyone
+        }
+        self.time += 1
+        self.agents = everyone if self.time < 5 else []
+        ends = dict.fromkeys(everyone, not self.agents)
+        return self.draw_targets(), rewards, ends, dict.fromkeys(everyone, False), {agent: {} for agent in everyone}
+
+
+def hit(obs: int) -> int:
+    return obs
+
+
+def shoot_left(obs: int) -> int:
+    return 0
+
+
+def add_one(obs: dict[str, Any]) -> int:
+    assert obs["action_mask"][0]
+    return 1

@@ -69,7 +69,7 @@ def collect_user_objects(
 def find_unsendable(objects: UserObjects, **others: object) -> str:
     """Say which of the user's objects cannot be pickled for a worker process; the text is empty if all can."""
     own = {"env": objects.env, "torso": objects.torso, "init": objects.controller, "base": objects.base}
-    for name, thing in (own | objects.arguments | others).items():
+    for name, thing in (own | objects.arguments | objects.anchors | others).items():
         try:
             cloudpickle.dumps(thing)
         except Exception as error:
@@ -88,7 +88,7 @@ def capture_further_modules(objects: UserObjects, *names: object) -> UserObjects
     if objects.module_state is None:
         return objects
     controllers = filter(is_controller, (objects.base, objects.controller, objects.against.value, *names))
-    things = [*controllers, *filter(callable, objects.arguments.values())]
+    things = [*controllers, *objects.anchors.values(), *filter(callable, objects.arguments.values())]
     return replace(objects, module_state=module_state.extend(objects.module_state, things))
 
 
@@ -183,6 +183,7 @@ def load_user_objects(
         dict(known.arguments),
         controller=known.controller,
         against=known.against,
+        anchors=known.anchors,
         base=known.base,
         base_sample=read_base_sample(directory),
     )

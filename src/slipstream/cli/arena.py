@@ -19,7 +19,7 @@ class ArenaOptions:
 
     A player is a run directory or checkpoint; RUN:N, that policy with an N-ply search; random; greedy, which takes an
     immediate win and otherwise moves at random; mcts:K, Monte Carlo tree search with K simulations; or perfect, in
-    small games. Searching players need a two-player board game of OpenSpiel.
+    small games. Searching players need a two-player board game of OpenSpiel. FILE.py:NAME is your own controller.
     """
 
     players: Annotated[

@@ -50,7 +50,8 @@ class Eval:
     baselines: bool = False
     """Also play the same episodes at random and with constant actions; in traffic, with SUMO's controllers."""
     against: str | None = None
-    """A controller, run or policy file that plays the same episodes, for a paired comparison."""
+    """A controller, run or policy file that plays the same episodes, for a paired comparison. In a game it is the
+    opponent of a match, and may also be random, greedy, mcts:K or perfect."""
     base: str | None = None
     """The controller of a policy that was trained with --base, as `file.py:NAME`; a run finds it by itself."""
     json: bool = False

@@ -159,6 +159,7 @@ class Facts:
         divergence_limit: `Run.divergence_limit`.
         action_scale: the size of unbounded actions that the plant responds to.
         differs_in_workers: the same seed and actions give other steps there than in the user's process.
+        teams: `Run.teams`; with `has_doubtful_teams` the rewards of random play have not shown them.
     """
 
     actions: str
@@ -212,6 +213,8 @@ class Facts:
     base: BaseFacts | None = None
     conflict_is_local: bool = False
     differs_in_workers: bool = False
+    teams: str = ""
+    has_doubtful_teams: bool = False
 
     @staticmethod
     def from_dict(values: dict[str, Any]) -> Facts:

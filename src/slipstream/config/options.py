@@ -426,7 +426,8 @@ class Pool:
     )
     """PFSP weight of an opponent against which the policy scores p: (1-p)^2 (hard) or p(1-p) (even)."""
     anchors: tuple[str, ...] = ("random",)
-    """Fixed opponents in the pool: `random` (rating 0), `greedy`, `mcts:K`, `perfect`."""
+    """Fixed opponents in the pool: `random` (rating 0), `greedy`, `mcts:K`, `perfect`, a controller (`file.py:NAME`,
+    or a function, class or object in Python), a run or a policy file."""
     epsilon: float = option(0.05, FRACTION)
     """Epsilon-greedy rate of pool opponents under value-based algorithms."""
 

@@ -124,6 +124,9 @@ class Run(Compatibility):
     by prioritized fictitious self-play (pfsp)."""
     policies: str = option("shared", group="environment", needs=(IS_FLAT,), fixed=True, in_policy=True)
     """Parameter sharing among agents: `shared`, `per-kind`, `per-agent`, or NAME=PATTERN,... over the agents' names."""
+    teams: str = option("", group="environment", in_policy=True, kw_only=True)
+    """Which agents play together: `one` team, or competing ones `per-kind`, `per-agent`, or NAME=PATTERN,... over the
+    agents' names. Matches judge competing teams. Default: measured in random play."""
     agent_id: bool = option(False, group="environment", needs=(IS_FLAT,), fixed=True, in_policy=True)
     """Append a one-hot agent id to each observation of a multi-agent environment."""
     seed: int = option(0, at_least(0), fixed=True, in_policy=True)
@@ -245,7 +248,8 @@ class Run(Compatibility):
         kw_only=True,
     )
     """Your own rule, with which the verdict compares the policy: a controller (`file.py:NAME`, or a function, class or
-    object in Python), a run or a policy file. Training does not use it."""
+    object in Python), a run or a policy file. In a game it is the opponent of a match, and may also be a program such
+    as `mcts:100`. Training does not use it."""
     scenarios: dict[str, Any] = option({}, group="evaluation", needs=IS_RESET_HERE, kw_only=True)
     """Lists named train, validation and test, or a YAML or CSV file of them. A scenario has any of name, seed, options
     (of `reset`) and env_kwargs. Only the verdict plays the test."""

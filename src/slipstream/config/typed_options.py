@@ -103,7 +103,7 @@ class PoolOptions(TypedDict, total=False):
     every: int
     share: float
     weighting: Literal["hard", "even"]
-    anchors: Sequence[str]
+    anchors: Sequence[object]
     epsilon: float
 
 
@@ -272,6 +272,7 @@ class TrainOptions(TypedDict, total=False):
     cluster: str
     self_play: Literal["mirror", "latest", "uniform", "pfsp"]
     policies: str
+    teams: str
     agent_id: bool
     seed: int
     init: object

@@ -69,6 +69,7 @@ class UserObjects:
         outer_wrappers: the same around the environment in which the network trains, which may contain a controller.
         against: the controller or the policy that `against` was given.
         is_local: only the calling process has the simulator or the controller as its program has set them up.
+        anchors: the controllers of `pool.anchors` that were given as objects, by their names there.
     """
 
     env: str | Callable[..., Any] | None = None
@@ -92,3 +93,4 @@ class UserObjects:
     reads_environment: bool = False
     base_sample: ControllerSample | None = None
     is_local: bool = False
+    anchors: dict[str, Callable[..., Any]] = field(default_factory=dict)

@@ -9,6 +9,7 @@ from slipstream.assembly.metrics import list_missing_metrics
 from slipstream.assembly.user_objects import locate_callables
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.controllers import is_controller
+from slipstream.envs.families.board_games.programs import is_program
 from slipstream.verdict.next_steps import suggest_test
 from slipstream.verdict.record import BASE, Labels, Play, TestRecord
 from slipstream.verdict.wording import describe_steps
@@ -27,7 +28,8 @@ def name_lacking_objects(run: Run, objects: UserObjects) -> dict[str, str]:
     given = {name: vars(objects)[name] for name, place in locate_callables(objects).items() if not place["import"]}
     if run.base and not is_controller(run.base):
         given["base"] = objects.base
-    if run.against and not (is_controller(run.against) or Path(run.against).is_absolute()):
+    is_built_in = is_program(run.against) and objects.against.value is None
+    if run.against and not (is_built_in or is_controller(run.against) or Path(run.against).is_absolute()):
         given["against"] = objects.against.value
     if list_missing_metrics(run, UserObjects()):
         given["metrics"] = None

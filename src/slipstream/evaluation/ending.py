@@ -20,7 +20,9 @@ def summarize_verdict(verdict: Verdict, policy: str, columns: int, directory: st
     place = f"The run is in {directory}." if directory else ""
     lines = _wrap_text(wording.state_outcome(verdict), columns)
     lines += [*_wrap_text(join_sentences(describe_cautions(verdict), place), columns), ""]
-    rows = [("policy", policy), ("return", _summarize_return(verdict)), ("compared", _summarize_comparisons(verdict))]
+    rows = [("policy", policy), *(("match", str(match)) for match in verdict.matches)]
+    if not verdict.matches:
+        rows += [("return", _summarize_return(verdict)), ("compared", _summarize_comparisons(verdict))]
     rows += [("metric", f"{name}: {result}") for name, result in wording.label_metrics(verdict).items()]
     rows += wording.list_plant_rows(verdict) + wording.list_tuning_rows(verdict)
     for label, text in [*rows, ("next", verdict.next_step)]:

@@ -51,6 +51,8 @@ from slipstream.evaluation import players, traces, traffic_baselines, yardstick
 from slipstream.evaluation.episodes import require_completed
 from slipstream.evaluation.last_test import read_horizon, read_scenarios
 from slipstream.evaluation.layout import BASELINE_LENGTH_FACTOR, MANY_EPISODES, MIN_BASELINE_STEPS, get_step_limit
+from slipstream.evaluation.matches.evaluate import add_fixed_matches, evaluate_match
+from slipstream.evaluation.matches.games import is_competitive
 from slipstream.evaluation.observers import Details
 from slipstream.evaluation.player_setup import OURS, THEIRS, ControllerChanged, PlayerSetup, Schedule, sort_episodes
 from slipstream.evaluation.protocol.control import Control, join_controls
@@ -134,7 +136,8 @@ def evaluate(
         env_kwargs: arguments that override the run's.
         baselines: also play the same episodes at random and with a few constant actions; traffic gets the untrained
             policy and SUMO's controllers instead.
-        against: a controller, a run or a policy that plays the same episodes, for a paired comparison.
+        against: a controller, a run or a policy that plays the same episodes, for a paired comparison. In a game it is
+            the opponent of a match, and may be a program; without it, the policy meets the run's fixed opponents.
         base: the controller of a run with `base`, if it cannot be imported.
         training_data: leave out the run's `evaluate_env_kwargs`, and play its training scenarios.
         scenarios: a list or a file of scenarios, each of which is played once; or the name of one of the run's lists.
@@ -176,6 +179,13 @@ def evaluate(
         seeds = replace(seeds, seed=run_from_dict({"seed": seed}, ours.run).seed)
     if max_episode_steps == MAX_EPISODE_STEPS:
         max_episode_steps = read_horizon(home, ours.run)
+    is_game = policy is not None and is_competitive(ours.run, policy.description)
+    if is_game and against is not None:
+        if save is not None:
+            traces.check_destination(Path(save), ours.description)
+        evaluation = evaluate_match(ours, against, episodes, seeds.seed, max_episode_steps, baselines, home)
+        return replace(evaluation, data=data)
+    baselines = baselines and not is_game  # its matches have them
     theirs = None if against is None else _enter_opponent(against, ours, deterministic, torso)
     file = None if save is None else Path(save)
     if file is not None:
@@ -224,6 +234,9 @@ def evaluate(
     evaluation = _summarize(ours, played[OURS], assessment.estimates[FINAL], place, schedule)
     evaluation = replace(evaluation, baselines=figures, curves=curves, data=data, split=split)
     evaluation = add_findings(evaluation, assessment, "policy" if policy else ours.name, find_test_number(ours, home))
+    if is_game:
+        evaluation = add_fixed_matches(evaluation, ours, schedule)
+        warnings.append(evaluation.warning)
     warnings += warn_of_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(ours.run, ours.objects))
     if ours.run.robust:
         warnings.append(f"these episodes have the perturbations of robust: {describe_ranges(ours.run.robust)}")
@@ -453,7 +466,7 @@ def compare_with_training(evaluation: Evaluation, run: Run, env: Description, re
         not evaluation.deterministic
         or run.time_limit
         or env.turns
-        or env.two_players
+        or is_competitive(run, env)
         or evaluation.cut > evaluation.loops
     ):
         return None

@@ -18,14 +18,22 @@ from slipstream.evaluation.fresh_episodes import (
     list_own_players,
 )
 from slipstream.evaluation.layout import MANY_EPISODES
-from slipstream.evaluation.recorder import complete_record, identify_player, record_plays, record_untested_plays
+from slipstream.evaluation.matches.final_test import play_test_matches
+from slipstream.evaluation.matches.games import is_competitive
+from slipstream.evaluation.recorder import (
+    complete_record,
+    identify_player,
+    record_matches,
+    record_plays,
+    record_untested_plays,
+)
 from slipstream.evaluation.stress.after_win import add_stress_test
 from slipstream.evaluation.traces import Curves, extract_curves
 from slipstream.store.delivery import read_delivery
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.choice import DELIVERIES, choose_policy
 from slipstream.verdict.episode import list_completed
-from slipstream.verdict.record import FINAL, PROOF, TUNED, Labels, PlayerId, TestRecord
+from slipstream.verdict.record import FINAL, PROOF, TUNED, Labels, Play, PlayerId, TestRecord
 from slipstream.verdict.statistics.claims import MIN_EPISODES, Checks
 from slipstream.verdict.statistics.comparison import Comparison
 from slipstream.verdict.statistics.estimate import Estimate
@@ -49,15 +57,14 @@ def play_test(finished: FinishedRun, limits: VerdictLimits) -> PlayedTest:
     env = finished.env
     horizon = finished.run.evaluate_time_limit
     record = TestRecord(record_untested_plays(finished), Checks(horizon=horizon, is_declared=bool(horizon)))
-    if env is not None and (env.two_players or env.turns):
-        reason = "the returns of self-play say nothing of its strength"
-        record = replace(record, state="self-play", labels=Labels(reason=reason))
-    elif not finished.state["version"] and not finished.run.has_start:
+    is_game = is_competitive(finished.run, env)
+    play = _play_matches if is_game else _choose_and_play
+    if not finished.state["version"] and not finished.run.has_start:
         reason = f"nothing was learned: the run ended after {finished.state['steps']:,} steps, before its first update"
         record = replace(record, state="untrained", labels=Labels(reason=reason))
     else:
         try:
-            if env is not None and not limits.refusal and (test := _choose_and_play(finished, limits)):
+            if env is not None and not limits.refusal and (test := play(finished, limits)):
                 return test
             reason = limits.refusal or (STOPPED if limits.should_stop() else NO_TIME)
             has_no_end = limits.control is not None and limits.control.has_no_end
@@ -67,12 +74,19 @@ def play_test(finished: FinishedRun, limits: VerdictLimits) -> PlayedTest:
             record = replace(record, state="failed", labels=labels)
         except SlipstreamError as error:
             record = replace(record, state="refused", labels=Labels(reason=_describe_failure(error)))
+        if is_game:
+            record = replace(record, state="self-play", plays={FINAL: Play()})
     return PlayedTest(complete_record(record, finished, choose_scenarios(finished, limits)), {})
 
 
 def _describe_failure(error: SlipstreamError) -> str:
     lines = str(error).strip().splitlines()
     return f"its evaluation failed ({lines[0] if len(lines) == 1 else f'{lines[0]} {lines[-1]}'})"
+
+
+def _play_matches(finished: FinishedRun, limits: VerdictLimits) -> PlayedTest | None:
+    matches = play_test_matches(finished, limits)
+    return PlayedTest(record_matches(finished, matches, choose_scenarios(finished, limits)), {}) if matches else None
 
 
 def _choose_and_play(finished: FinishedRun, limits: VerdictLimits) -> PlayedTest | None:

@@ -15,7 +15,7 @@ from slipstream.evaluation.traces import keep_curves
 from slipstream.store import delivery
 from slipstream.store.checkpoint import Loaded, SavedPolicy
 from slipstream.verdict.decision import Decision
-from slipstream.verdict.record import FINAL, TestRecord
+from slipstream.verdict.record import TestRecord
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.summary import Case, judge_case
 
@@ -46,11 +46,11 @@ def count_tested_episodes(loaded: Loaded, proof: SavedPolicy | None) -> int:
 
 def _require_larger_test(finished: FinishedRun, record: TestRecord) -> None:
     """A test that the user has asked for replaces the stored verdict only if it has got at least as far."""
-    if record.state in ("self-play", "untrained"):
+    if record.state == "untrained":
         return
     if record.state != "played":
         raise RunFailed(f"the earlier verdict stays, as {record.labels.reason}")
-    played = len(record.plays[record.chosen or FINAL].episodes)
+    played = record.count_episodes()
     tested = count_tested_episodes(finished.loaded, finished.proof)
     if played < tested and played != record.checks.listed:
         raise RunFailed(f"the earlier verdict of {tested} episodes stays, as this test has only {played}")

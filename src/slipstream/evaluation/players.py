@@ -215,5 +215,7 @@ class ForeignPolicyPlayer(Player):
 def _describe_single_agent(env: Environment, option: str) -> Description:
     described = describe(env)
     if described.team is not None or described.two_players:
-        raise ConfigError(f"{option}: needs a single-agent environment; games have `slipstream arena`")
+        raise ConfigError(
+            f"{option}: needs a single agent, or a policy to play against (see teams and `slipstream arena`)"
+        )
     return described

@@ -14,6 +14,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.metrics import list_metrics, read_yardstick
 from slipstream.config.run import EXTERNAL, Run
 from slipstream.config.scenario_lists import Scenario, Split, list_scenarios, number_units
+from slipstream.envs import registry
 from slipstream.errors import ConfigError
 from slipstream.evaluation import conditions, players
 from slipstream.evaluation.advice import label_advice
@@ -24,10 +25,10 @@ from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes
 from slipstream.evaluation.tuned_values import add_values, list_tunable
 from slipstream.planning.learner_kind import find_learner
-from slipstream.policies.policy import exists_once
+from slipstream.policies.policy import exists_once, has_mixed_strategy
 from slipstream.store import checkpoint, delivery
 from slipstream.verdict.episode import PlayedEpisode
-from slipstream.verdict.metrics import TRAVEL
+from slipstream.verdict.metrics import TRAVEL, Yardstick
 from slipstream.verdict.record import (
     CLONE,
     FINAL,
@@ -41,6 +42,7 @@ from slipstream.verdict.record import (
     Training,
 )
 from slipstream.verdict.statistics.claims import Checks
+from slipstream.verdict.statistics.matches import Match
 from slipstream.watch.episode_metrics import EXTREMES, PREFIX
 from slipstream.watch.reader import read_metrics
 
@@ -107,6 +109,20 @@ def record_plays(
     return TestRecord(plays, checks, read_yardstick(run), training=Training(list(finished.state["returns"])))
 
 
+def record_matches(finished: FinishedRun, matches: dict[PlayerId, Match], scenarios: Scenarios) -> TestRecord:
+    """Record the test of a game. The returns of self-play give it neither a trend nor a target."""
+    plays = {FINAL: Play(steps=finished.state["steps"])}
+    plays |= {player: Play(error=match.error) for player, match in matches.items() if player.is_opponent}
+    horizon = finished.run.evaluate_time_limit
+    record = TestRecord(plays, Checks(horizon=horizon, is_declared=bool(horizon)), matches=matches)
+    record = complete_record(record, finished, scenarios)
+    assert finished.env is not None
+    samples = has_mixed_strategy(finished.run, finished.env)
+    labels = replace(record.labels, lacks_rule=not record.opponents, has_mixed_strategy=samples)
+    training = replace(record.training, trend="unknown", trend_returns=())
+    return replace(record, yardstick=Yardstick(), training=training, labels=labels)
+
+
 def record_untested_plays(finished: FinishedRun) -> dict[PlayerId, Play]:
     """Record the returns of training and of what came before it."""
     ids = [FINAL, *(PlayerId(rule.role, name) for name, rule in finished.rules.items())]
@@ -138,6 +154,7 @@ def _describe_player(finished: FinishedRun, player: PlayerId) -> Play:
 def complete_record(record: TestRecord, finished: FinishedRun, scenarios: Scenarios) -> TestRecord:
     """Add the conditions of a test, the facts of training, and the labels."""
     run = finished.run
+    labels = _label_test(finished, scenarios, record.labels)
     return replace(
         record,
         yardstick=read_yardstick(run),
@@ -148,8 +165,15 @@ def complete_record(record: TestRecord, finished: FinishedRun, scenarios: Scenar
         has_list=bool(run.scenarios),
         robust=run.robust,
         training=_describe_training(finished, record.plays.values()),
-        labels=_label_test(finished, scenarios, record.labels),
+        labels=replace(labels, assumes_one_team=_may_agents_compete(finished, record.plays[FINAL])),
     )
+
+
+def _may_agents_compete(finished: FinishedRun, play: Play) -> bool:
+    run = finished.run
+    if run.teams or run.hierarchy.every or not any(len(each.agents) > 1 for each in play.episodes):
+        return False
+    return registry.find_family(finished.objects.env or run.env).name in ("pettingzoo", "python", "gymnasium")
 
 
 def _describe_conditions(record: TestRecord, finished: FinishedRun) -> Conditions:

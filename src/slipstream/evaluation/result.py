@@ -18,6 +18,7 @@ from slipstream.store import checkpoint
 from slipstream.verdict.episode import PlayedEpisode, list_completed, list_returns
 from slipstream.verdict.statistics.comparison import Comparison
 from slipstream.verdict.statistics.estimate import Estimate, Rate, keep_finite
+from slipstream.verdict.statistics.matches import MatchResult
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.statistics.repeats import count_distinct
 from slipstream.watch.iqm import bootstrap_iqm, compute_iqm
@@ -67,6 +68,8 @@ class Evaluation:
         split: the list of the run's scenarios that was played, if any.
         against_violations: the constrained metrics whose limits the other side is shown to violate.
         horizon: the steps of each episode for which the claims hold; 0 if all have ended by themselves.
+        matches: where agents compete, the result against each opponent; `lead` is the mean of their leads.
+        is_self_play: the returns are those of the policy against itself, and not those of the first match.
     """
 
     run: str
@@ -115,6 +118,9 @@ class Evaluation:
     split: str = ""
     against_violations: list[str] = field(default_factory=list)
     horizon: int = 0
+    matches: list[MatchResult] = field(default_factory=list)
+    lead: float | None = None
+    is_self_play: bool = False
 
     _repr_pretty_ = show_briefly
 

@@ -19,7 +19,8 @@ def format_evaluation(evaluation: Evaluation, with_scenarios: bool = False, with
     """Give the returns, the metrics or the numbers of `info`, and the comparisons."""
     if not with_info:
         evaluation = replace(evaluation, info_ranges={}, against_infos={})
-    parts = [_format_returns(evaluation), _format_info(evaluation), _format_comparisons(evaluation)]
+    parts = [[f"match   {match}" for match in evaluation.matches]]
+    parts += [_format_returns(evaluation), _format_info(evaluation), _format_comparisons(evaluation)]
     parts.append(_format_scenarios(evaluation) if with_scenarios else [])
     return "\n\n".join("\n".join(lines) for lines in parts if lines)
 
@@ -29,6 +30,8 @@ def _format_returns(e: Evaluation) -> list[str]:
     player = f"{how}, checkpoint {e.checkpoint} ({e.steps:,} steps)" if e.checkpoint else f"controller {e.run}"
     spread = {"mean": e.mean, "std": e.std, "min": e.minimum, "max": e.maximum}
     lines = [f"{e.episodes} episodes, {player}"]
+    if e.is_self_play:
+        lines[0] += "; against itself, which says nothing of its strength"
     if e.horizon:
         lines[0] += f"; only the first {e.horizon:,} steps of each count"
     if e.feasible is not None:
@@ -96,7 +99,7 @@ def _format_scenarios(e: Evaluation) -> list[str]:
 
 
 def _format_comparisons(e: Evaluation) -> list[str]:
-    lines = [] if e.against is None else [str(e.against)]
+    lines = [] if e.against is None or e.matches else [str(e.against)]
     if lines and e.feasible is False:
         lines[0] += f"; but it is {_describe_feasibility(e)}"
     if e.against is not None and e.against_violations:

@@ -1,4 +1,4 @@
-"""Takes the controllers and policies that `base`, `init` and `against` are given.
+"""Takes the controllers and policies that `base`, `init`, `against` and `pool.anchors` are given.
 
 Each gets a name for the configuration. What no name can find is returned among the user's objects.
 """
@@ -22,7 +22,8 @@ from slipstream.envs.controllers import (
     reads_environment,
 )
 from slipstream.envs.core import registrations
-from slipstream.errors import ConfigError, abbreviate_value
+from slipstream.envs.families.board_games.programs import PROGRAMS, is_program
+from slipstream.errors import ConfigError, abbreviate_value, nearest
 from slipstream.nets import policy_file
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy
@@ -85,6 +86,8 @@ def name_opponent(against: object, objects: UserObjects) -> tuple[str, UserObjec
         adopted, objects = adopt_controller(against, objects)
         check_controller(adopted)
         return make_name_absolute(against), objects
+    if isinstance(against, str) and is_program(against) and not Path(against).exists():
+        return against, objects
     if isinstance(against, str | os.PathLike):
         path = Path(against).expanduser().absolute()
         try:
@@ -97,6 +100,31 @@ def name_opponent(against: object, objects: UserObjects) -> tuple[str, UserObjec
     adopted, objects = adopt_controller(against, objects)
     check_controller(adopted)
     return _locate_controller(against, adopted), replace(objects, against=LocalValue(adopted))
+
+
+def name_anchors(anchors: object, objects: UserObjects) -> tuple[list[str], UserObjects]:
+    """Check what `pool.anchors` was given, and return the names in the configuration; raises as `name_opponent`."""
+    names = []
+    given = {}
+    for anchor in anchors if isinstance(anchors, list | tuple) else [anchors]:
+        if isinstance(anchor, str) and is_program(anchor):
+            names.append(anchor)
+            continue
+        if isinstance(anchor, str) and not (is_controller(anchor) or (anchor and Path(anchor).expanduser().exists())):
+            hint = "".join(f" Did you mean {name!r}?" for name in nearest(anchor, PROGRAMS, 1))
+            raise ConfigError(
+                f"pool.anchors: {anchor!r} is none of {', '.join(PROGRAMS)}, a run or FILE.py:NAME.{hint}"
+            )
+        try:
+            name, found = name_opponent(anchor, replace(objects, against=LocalValue()))
+        except ConfigError as error:
+            raise ConfigError(f"pool.anchors: {str(error).removeprefix('against: ')}") from None
+        if is_controller(found.against.value):
+            if name in names or is_program(name):  # two objects of one class, or a function named `greedy`
+                name = f"{name_controller(name)}_{len(names) + 1}"
+            given[name] = found.against.value
+        names.append(name)
+    return names, replace(objects, anchors=given)
 
 
 def check_base_of_policy(option: str, path: Path, base: object, objects: UserObjects) -> UserObjects:

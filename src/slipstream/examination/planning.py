@@ -34,7 +34,7 @@ from slipstream.envs.controllers import (
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.examination import probe
-from slipstream.examination.given_players import check_base_of_policy, name_base, name_init, name_opponent
+from slipstream.examination.given_players import check_base_of_policy, name_anchors, name_base, name_init, name_opponent
 from slipstream.experience.logs.data_frames import is_data_frame, store_data_frame
 from slipstream.experience.logs.steps import is_table
 from slipstream.nets.kernels import library
@@ -69,7 +69,7 @@ def make_request(
     borrow = request.exclusive and request.stated.get("backend") != "process"
     kwargs = request.stated.get("env_kwargs", request.config.env_kwargs if request.config else None)
     objects = collect_user_objects(request.env if env is None else env, torso, kwargs, borrow)
-    for option, name_player in (("against", name_opponent), ("base", name_base)):
+    for option, name_player in (("against", name_opponent), ("base", name_base), ("pool.anchors", name_anchors)):
         if option in request.stated:
             name, objects = name_player(request.stated[option], objects)
             request = request.with_arguments({option: name})

@@ -38,6 +38,7 @@ from slipstream.envs.seeding import get_global_generators
 from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed, SlipstreamError
 from slipstream.examination import copy_comparison, history, random_play, same_steps
 from slipstream.examination.action_order import is_action_ordered
+from slipstream.examination.competition import find_teams
 from slipstream.examination.concurrent_copy import ConcurrentCopy
 from slipstream.examination.divergence import add_plant_scales
 from slipstream.examination.probe_actions import make_act
@@ -207,6 +208,7 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         *(f.describe_out_of_bounds() for f in played.features),
     ]
     offset, scale = _choose_observation_affine(played) if not d.goals else ((), ())
+    teams, has_doubtful_teams = find_teams(d, played.agent_rewards)
     return Facts(
         actions=d.head.kind if d.head.choices else "gaussian",
         bounded=all(find_bounded_components(box).all() for box in boxes),
@@ -242,6 +244,8 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         warnings=tuple(filter(None, problems))[:3],
         ordered=not run.has_start and is_action_ordered(d.head, played.samples),
         tables=find_tables(d, played.samples, run.net),
+        teams=teams,
+        has_doubtful_teams=has_doubtful_teams,
     )
 
 

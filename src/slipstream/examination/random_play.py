@@ -18,10 +18,13 @@ from slipstream.envs.core.instances import list_layers
 from slipstream.envs.core.native_vector import FirstOfBatch
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
+from slipstream.envs.families.multi_agent.rows import Agents
+from slipstream.envs.families.turn_based.rows import Turns
 from slipstream.envs.observed_ranges import ObservedRange, list_observed_ranges
 from slipstream.envs.random_actions import sample_random_actions
 from slipstream.envs.sampled_steps import Samples
 from slipstream.examination import history
+from slipstream.examination.competition import AgentRewards
 from slipstream.examination.recorded_steps import RecordedSteps
 from slipstream.examination.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.nets import distributions
@@ -52,6 +55,7 @@ class RandomPlay:
         samples: for the tests of tables.
         action_seconds: the median time of choosing an action, where that is not done at random.
         reset_seconds, first_size: the time of the first reset, and the largest absolute value in its observation.
+        agent_rewards: where the agents could play a match.
     """
 
     description: Description
@@ -80,13 +84,18 @@ class RandomPlay:
     reset_seconds: float = 0.0
     first_size: float = 0.0
     last_infos: list[Json] = field(default_factory=list)
+    agent_rewards: AgentRewards | None = None
 
     @staticmethod
     def from_environment(env: Environment) -> RandomPlay:
         """Begin the record with the facts that are known before the first step."""
         size = env.batch.copies if isinstance(env, FirstOfBatch) else 0
         return RandomPlay(
-            describe(env), wrappers=list_wrappers(env), vector_size=size, separate=isinstance(env, Copies)
+            describe(env),
+            wrappers=list_wrappers(env),
+            vector_size=size,
+            separate=isinstance(env, Copies),
+            agent_rewards=AgentRewards() if type(env) in (Agents, Turns) else None,
         )
 
     @property
@@ -193,6 +202,8 @@ def play(
         action = recorded() if recorded else sample_random_actions(env.head, env.agents, rng, mask)
         step = played.cost.time_step(env, action)
         first_steps.add_step(mask, action, step)
+        if played.agent_rewards is not None:
+            played.agent_rewards.add_step(step)
         if has_samples:
             following = step.obs[0].ravel() + (origin if played.features else 0)
             played.samples.add_step(last, mask, action, step, following)

@@ -96,7 +96,7 @@ class Policy:
     @property
     def deterministic(self) -> bool:
         """Whether it is deterministic by default: not under hidden information, nor if the verdict is against it."""
-        return not self.usage.samples and (is_value_based(self.run) or not self.description.mixed_strategies)
+        return not (self.usage.samples or has_mixed_strategy(self.run, self.description))
 
     @property
     def needs_base(self) -> bool:
@@ -476,6 +476,11 @@ def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) ->
     follows_base = bool(loaded.state.get("follows_base"))
     environments = run.worker_count * run.copies
     return Usage(samples, int(longest), environments, bool(run.waits), follows_base, TUNED_VALUES in loaded.state)
+
+
+def has_mixed_strategy(run: Run, env: description.Description) -> bool:
+    """Tell whether a policy samples its moves, as an opponent could exploit deterministic ones."""
+    return env.mixed_strategies and not is_value_based(run)
 
 
 def exists_once(run: Run, objects: UserObjects) -> bool:

@@ -29,7 +29,7 @@ from slipstream.envs.core import instances
 from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, TooManyCopies, explain_read_errors, quote_shell_word
 from slipstream.examination import probe
-from slipstream.examination.given_players import name_base, name_opponent
+from slipstream.examination.given_players import name_anchors, name_base, name_opponent
 from slipstream.examination.planning import describe_machine, find_access, make_request, plan_run
 from slipstream.examination.precision import decide_precision
 from slipstream.planning.checks import check_resumed
@@ -58,7 +58,12 @@ from slipstream.training.race.ledger_file import (
 from slipstream.training.race.scheduling.ledger import Ledger
 from slipstream.training.segments import Segments, apply_overrides, choose_fastest_workers, join_cluster
 from slipstream.training.session.conclusion import TIME_FRACTION, format_ending
-from slipstream.training.session.first_control import control_before_training, describe_single_test, refuse_unfair_test
+from slipstream.training.session.first_control import (
+    check_match_options,
+    control_before_training,
+    describe_single_test,
+    refuse_unfair_test,
+)
 from slipstream.training.session.perturbations import prepare_perturbations
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory, store_inputs
@@ -166,6 +171,7 @@ def open_plan(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | No
     plan = prepare_yardstick(prepare_perturbations(plan, objects), objects)
     options = plan.run
     is_new = not (run and Path(run).exists())
+    check_match_options(plan, objects)
     if not parse_duration(options.time_budget):  # a budget makes its own, whose time it counts
         segments.control = control_before_training(plan, objects, None)
         refuse_unfair_test(segments.control)
@@ -221,6 +227,8 @@ def repeat_request(
             return result
     if objects.against.value is not None:  # its name may not find it
         changes["against"] = objects.against.value
+    if objects.anchors:
+        changes["pool.anchors"] = [objects.anchors.get(name, name) for name in request.stated["pool.anchors"]]
     if objects.base is not None:
         changes["base"] = objects.base
     return reopen_run(directory, env, objects.torso, changes, segments)
@@ -240,13 +248,17 @@ def reopen_run(
     given = UserObjects()
     if "against" in settings:
         settings["against"], given = name_opponent(settings["against"], given)
+    if "pool.anchors" in settings:
+        settings["pool.anchors"], given = name_anchors(settings["pool.anchors"], given)
     base = settings.pop("base", None)
     ledger = read_ledger(directory)
-    if ledger is not None and settings.get("against") == restore_inputs(ledger)[0].stated.get("against"):
-        settings.pop("against", None)  # it is only given again
+    for option in ("against", "pool.anchors"):
+        if ledger is not None and settings.get(option) == restore_inputs(ledger)[0].stated.get(option):
+            settings.pop(option, None)  # it is only given again
     asks_for_time = set(settings) - {"metrics"} == {"time_budget"} and parse_duration(settings["time_budget"])
     if ledger is not None and (not ledger.finished or (asks_for_time and _can_go_on(directory, ledger))):
         objects = replace(load_user_objects(run, env, torso), against=given.against)
+        objects = replace(objects, anchors=objects.anchors | given.anchors)
         objects = _restore_base(base, objects, restore_inputs(ledger)[0].stated.get("base", ""))
         _check_stored_base(directory, objects)
         return Pending(_reopen_budget(directory, ledger, objects, settings, segments))
@@ -258,6 +270,7 @@ def reopen_run(
     objects = _load_objects(run, env, torso, old, settings)
     if "against" in settings or given.against.value is not None:
         objects = replace(objects, against=given.against)
+    objects = replace(objects, anchors=objects.anchors | given.anchors)
     objects = _restore_base(base, objects, old.base)
     _check_stored_base(directory, objects)
     _merge_unstored_arguments(old, settings)

@@ -29,6 +29,8 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import flatten_options, nest_options
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.evaluation.fresh_episodes import VerdictLimits
+from slipstream.evaluation.matches.games import is_competitive
+from slipstream.evaluation.matches.strength import measure_strength
 from slipstream.evaluation.protocol.control import Control
 from slipstream.evaluation.stress.after_win import STRESS_FRACTION
 from slipstream.planning.search_ranges import get_changeable_ranges
@@ -195,11 +197,13 @@ class Population:
         )
         try:
             result = self.runner.train(trial)
+            score = float(np.mean(returns)) if len(returns) >= MIN_EPISODES else result.mean_return
+            if is_competitive(self.template):
+                score = measure_strength(place, trial.objects, self.template.seed, self.runner.stopping.is_set)
         except RunFailed as e:  # with options that are too bad to continue with
             self.view.say(f"member {life['member']} failed: {str(e).splitlines()[0]}")
             life["new"] = [life["steps"], None]
             return
-        score = float(np.mean(returns)) if len(returns) >= MIN_EPISODES else result.mean_return
         if self.runner.stopping.is_set():
             return
         life["new"] = [result.steps, score if math.isfinite(score) else None]
@@ -213,7 +217,8 @@ class Population:
             life["steps"] = life["scores"][-1][0]
         ranked = sorted(self.list_current_members(), key=lambda life: -_score(life))
         shown = "  ".join(f"{life['member']}: {_score(life):.1f}" for life in self.list_current_members())
-        self.view.say(f"steps {max(life['steps'] for life in self.list_current_members()):,}  mean returns {shown}")
+        unit = "leads in matches" if is_competitive(self.template) else "mean returns"
+        self.view.say(f"steps {max(life['steps'] for life in self.list_current_members()):,}  {unit} {shown}")
         return ranked
 
     def _select(self, ranked: list[Life]) -> None:

@@ -13,6 +13,7 @@ import numpy as np
 from slipstream.digits import format_figure
 from slipstream.verdict.decision import Findings, StressOutcome, StressResult, select_results
 from slipstream.verdict.episode import PlayedEpisode, list_completed
+from slipstream.verdict.matches import examine_matches, lacks_games
 from slipstream.verdict.metrics import Yardstick
 from slipstream.verdict.perturbations import UNCHANGED, Stress
 from slipstream.verdict.record import BASE, FINAL, PROOF, SAME_RETURN, SAMPLED, TUNED, Play, PlayerId, Role, TestRecord
@@ -58,12 +59,16 @@ class Assessment:
 
     def lacks_evidence(self, player: PlayerId) -> bool:
         """Tell whether a player, one of its scenarios or the rest of an episode is missing."""
+        if self.record.matches:
+            return lacks_games(self.record, player)
         estimate = self.estimates.get(player)
         return estimate is None or bool(claims.find_missing_evidence(estimate, self.record.checks))
 
     def examine(self, player: PlayerId, test_number: int = 1, proven_number: int = 0) -> Findings:
         """Find what the test shows of a policy. One that has beaten `base` in `proven_number` defends that win."""
         record = self.record
+        if record.matches:
+            return examine_matches(record, test_number)
         if player not in self.estimates:
             return self._examine_untested(player)
         own = self.estimates[player]

@@ -118,18 +118,28 @@ def _deliver(record: TestRecord, chosen: PlayerId, settled: Settlement) -> Deliv
 def _count_test(assessment: Assessment, chosen: PlayerId, earlier: Decision) -> Decision:
     """Count a test that could have given a claim, unless its returns are those of the last one."""
     record = assessment.record
-    estimates = assessment.estimates
-    opponents = [player for player in record.opponents if player in estimates]
-    has_question = opponents or record.yardstick.constraints or record.yardstick.target is not None
-    policies = [player for player in (chosen, PROOF, TUNED) if player in estimates]
-    if not has_question or all(map(assessment.lacks_evidence, policies)):
+    returns = [f"{value:.4g}" for value in _list_evidence(assessment, chosen)]
+    if not returns:
         return earlier
-    returns = [f"{value:.4g}" for player in (*policies, *opponents) for value in estimates[player].returns]
     evidence = crc32(repr([record.weights, sorted(record.scenarios), returns]).encode())
     if evidence == earlier.evidence:
         return earlier
     tests = earlier.tests | {scenario: earlier.tests.get(scenario, 0) + 1 for scenario in record.scenarios}
     return replace(earlier, tests=tests, evidence=evidence)
+
+
+def _list_evidence(assessment: Assessment, chosen: PlayerId) -> list[float]:
+    record = assessment.record
+    if record.matches:
+        played = [record.matches[player] for player in record.opponents if not assessment.lacks_evidence(player)]
+        return [pair.lead for match in played for pair in match.list_counted_pairs()]
+    estimates = assessment.estimates
+    opponents = [player for player in record.opponents if player in estimates]
+    has_question = opponents or record.yardstick.constraints or record.yardstick.target is not None
+    policies = [player for player in (chosen, PROOF, TUNED) if player in estimates]
+    if not has_question or all(map(assessment.lacks_evidence, policies)):
+        return []
+    return [value for player in (*policies, *opponents) for value in estimates[player].returns]
 
 
 def _find_proven_number(proof: Proof | None, weights: str, record: TestRecord) -> int:

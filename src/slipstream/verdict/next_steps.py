@@ -99,6 +99,8 @@ class _Adviser:
 
     def _improve_policy(self) -> Steps:
         findings = self.findings
+        if self.record.matches:
+            return [self._suggest_improvement()]
         if not self.keeps_controller and (steps := self._find_better_checkpoint()):
             return steps
         if self.overfits and not findings.beats_base:
@@ -167,7 +169,7 @@ class _Adviser:
         """Suggest more steps only outside a race, as they would continue its best checkpoint alone."""
         if self.overfits:
             return NextStep(Reason.VARY_DATA)
-        if self.training.trend == "improving" and not self.training.race_seconds:
+        if (self.training.trend == "improving" or self.record.matches) and not self.training.race_seconds:
             return self._suggest_steps()
         return self._suggest_budget()
 

@@ -11,6 +11,7 @@ from slipstream.verdict.metrics import Yardstick
 from slipstream.verdict.perturbations import Stress
 from slipstream.verdict.statistics.claims import Checks
 from slipstream.verdict.statistics.comparison import Comparison
+from slipstream.verdict.statistics.matches import Match
 
 Trend = Literal["improving", "level", "falling", "unknown"]
 SAME_RETURN = 1e-4  # the relative difference that another CPU's rounding may give
@@ -31,6 +32,7 @@ class Role(StrEnum):
     INIT = auto()
     RANDOM = auto()
     CONSTANT = auto()
+    ANCHOR = auto()  # a further opponent in a game, whose match decides nothing
 
 
 @dataclass(frozen=True)
@@ -175,6 +177,7 @@ class Labels:
         is_python: advice is given as calls.
         actuators: the names of those whose travel is shown.
         reads_environment: a controller does, and so escapes the noise.
+        has_mixed_strategy: the policy of a game samples its moves.
     """
 
     directory: str = ""
@@ -194,6 +197,8 @@ class Labels:
     tunable: tuple[str, ...] = ()
     actuators: tuple[str, ...] = ()
     reads_environment: bool = False
+    has_mixed_strategy: bool = False
+    assumes_one_team: bool = False
 
 
 @dataclass(frozen=True)
@@ -203,6 +208,7 @@ class TestRecord:
     Attributes:
         plays: by their players, with the user's most important one before the others.
         state: `played`, or why it has no episodes. The environment has `failed`, or the options were `refused`.
+            `self-play`: a game has had no match, and the returns of its training say nothing.
         chosen: the run's policy, if it was chosen before the episodes were complete.
         better_checkpoint: one that a validation has found.
         weights: the checksum of the newest ones; `tuned_weights`: that of the tuned controller's values.
@@ -213,6 +219,7 @@ class TestRecord:
         absent_controller: see `MetricJudge`.
         robust: the ranges from which its episodes have drawn their perturbations.
         stresses: those that a policy meets once it has beaten the user's first player.
+        matches: by their opponents, where agents compete. The plays then have no episodes.
     """
 
     __test__ = False  # for pytest
@@ -235,6 +242,12 @@ class TestRecord:
     tuned_weights: str = ""
     robust: dict[str, list[float]] = field(default_factory=dict)
     stresses: tuple[Stress, ...] = ()
+    matches: dict[PlayerId, Match] = field(default_factory=dict)
+
+    def count_episodes(self) -> int:
+        """Count those of the run's policy; in a game, those of its first match."""
+        games = (2 * len(match.pairs) for match in self.matches.values())
+        return next(games, len(self.plays[self.chosen or FINAL].episodes))
 
     def is_tuned_controller(self, player: PlayerId) -> bool:
         """Tell whether one of the run's policies is the controller with other values."""

@@ -16,6 +16,7 @@ from slipstream.verdict.staging import Order
 from slipstream.verdict.statistics.comparison import ONE_EPISODE, Comparison
 from slipstream.verdict.statistics.estimate import Rate, describe_interval, describe_seed
 from slipstream.verdict.statistics.intervals import allot_tail
+from slipstream.verdict.statistics.matches import MatchResult
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.stored_form import decode, encode
 from slipstream.verdict.stresses import describe_stresses
@@ -42,6 +43,7 @@ ORDERS = {
 }
 HOW_TO_ADD_A_RULE = "`--against FILE.py:NAME` (against=) compares it with your own controller"
 UNCHANGED = "Nothing was learned: the weights are unchanged since the start of the run."
+ONE_TEAM_ASSUMED = "The agents' returns are summed as those of one team; if they compete, give `--teams` (teams=)."
 MAX_SHOWN_CORRECTIONS = 3
 FEW_DISTINCT = 0.5  # of the episodes, below which the repeats are worth a sentence
 NOTABLE_ASYMMETRY = 1.2  # the ratio of an interval's two sides from which both ends are shown
@@ -117,6 +119,8 @@ class Verdict:
             ranges. `stress_note` says more, and how to go on.
         travel: the mean sum of |change of the action| in an episode, of the learned policy and of the user's first
             player, by the names of the actuators.
+        matches: the result against each opponent, where agents compete; `mean` is then that of the first match.
+        assumes_one_team: the agents were judged by the sum of their returns, as `teams` is not known.
     """
 
     mean: float | None = None
@@ -194,6 +198,8 @@ class Verdict:
     stresses: tuple[StressResult, ...] = ()
     stress_note: str = field(default="", repr=False)
     travel: dict[str, tuple[float, float]] = field(default_factory=dict, hash=False)
+    matches: tuple[MatchResult, ...] = ()
+    assumes_one_team: bool = False
 
     _repr_pretty_ = show_briefly
 
@@ -251,6 +257,9 @@ class Verdict:
     def _describe_returns(self) -> str:
         if self.delivers_base:
             return _describe_delivered_base(self)
+        if self.matches:
+            lines = [f"The policy is {match}." for match in self.matches]
+            return "\n".join(filter(None, [*lines, describe_missing_players(self), self.advice]))
         if self.mean is None:
             advice = join_sentences(UNCHANGED if self.is_unchanged else "", self.advice)
             return f"The policy was not measured, as {self.reason}.\n{advice}"
@@ -332,7 +341,7 @@ def describe_infeasibility(verdict: Verdict) -> str:
 
 def describe_yardstick(verdict: Verdict) -> str:
     """Say how the evidence was counted, which lists were missing, and what a limit does not promise."""
-    sentences = []
+    sentences = [ONE_TEAM_ASSUMED] if verdict.assumes_one_team else []
     if verdict.horizon and not verdict.declared_horizon:
         sentences.append("Episodes have not ended, and their later steps are untested; see evaluate_time_limit.")
     if verdict.test_number > 1:
@@ -542,7 +551,7 @@ def describe_missing_players(verdict: Verdict) -> str:
     sentences = []
     if verdict.unmeasured:
         sentences.append(f"Not measured: {', '.join(verdict.unmeasured)}.")
-    if verdict.lacks_rule and verdict.comparisons:
+    if verdict.lacks_rule and verdict.comparisons and not verdict.matches:
         sentences.append(f"Such baselines are weak; {HOW_TO_ADD_A_RULE}.")
     elif verdict.lacks_rule:
         sentences.append(f"{HOW_TO_ADD_A_RULE}.")
@@ -584,7 +593,7 @@ def describe_repeats(verdict: Verdict) -> str:
     if _has_few_distinct(verdict):
         return join_sentences(f"The episodes repeat {verdict.distinct} distinct ones; {risk}.", remedy)
     counted = verdict.episodes if verdict.failures is None else verdict.failures.total
-    if verdict.played > counted:
+    if verdict.played > counted and not verdict.matches:
         return join_sentences(f"{verdict.played - counted} further episodes repeated these.", remedy)
     return remedy
 

@@ -8,6 +8,7 @@ from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.decide import decide
 from slipstream.verdict.decision import Decision, Findings, NextStep, Reason
 from slipstream.verdict.episode import Json
+from slipstream.verdict.matches import describe_matches
 from slipstream.verdict.record import BASE, CLONE, FINAL, PEAK, PROOF, SAMPLED, TUNED, PlayerId, TestRecord
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.statistics.estimate import Estimate, keep_finite
@@ -60,7 +61,9 @@ def judge_case(case: Case) -> tuple[Decision, Verdict]:
         return decision, replace(case.proven, **values)
     figures = _describe_run(record, findings)
     figures["tuning"] = summarize_tuning(assessment, findings)
-    if findings.player in assessment.estimates:
+    if record.matches:
+        figures |= describe_matches(record, findings)
+    elif findings.player in assessment.estimates:
         figures |= _describe_policy(assessment, findings) | _describe_test(assessment, findings)
         figures |= _describe_base(assessment, findings) | _describe_scenarios(assessment, findings)
         figures |= _describe_plant(assessment, decision)
@@ -92,6 +95,7 @@ def _describe_run(record: TestRecord, findings: Findings) -> Json:
         "tunable": labels.tunable,
         "robust": record.robust,
         "lacks_rule": labels.lacks_rule,
+        "assumes_one_team": labels.assumes_one_team,
         "base": next((player.name for player in record.plays if player == BASE), ""),
         "form": labels.form,
         "rules": tuple(player.name for player in record.opponents if player != findings.player),

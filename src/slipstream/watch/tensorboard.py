@@ -78,11 +78,13 @@ SOME_TAGS = {  # where there is a learner or server, a GPU, a target network, re
     "samples_per_insert": "replay/samples_per_insert",
     "evaluation_return": "evaluation/return",
     "evaluation_success_rate": "evaluation/success_rate",
+    "match_lead": "matches/lead",
     "rating": "pool/rating",
     "pool_score": "pool/score",
     "pool_size": "pool/size",
 }
 EACH = {  # one for each anchor, each agent, each number that environments say of themselves
+    "match_score_": "matches/score_",
     "pool_score_": "pool/score_",
     "return_of_": "episode/return_of_",
     "metric_": "metrics/",

@@ -40,7 +40,7 @@ class Writer:
     def accepts(self, metrics: Json) -> bool:
         """Whether metrics get a line: they need new steps, or an evaluation, which may follow the last step."""
         new: int = metrics["steps"] - self.last
-        return new > 0 or (new == 0 and "evaluation_return" in metrics)
+        return new > 0 or (new == 0 and not metrics.keys().isdisjoint(("evaluation_return", "match_lead")))
 
     def write(self, metrics: Json, store: Store) -> None:
         """Write one line, one point of each curve, and the histograms if they are due."""

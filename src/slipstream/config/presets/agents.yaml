@@ -1,6 +1,7 @@
 # Multi-agent environments (`pettingzoo:FAMILY/NAME`). See classic.yaml for the form; steps count all agents.
 pettingzoo:mpe/simple_spread_v4:
   algorithm: ppo
+  teams: one
   update: sync
   copies: 64
   total_steps: 15_000_000

@@ -1,6 +1,7 @@
 # Two-player board games, by self-play (`openspiel:NAME`, `pettingzoo:classic/NAME`). See classic.yaml for the form.
 openspiel:tic_tac_toe pettingzoo:classic/tictactoe_v3:
   algorithm: dqn
+  teams: per-agent
   workers: 1
   copies: 32
   total_steps: 400_000
@@ -50,6 +51,7 @@ openspiel:tic_tac_toe pettingzoo:classic/tictactoe_v3:
       entropy_schedule: linear
 openspiel:connect_four pettingzoo:classic/connect_four_v3:
   algorithm: ppo
+  teams: per-agent
   copies: 64
   total_steps: 4_000_000
   net:

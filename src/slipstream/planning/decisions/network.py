@@ -18,6 +18,7 @@ from slipstream.planning.decisions.conditions import (
 )
 from slipstream.planning.decisions.record import Case, Decision, Formula, When
 from slipstream.planning.decisions.tables import TABLE_DECISIONS
+from slipstream.planning.decisions.teams import TEAMS
 from slipstream.planning.decisions.units import UNIT_DECISIONS
 
 LONG_EPISODE = 120  # steps: two of the shortest rollouts
@@ -75,6 +76,7 @@ RANGES = Formula("its ranges", lambda case: case.facts.ranges)
 NETWORK_DECISIONS = (
     *UNIT_DECISIONS,
     *TABLE_DECISIONS,
+    TEAMS,
     Decision(
         "recurrence",
         when=(POLICY_GRADIENT, When("earlier steps predict what the observation does not", needs_recurrence)),

@@ -8,14 +8,17 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.assembly.architecture import is_value_based
+from slipstream.envs.controllers import Situation
 from slipstream.envs.core import infos
 from slipstream.envs.families.board_games.positions import Game
 from slipstream.envs.families.board_games.programs import BoardPlayer
 from slipstream.envs.families.turn_based.game import TurnGame, check_move
 from slipstream.errors import ConfigError
+from slipstream.evaluation.matches.games import GameInTurns
+from slipstream.evaluation.matches.players import TrainedPlayer
 from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
-from slipstream.tools.arena import players, seats
+from slipstream.tools.arena import players
 
 
 class GameInProgress(Protocol):
@@ -89,7 +92,8 @@ class TurnTable(GameInProgress):
     """A game in turns, with the policy in every other seat."""
 
     def __init__(self, game: TurnGame, policy: Policy, name: str, seat: int, rng: np.random.Generator) -> None:
-        self.game, self.policy, self.player = game, policy, seats.make_player(policy, name, game, rng)
+        self.game, self.policy = game, policy
+        self.player = TrainedPlayer(GameInTurns(game), rng, name, policy)
         self.env, self.opponent, self.agents, self.seat = policy.run.env, name, list(game.possible_agents), seat
         if not isinstance(space := game.action_space(self.agents[seat]), spaces.Discrete):
             raise ConfigError(f"play: a person types the number of a move, but the moves are {space}")
@@ -103,6 +107,7 @@ class TurnTable(GameInProgress):
         if self.mover >= 0:
             self.obs, self.mask = self.game.observe()
             check_move(self.game, self.mask, len(self.history))
+            self.situations = {self.mover: Situation(self.obs, self.mask)}
 
     def _apply_move(self, move: int) -> None:
         self.history.append(move)
@@ -131,11 +136,12 @@ class TurnTable(GameInProgress):
         return kind, dict(zip(moves, scores.tolist(), strict=True))
 
     def move_person(self, move: int) -> None:
-        self.player.watch()
+        self.player.watch(self.situations, ())
         self._apply_move(move)
 
     def move_opponent(self) -> str:
-        agent, move = self.agents[self.mover], self.player.move(self.game)
+        agent = self.agents[self.mover]
+        move = self.player.choose(self.situations, self.situations)[self.mover]
         shown = "moves" if self.game.mixed_strategies else f"plays {move} {self.game.move_name(move)}".rstrip()
         self._apply_move(move)
         return f"{agent} {shown}"  # a move itself may be hidden

@@ -2,27 +2,38 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from itertools import combinations
+from pathlib import Path
 from typing import Any
 
 import numpy as np
+from numpy.random import SeedSequence
 
 from slipstream.config.machine import use_one_thread
 from slipstream.config.values import Json
+from slipstream.envs.controllers import Controller, is_controller, name_controller
 from slipstream.envs.families.board_games import rows as boards
+from slipstream.envs.families.board_games.positions import Game
 from slipstream.envs.families.board_games.programs import BoardPlayer, is_program
 from slipstream.envs.families.turn_based import spiel
 from slipstream.errors import ConfigError
+from slipstream.evaluation.matches.games import BoardGame, GameInTurns, MatchGame, open_game
+from slipstream.evaluation.matches.players import MatchPlayer, ProgramPlayer, make_match_player
+from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy
 from slipstream.tools.arena import exploitability, seats, turn_matches
 from slipstream.tools.arena.elo import Rating, rate_players
 from slipstream.tools.arena.match import MatchScore, check, play_games
 from slipstream.tools.arena.nash import compute_nash_conv
 from slipstream.tools.arena.players import load_player_policy, make_player
+
+Entrant = Policy | Controller  # text may also name a program or a run
+Seating = tuple["Rules", Sequence[BoardPlayer | MatchPlayer]]
 
 
 @dataclass(frozen=True)
@@ -147,9 +158,9 @@ class Arena:
 
 @use_one_thread()
 def arena(
-    specs: Sequence[str | Policy],
+    specs: Sequence[Entrant | os.PathLike[str]],
     games: int = 1000,
-    env: str | None = None,
+    env: object = None,
     seed: int = 0,
     opening: int | None = None,
     tell: Callable[[str], None] = lambda line: None,
@@ -157,7 +168,7 @@ def arena(
     """Play a round-robin tournament.
 
     Args:
-        specs: two players or more, see `players.make_player`.
+        specs: two players or more: controllers, and what `players.make_player` takes.
         games: between each two, an even number.
         env: the game; default: that of the first run among the players.
         seed: the random seed.
@@ -173,38 +184,90 @@ def arena(
         raise ConfigError(f"players: {len(specs)} given, the minimum is 2, such as: RUN random")
     if twice := [n for i, n in enumerate(names) if n in names[:i]]:
         raise ConfigError(f"players: {twice[0]!r} is given twice")
-    known = [s if not isinstance(s, str) or is_program(s) else load_player_policy(s) for s in specs]
-    seeds = np.random.SeedSequence(seed).spawn(len(specs) + 1)
-    first = next((k for k in known if not isinstance(k, str)), None)
-    in_turns = (
-        seats.is_turn_based_policy(first) if first else env is not None and (spiel.owns(env) or not boards.owns(env))
-    )
+    known = [_load_player(spec) for spec in specs]
+    names = _name_players(specs)
+    *seeds, match_seeds = np.random.SeedSequence(seed).spawn(len(specs) + 1)
+    first = next((each for each in known if isinstance(each, Policy)), None)
     with ExitStack() as stack:
-        if not in_turns:
-            board = boards.load(_choose_env(known, env))
-            called = [spec if isinstance(spec, str) else None for spec in specs]
-            programs = [make_player(k, board, s, name) for k, s, name in zip(known, seeds, called, strict=False)]
-            rules = Rules(board.name, 2, partial(play_games, board), partial(compute_nash_conv, board))
-            return _play_round_robin(rules, programs, games, opening, (seed, seeds[-1]), tell)
-        game = stack.enter_context(closing(seats.make_game(first, env)))
-        if len(game.possible_agents) < 2:
-            raise ConfigError("env: this game has one player; `slipstream eval` measures its policies")
-        for name in names:
+        if _is_board_game(first, env):
+            rules, players = _seat_at_board(boards.load(_choose_env(first, env)), known, names, seeds)
+        else:
+            run, objects = seats.locate_game(first, env)
+            game = stack.enter_context(open_game(run, objects))
+            rules, players = _seat_at_game(game, run.env, known, names, seeds)
+        return _play_round_robin(rules, players, games, opening, (seed, match_seeds), tell)
+
+
+def _load_player(spec: Entrant | os.PathLike[str]) -> Entrant:
+    if isinstance(spec, os.PathLike):
+        return load(spec)
+    if isinstance(spec, str) and not (is_program(spec) or _is_scripted(spec)):
+        return load_player_policy(spec)
+    return spec
+
+
+def _is_scripted(spec: object) -> bool:
+    if isinstance(spec, str) and (is_program(spec) or Path(spec.rpartition(":")[0] or spec, "config.yaml").exists()):
+        return False
+    return is_controller(spec)
+
+
+def _name_players(specs: Sequence[Entrant | os.PathLike[str]]) -> list[str]:
+    names = []
+    for spec in specs:
+        if isinstance(spec, str | os.PathLike):
+            names.append(os.fspath(spec))
+        else:
+            names.append(str(spec.checkpoint) if isinstance(spec, Policy) else name_controller(spec))
+    return names
+
+
+def _is_board_game(first: Policy | None, env: object) -> bool:
+    """What is no game at all counts as one, whose path reports that."""
+    if first is not None:
+        return first.description.team is None and not seats.is_turn_based_policy(first)
+    return env is None or (boards.owns(env) and not spiel.owns(env))
+
+
+def _seat_at_board(board: Game, known: list[Entrant], names: list[str], seeds: list[SeedSequence]) -> Seating:
+    """Policies and programs play all games of a match at once, unless a controller takes part."""
+    programs = {
+        index: make_player(each, board, seeds[index], names[index])
+        for index, each in enumerate(known)
+        if isinstance(each, str | Policy) and not _is_scripted(each)
+    }
+    if len(programs) == len(known):
+        return Rules(board.name, 2, partial(play_games, board), partial(compute_nash_conv, board)), [*programs.values()]
+    game = BoardGame(board)
+    players: list[MatchPlayer] = []
+    for index, rng in enumerate(map(np.random.default_rng, seeds)):
+        if index in programs:
+            players.append(ProgramPlayer(game, rng, programs[index]))
+        else:
+            players.append(make_match_player(known[index], names[index], game, rng, "players"))
+    play = partial(turn_matches.play_games, game)
+    return Rules(board.name, 2, play, lambda player: compute_nash_conv(board, player.program)), players
+
+
+def _seat_at_game(
+    game: MatchGame, env: str, known: list[Entrant], names: list[str], seeds: list[SeedSequence]
+) -> Seating:
+    if game.team_count < 2:
+        raise ConfigError("env: this game has one player; `slipstream eval` measures its policies")
+    players = []
+    for each, name, seed in zip(known, names, seeds, strict=True):
+        if isinstance(each, Policy):
             seats.reject_search(name)
-        seated = [
-            seats.make_player(
-                k, spec if isinstance(spec, str) else str(spec.checkpoint), game, np.random.default_rng(s)
-            )
-            for k, spec, s in zip(known, specs, seeds, strict=False)
-        ]
-        rules = Rules(
-            env or first.run.env,  # type: ignore[union-attr]
-            len(game.possible_agents),
-            partial(turn_matches.play_games, game),
-            lambda seat: exploitability.compute_nash_conv(game, seat.policy),
-            game.mixed_strategies,
-        )
-        return _play_round_robin(rules, seated, games, opening, (seed, seeds[-1]), tell)
+        players.append(make_match_player(each, name, game, np.random.default_rng(seed), "players"))
+    in_turns = game.rules if isinstance(game, GameInTurns) else None
+    rules = Rules(
+        env,
+        game.team_count,
+        partial(turn_matches.play_games, game),
+        lambda player: exploitability.compute_nash_conv(in_turns, player.policy),
+        game.mixed_strategies or in_turns is None,
+    )
+    return rules, players
 
 
 @dataclass(frozen=True)
@@ -225,7 +288,7 @@ class Rules:
 
 def _play_round_robin(
     rules: Rules,
-    players: Sequence[BoardPlayer | seats.Seat],
+    players: Sequence[BoardPlayer | MatchPlayer],
     games: int,
     opening: int | None,
     seeds: tuple[int, np.random.SeedSequence],
@@ -258,18 +321,17 @@ def _play_round_robin(
     )
 
 
-def _choose_env(known: Sequence[str | Policy], env: str | None) -> str:
-    runs = [k for k in known if not isinstance(k, str)]
-    if env is None and not runs:
+def _choose_env(first: Policy | None, env: object) -> str:
+    if env is None and first is None:
         raise ConfigError("env: none of the players is a run, so say which game, such as --env openspiel:tic_tac_toe")
-    name = runs[0].run.env if env is None else env
+    name = first.run.env if first is not None and env is None else str(env)
     if not boards.owns(name):
         raise ConfigError(f"env: {name} is not a two-player game; openspiel:NAME and pettingzoo:classic/NAME are")
     return name
 
 
 def _compute_nash_convs(
-    rules: Rules, players: Sequence[BoardPlayer | seats.Seat]
+    rules: Rules, players: Sequence[BoardPlayer | MatchPlayer]
 ) -> tuple[dict[int, float], list[str]]:
     """Compute the NashConv of the trained players, with a reason for each that cannot be computed."""
     nash_conv: dict[int, float] = {}

@@ -42,8 +42,25 @@ def render_answer(run: RunFiles) -> str:
     whole = f'<div class="verdict">{_render_lines(lines)}</div>'
     if not verdict.fresh:
         return banner + _render_tuning(verdict) + whole
+    if verdict.matches:
+        return banner + _render_matches(verdict) + render_fold("The whole verdict", whole)
     figures = _render_returns(verdict) + _render_tuning(verdict) + _render_metrics(verdict) + _render_travel(verdict)
     return banner + figures + render_fold("The whole verdict", whole)
+
+
+def _render_matches(verdict: Verdict) -> str:
+    rows = [
+        [
+            each.opponent,
+            *(f"{count:,}" for count in (each.wins, each.draws, each.losses)),
+            f"{100 * each.score:.0f} %",
+            _format_figures(each.lead, each.low, each.high),
+            each.outcome,
+        ]
+        for each in verdict.matches
+    ]
+    head = ["opponent", "won", "drawn", "lost", "score", "lead (95 % interval)", "the policy is"]
+    return render_table(head, rows, "Matches")
 
 
 def _render_tuning(verdict: Verdict) -> str:

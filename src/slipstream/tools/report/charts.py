@@ -73,6 +73,13 @@ LEARNING = (
     Lines("length", "Length of episodes", "steps", {"length": "mean of the last episodes"}),
     Lines("entropy", "Entropy", "nats", {"entropy": "entropy"}, about="Entropy of the action distribution."),
 )
+LEAD = Lines(
+    "match-lead",
+    "Lead in matches",
+    "reward a game",
+    {"match_lead": "mean"},
+    about="The policy's return minus that of its fixed opponents.",
+)
 SELF_PLAY = (
     Lines("rating", "Rating", "Elo", {"rating": "rating"}, about="By games against past versions; random play has 0."),
     Lines("pool-score", "Score against the pool", "share of points", {"pool_score": "all opponents"}),
@@ -219,13 +226,22 @@ def _round_values(values: Array) -> list[float | int]:
 
 
 def make_score_chart(groups: Groups) -> Chart | None:
-    """The score of a single run against each program in its pool."""
+    """The score of a single run against each anchor in its pool."""
+    return _chart_scores(groups, "pool_score_", "program-score", "Score against programs")
+
+
+def make_match_charts(groups: Groups) -> list[Chart | None]:
+    """The strength against the fixed opponents."""
+    return [_chart_scores(groups, "match_score_", "match-score", "Score in matches"), make_line_chart(LEAD, groups)]
+
+
+def _chart_scores(groups: Groups, prefix: str, name: str, title: str) -> Chart | None:
     (first, *more), *others = groups.values()
-    prefix = "pool_score_"
-    metrics = {m: m.removeprefix(prefix).replace("_", ":") for m in first.metrics.columns if m.startswith(prefix)}
-    if more or others or not metrics:
+    columns = [column for column in first.metrics.columns if column.startswith(prefix)]
+    if more or others or not columns:
         return None
-    return make_line_chart(Lines("program-score", "Score against programs", "share of points", metrics), groups)
+    metrics = {column: column.removeprefix(prefix).replace("mcts_", "mcts:") for column in columns}
+    return make_line_chart(Lines(name, title, "share of points", metrics), groups)
 
 
 def make_staleness_chart(groups: Groups) -> Chart | None:

@@ -38,6 +38,7 @@ from slipstream.tools.report.returns import frame_returns
 from slipstream.tools.report.run_files import RunFiles, group_runs, list_commands
 from slipstream.tools.report.stress import make_margin_charts, read_current_margins, render_stresses
 from slipstream.verdict.statistics.comparison import Comparison, describe_reduction
+from slipstream.verdict.statistics.matches import MatchResult
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.watch.reader import read_json
 
@@ -134,6 +135,7 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
         add_chart_section("stress", "Stress", make_margin_charts(margins), render_stresses(first.verdict, margins))
         add_chart_section("scenarios", "Scenarios", [], _render_scenarios(first))
         add_chart_section("attempts", "Trials", [make_race_chart(budget)], render_leaderboard(first))
+    add_chart_section("matches", "Matches", charts.make_match_charts(by_group))
     learning = "Learning of the best trial" if len(budget.get("attempts", ())) > 1 else "Learning"
     curves = [frame_returns(chart, runs) for chart in make_line_charts(charts.RETURNS)]
     curves += make_line_charts([*charts.LEARNING, *charts.list_metric_charts(runs)])
@@ -271,7 +273,9 @@ def _show_evaluation_details(evaluation: Json) -> str:
     """Show a single run's paired comparison, and the extremes of `info` on both sides."""
     against, sides = evaluation.get("against"), {"": evaluation.get("info_ranges", {})}
     text = "".join(f"<p>Warning: {e(line)}.</p>" for line in str(evaluation.get("warning", "")).splitlines())
-    if against:
+    if matches := evaluation.get("matches"):
+        text += "".join(f"<p>The policy is {e(str(MatchResult(**each)))}.</p>" for each in matches)
+    elif against:
         text += f"<p>The policy is {e(str(Comparison(**against)))}.</p>"
         if violations := evaluation.get("against_violations"):
             text += f"<p>{e(against['name'])} violates the limit of {e(' and '.join(violations))}.</p>"

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from slipstream.errors import ConfigError, unknown
+from slipstream.evaluation.matches.strength import measure_strength
 from slipstream.training.session.result import Result
 
 MISS_PENALTY = 2.0  # a run that misses the score counts this multiple of its length, and more the farther it is off
@@ -15,9 +16,10 @@ MISS_PENALTY = 2.0  # a run that misses the score counts this multiple of its le
 
 @dataclass(frozen=True)
 class Metric:
-    """`score` is none for the return."""
+    """`score` is none for the return. With `by_matches` the lead over fixed opponents takes the return's place."""
 
     score: float | None = None
+    by_matches: bool = False
 
     @property
     def direction(self) -> Literal["minimize", "maximize"]:
@@ -27,10 +29,14 @@ class Metric:
     @property
     def unit(self) -> str:
         """The unit of the metric."""
+        if self.by_matches:
+            return "lead in matches"
         return "mean return" if self.score is None else f"seconds to {self.score:g}"
 
     def score_run(self, result: Result) -> float:
         """The value of a whole run."""
+        if self.by_matches:
+            return measure_strength(result.directory, result.given, seed=0)
         mean = result.mean_return if math.isfinite(result.mean_return) else -1e9
         if self.score is None:
             return mean

@@ -15,6 +15,7 @@ from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, quote_shell_word
+from slipstream.evaluation.matches.games import is_competitive
 from slipstream.planning.completion import complete_run
 from slipstream.planning.search_ranges import get_search_space
 from slipstream.tools.search import results
@@ -23,6 +24,11 @@ from slipstream.tools.search.study import Study, open_study
 from slipstream.training.session.lasting_directory import make_lasting
 from slipstream.training.trials.on_cluster import measure_capacity
 from slipstream.training.trials.runner import TrialRunner
+
+BY_SELF_PLAY = (
+    "warning: this search ranks by the returns of self-play, which say nothing of strength; one with a new --out and "
+    "the default --metric ranks by matches"
+)
 
 
 @dataclass(frozen=True)
@@ -42,7 +48,8 @@ class SearchOptions:
     max_seconds: float = 0.0
     """Time limit in seconds; 0: none."""
     metric: str = "return"
-    """The objective: `return` (the mean of a trial's last episodes), or `wall-time-to SCORE`."""
+    """The objective: `return` (the mean of a trial's last episodes; in a game its lead in matches), or
+    `wall-time-to SCORE`."""
     total_steps: int | None = None
     """Environment steps of each trial; default: those of the preset."""
     jobs: int = 0
@@ -123,6 +130,12 @@ def search(
     )
     one = _choose_trial_workers(template, max(1, min(largest, cores // jobs)))
     study = open_study(directory, same, metric)
+    if is_competitive(template):
+        if metric.score is None and not study.trials:
+            study.set_user_attr("by_matches", True)
+        metric = dataclasses.replace(metric, by_matches="by_matches" in study.user_attrs)
+        if not metric.by_matches:
+            tell(BY_SELF_PLAY)
     work = Study(
         study,
         one,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import time
 import warnings
 from collections.abc import Callable
@@ -171,6 +172,8 @@ class Study:
             if self.runner.stopping.is_set() or time.monotonic() > end:
                 ended = "stopped"
                 return "the search ends"
+            if self.metric.by_matches:  # the returns of self-play would prune at random
+                return ""
             due = steps * REPORTS_PER_TRIAL >= (looks + 1) * self.template.total_steps
             if due and steps < self.template.total_steps and mean_return == mean_return:
                 looks = steps * REPORTS_PER_TRIAL // self.template.total_steps
@@ -185,13 +188,13 @@ class Study:
             place = self.directory / "trials" / f"{trial.number:04d}"
             asked = Trial(f"trial {trial.number}", options, place, should_stop=should_stop)
             result = self.runner.train(asked, self.cluster, self.gpus)
+            value = math.nan if ended == "stopped" else self.metric.score_run(result)
         except SlipstreamError as e:
             trial.set_user_attr("error", str(e))
             self.study.tell(trial, state=optuna.trial.TrialState.FAIL)
             self.tell(f"trial {trial.number}: failed: {str(e).splitlines()[0]}")
             self._give_up()
             return
-        value = self.metric.score_run(result)
         trial.set_user_attr("seconds", result.seconds)
         if ended == "stopped":
             self.study.tell(trial, state=optuna.trial.TrialState.FAIL)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -20,6 +21,8 @@ from slipstream.digits import format_figure
 from slipstream.envs.wrappers.perturbed import includes_unchanged_plant, is_unchanged_seed
 from slipstream.errors import SlipstreamError, format_one_line
 from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.evaluation.matches.games import is_competitive
+from slipstream.evaluation.matches.strength import RANKING_PAIRS, play_leads
 from slipstream.evaluation.validation import Validation, ValidationSet
 from slipstream.training.race.reserve import reserve_verdict_seconds
 from slipstream.training.race.scheduling.messages import BEST_CHECKPOINT, Returns, Validate, Validated
@@ -55,6 +58,8 @@ class Validator:
         is_best = order.trial == BEST_CHECKPOINT
         finished = FinishedRun(state.directory if is_best else state.locate(order.trial), state.objects, summary)
         name = "the best checkpoint" if is_best else str(self.ledger.trials[order.trial - 1])
+        if is_competitive(finished.run, finished.env):
+            return self._validate_by_matches(order, finished, name)
         episodes = self._play_policy(finished, name)
         is_partial = state.runner.stopping.is_set() and len(episodes) < self._get_episodes().episodes
         are_whole = bool(episodes) and not self._has_early_cuts(episodes)
@@ -82,6 +87,26 @@ class Validator:
             base_returns=_list_outcomes(rules.get(corrected, []) if finished.run.base else []),
             is_base_feasible=_is_base_feasible(finished, rules),
             is_worse_unchanged=includes_unchanged_plant(finished.run) and _is_worse_unchanged(episodes, of_controller),
+        )
+
+    def _validate_by_matches(self, order: Validate, finished: FinishedRun, name: str) -> Validated:
+        """The leads over the fixed opponents take the place of the returns."""
+        state = self.state
+        begun = state.now
+        planned = self._get_episodes()
+        pairs = min(RANKING_PAIRS, math.ceil(planned.episodes / 2))
+        leads: Returns = []
+        try:
+            leads += play_leads(finished, planned.seed, pairs, planned.seconds, self._make_stop_rule())
+        except SlipstreamError as error:
+            state.say(f"the validation of {name} has failed: {format_one_line(error)}")
+        return Validated(
+            order.trial,
+            leads,
+            state.now - begun,
+            self.list_burdens(finished.directory),
+            is_partial=state.runner.stopping.is_set() and len(leads) < pairs,
+            verdict_seconds=reserve_verdict_seconds(state),
         )
 
     def list_burdens(self, directory: Path) -> list[str]:

@@ -7,10 +7,14 @@ from collections.abc import Callable
 from pathlib import Path
 
 from slipstream.config.user_objects import UserObjects
+from slipstream.envs.controllers import is_controller
+from slipstream.envs.families.board_games.programs import is_program
 from slipstream.errors import ConfigError
 from slipstream.evaluation.advice import describe_later_test
 from slipstream.evaluation.finished_run import find_refusal
 from slipstream.evaluation.layout import control_opponents, lay_out_test
+from slipstream.evaluation.matches.final_test import check_users_player
+from slipstream.evaluation.matches.games import is_competitive
 from slipstream.evaluation.opponents import Opponents
 from slipstream.evaluation.protocol.control import Control
 from slipstream.evaluation.protocol.duration import Duration
@@ -35,7 +39,12 @@ def control_before_training(
     """Play the experiment, if the run will be tested against a player of the user's. `seconds` are a budget's."""
     run = plan.run
     opponents = Opponents(run, objects)
-    if not opponents or find_refusal(run, objects) or (plan.facts is not None and plan.facts.game):
+    if (
+        not opponents
+        or find_refusal(run, objects)
+        or is_competitive(run)
+        or (plan.facts is not None and plan.facts.game)
+    ):
         return None
     episode_seconds = max(
         MIN_EPISODE_SECONDS, EPISODE_FRACTION * (get_time_limit(run) if math.isinf(seconds) else seconds)
@@ -45,6 +54,16 @@ def control_before_training(
         episode_seconds = max(EPISODE_FRACTION * training_seconds, UNTIMED_EPISODE_SECONDS)
     scheduler = lay_out_test(run, objects, opponents, directory, parallel_runs)
     return control_opponents(scheduler, opponents, episode_seconds, should_stop)
+
+
+def check_match_options(plan: Plan, objects: UserObjects) -> None:
+    """Raise ConfigError if the matches after training could not be played."""
+    run = plan.run
+    if is_competitive(run):
+        if (run.against or "teams" in plan.request.stated) and not find_refusal(run, objects):
+            check_users_player(run, objects)
+    elif is_program(run.against) and objects.against.value is None and not is_controller(run.against):
+        raise ConfigError(f"against: {run.against} plays games, and {run.env} has no competing agents (see teams)")
 
 
 def refuse_unfair_test(control: Control | None) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 import numpy as np
 
 from slipstream.assembly.environment import seed_worker
+from slipstream.assembly.user_objects import find_unsendable
 from slipstream.config.env_indices import assign_env_indices, count_evaluation_copies
 from slipstream.config.metrics import list_constraints
 from slipstream.config.run import Run, UserObjects
@@ -20,6 +21,12 @@ from slipstream.config.values import Json
 from slipstream.digits import format_figure
 from slipstream.errors import ConfigError
 from slipstream.evaluation.evaluate import compare_with_training, measure
+from slipstream.evaluation.matches.evaluate import measure_challenger
+from slipstream.evaluation.matches.games import is_competitive
+from slipstream.evaluation.matches.opponents import MatchOpponents, list_opponents
+from slipstream.evaluation.matches.players import store_policy
+from slipstream.evaluation.matches.schedule import MatchSchedule
+from slipstream.evaluation.matches.strength import RANKING_PAIRS
 from slipstream.evaluation.result import Evaluation
 from slipstream.policies.policy import Policy
 from slipstream.processes.process_pool import Ended
@@ -27,14 +34,26 @@ from slipstream.store import checkpoint
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.system.processes import lower_priority
 from slipstream.training.session.context import Context, Service
+from slipstream.training.session.match_progress import describe_scores, list_match_metrics
 from slipstream.verdict.statistics.estimate import Rate, fails_more_often
+from slipstream.verdict.statistics.matches import MatchResult
 
 MAX_FAILURES = 3  # in a row, after which evaluation is given up
 NICENESS = 10  # beside busy workers an evaluation gets a tenth of a core
 
 
-def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
-    """Evaluate a policy and write the result. This runs in a separate process at low priority."""
+def evaluate(
+    run: Run,
+    objects: UserObjects,
+    policy: Path,
+    into: Path,
+    opponents: MatchOpponents | None = None,
+    best: Path | None = None,
+) -> None:
+    """Evaluate a policy and write the result. This runs in a separate process at low priority.
+
+    The policy of a game meets the `opponents`, and the `best` so far.
+    """
     if run.backend == "process":
         lower_priority(NICENESS)
     objects = replace(objects, first_index=objects.first_index + assign_env_indices(run)["evaluation"])
@@ -44,7 +63,14 @@ def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
         episodes = count_listed_episodes(run, objects, "validation") or episodes
     seed_worker(run, objects, derive_seeds(run, Role.EVALUATION, 1))
     copies = count_evaluation_copies(run) if run.max_envs else None
-    evaluation = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, episodes, copies)
+    loaded = Policy(run, objects, checkpoint.read_policy(policy))
+    if opponents is None:
+        evaluation = measure(loaded, options, episodes, copies)
+    else:
+        pairs = max(RANKING_PAIRS, episodes // 2)
+        schedule = MatchSchedule(options, objects, store_policy(loaded), opponents, run.seed, pairs, is_validation=True)
+        holder = None if best is None else Policy(run, objects, checkpoint.read_policy(best))
+        evaluation = measure_challenger(loaded, schedule, holder)
     checkpoint.write_file(into, json.dumps(evaluation.to_dict()).encode())
 
 
@@ -60,12 +86,26 @@ def _measure_violation(run: Run, result: Json) -> float:
 
 def _is_better(run: Run, result: Json, best: Json) -> bool:
     """Compare two evaluations by their failures first, as their means are of the other episodes."""
+    if result.get("matches"):
+        return _is_stronger(result, best)
     if best.get("failures"):  # one that an earlier version has stored has none
         own = Rate(**result["failures"])
         other = Rate(**best["failures"])
         if fails_more_often(own, other) or fails_more_often(other, own):
             return own.fraction < other.fraction
     return (-_measure_violation(run, result), result["mean"]) > (-_measure_violation(run, best), best["mean"])
+
+
+def _is_stronger(result: Json, best: Json) -> bool:
+    """Good policies all beat weak opponents, so a direct match comes first if it is decided."""
+    direct = result["against"]
+    if direct is None:
+        return True
+    if direct["outcome"] != "not distinguishable":
+        return bool(direct["outcome"] == "better")
+    if [each["opponent"] for each in result["matches"]] != [each["opponent"] for each in best.get("matches", ())]:
+        return True
+    return bool(result["lead"] + direct["difference"] > best["lead"])
 
 
 class PeriodicEvaluation(Service):
@@ -81,6 +121,7 @@ class PeriodicEvaluation(Service):
         self.failures = 0
         self.worse: int = 0  # evaluations since the best one
         self.pending: list[Json] = []  # metrics
+        self.opponents = self._list_opponents()
         with suppress(ConfigError):  # a resumed run may have one
             context.best_evaluation = checkpoint.read_policy(self.best_file).state["evaluation"]
         if context.previous is not None and not context.environment_changed:
@@ -135,9 +176,19 @@ class PeriodicEvaluation(Service):
             context.log("error", f"no evaluation at step {self.last}: {e.strerror}")
             return
         self.running, seat = policy, len(context.supervisor.seats)
-        context.supervisor.pool.start(
-            seat, evaluate, context.run, context.objects, self.policy_file.absolute(), self.result_file.absolute()
-        )
+        files = self.policy_file.absolute(), self.result_file.absolute()
+        best = self.best_file.absolute() if self.best_file.exists() else None
+        context.supervisor.pool.start(seat, evaluate, context.run, context.objects, *files, self.opponents, best)
+
+    def _list_opponents(self) -> MatchOpponents | None:
+        context = self.context
+        if not is_competitive(context.run, context.parts.description):
+            return None
+        opponents = list_opponents(context.run, context.objects)
+        if context.run.backend == "process" and (why := find_unsendable(UserObjects(), against=opponents)):
+            context.log("warning", f"the evaluations during training lack your opponent, as {why}")
+            return {player: source for player, source in opponents.items() if not player.is_opponent}
+        return opponents
 
     def _collect(self) -> None:
         context = self.context
@@ -169,6 +220,10 @@ class PeriodicEvaluation(Service):
         else:
             self.worse, note = self.worse + 1, f"best: {format_figure(best['mean'])}"
         figures = f"{format_figure(result['mean'])} over {result['episodes']} episodes"
+        if matches := [MatchResult(**each) for each in result["matches"]]:
+            self.pending[-1] |= list_match_metrics(matches)
+            figures = describe_scores(matches)
+            note = f"best: step {best['steps']:,}" if best and self.worse else note
         for name, metric in result["metrics"].items():
             if metric["mean"] is not None:
                 figures += f", {name} {format_figure(metric['mean'])}"

@@ -10,6 +10,7 @@ from slipstream.assembly.features import list_features
 from slipstream.assembly.remedies import list_causes_of_no_progress
 from slipstream.config.run import Run
 from slipstream.config.values import Json
+from slipstream.evaluation.matches.games import is_competitive
 from slipstream.processes.launcher import Launcher
 from slipstream.processes.loan import plan_loan
 from slipstream.processes.process_pool import MixedPool, ProcessPool, ThreadPool
@@ -17,6 +18,7 @@ from slipstream.processes.simulator_pool import PooledJobs, find_open_pool
 from slipstream.training.cluster.jobs import ClusterJobs
 from slipstream.training.cluster.pool import open_cluster_pool
 from slipstream.training.session.context import Context, Service
+from slipstream.training.session.match_progress import MatchProgress
 from slipstream.training.session.periodic_eval import PeriodicEvaluation
 from slipstream.training.session.periodic_video import PeriodicVideo
 from slipstream.training.session.plan_alarm import PlanAlarm
@@ -47,8 +49,7 @@ def make_services(run: Run) -> list[Service]:
     for feature in list_features(run):
         kinds += feature.list_services()
     kinds += [NoProgressAlarm, EarlyEndAlarm, PlanAlarm]
-    if run.evaluate_every:
-        kinds.append(PeriodicEvaluation)
+    kinds.append(PeriodicEvaluation if run.evaluate_every else MatchProgress)
     if run.watch.video_every:
         kinds.append(PeriodicVideo)
     return [kind() for kind in kinds]
@@ -76,8 +77,9 @@ class ClusterWatch(Service):
         return [{"bytes_network": self.pool.nbytes, "network_gb_per_hour": self.pool.nbytes / 1e9 / hours}]
 
 
-def _is_game(described: Json) -> bool:
-    return bool(described["two_players"] or (described["team"] or {}).get("turns"))
+def _is_game(context: Context) -> bool:
+    described = context.parts.environment
+    return is_competitive(context.run) or bool(described["two_players"] or (described["team"] or {}).get("turns"))
 
 
 class NoProgressAlarm(Service):
@@ -90,7 +92,7 @@ class NoProgressAlarm(Service):
         self.check: StillRandom = StillRandom(context.run, context.facts.returns if context.facts else (), list_causes)
         if context.previous is not None and not context.environment_changed:
             self.check = next(s.check for s in context.previous.services if isinstance(s, NoProgressAlarm))
-        elif context.loaded is not None or _is_game(context.parts.environment):
+        elif context.loaded is not None or _is_game(context):
             self.check.over = True  # there is no random play to compare with
 
     def poll(self) -> None:
@@ -110,7 +112,7 @@ class EarlyEndAlarm(Service):
         self.check.over = context.facts is None or not context.facts.penalizes_termination
         if context.previous is not None and not context.environment_changed:
             self.check = next(s.check for s in context.previous.services if isinstance(s, EarlyEndAlarm))
-        self.check.over |= _is_game(context.parts.environment)
+        self.check.over |= _is_game(context)
 
     def poll(self) -> None:
         """See `Service.poll`."""

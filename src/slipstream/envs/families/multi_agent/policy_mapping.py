@@ -39,12 +39,13 @@ def get_agent_kind(agent: str) -> str:
     return re.sub(r"[_-]?\d+$", "", agent) or agent
 
 
-def assign(policies: str, agents: Sequence[str]) -> tuple[list[str], list[int]]:
+def assign(policies: str, agents: Sequence[str], option: str = "policies") -> tuple[list[str], list[int]]:
     """Assign agents to networks; return the networks' names and each agent's network index.
 
     Args:
         policies: `shared`, `per-kind`, `per-agent`, or `NAME=PATTERN,...` with patterns of agents' names.
         agents: their names.
+        option: that errors name.
 
     Raises:
         ConfigError: it is none of these, or an agent is left over, or a pattern fits none.
@@ -54,10 +55,10 @@ def assign(policies: str, agents: Sequence[str]) -> tuple[list[str], list[int]]:
         mine = [next((name for name, pattern in pairs if fnmatch.fnmatchcase(a, pattern)), "") for a in agents]
         if "" in mine:
             left = agents[mine.index("")]
-            raise ConfigError(f"policies: {policies!r} gives agent {left!r} none; agents are {', '.join(agents)}")
+            raise ConfigError(f"{option}: {policies!r} gives agent {left!r} none; agents are {', '.join(agents)}")
         for name, pattern in pairs:
             if name not in mine:
-                raise ConfigError(f"policies: no agent is left for {name}={pattern}; agents are {', '.join(agents)}")
+                raise ConfigError(f"{option}: no agent is left for {name}={pattern}; agents are {', '.join(agents)}")
     elif policies in WAYS:
         mine = {
             "shared": ["shared"] * len(agents),

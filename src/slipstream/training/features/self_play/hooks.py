@@ -8,14 +8,15 @@ import numpy as np
 
 from slipstream.assembly.features import BeforeRollout, Feature, Setup
 from slipstream.assembly.worker_context import WorkerContext
-from slipstream.config.run import Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
-from slipstream.envs.families.board_games.programs import make_program
+from slipstream.envs.families.board_games.programs import is_program, make_program
 from slipstream.envs.families.board_games.rows import Boards
 from slipstream.envs.families.turn_based.alternating import Alternating
 from slipstream.envs.families.turn_based.rows import Turns, count_players
 from slipstream.errors import ConfigError
 from slipstream.rollout import Environment
+from slipstream.training.features.self_play.anchors import UserAnchor
 from slipstream.training.features.self_play.opponents import Opponents
 from slipstream.training.features.self_play.pool import PoolKeeper
 from slipstream.training.session.context import Context, Service
@@ -28,7 +29,7 @@ class Hooks(Feature):
         return [OpponentPool]
 
     def set_up(self, setup: Setup) -> None:
-        check_opponents(self.run, setup.env)
+        check_opponents(self.run, setup.env, setup.objects)
 
     def join_actor(self, context: WorkerContext, env: Environment) -> BeforeRollout:
         assert isinstance(env, Boards | Turns)
@@ -60,7 +61,7 @@ class OpponentPool(Service):
         return [self.pool.metrics()]
 
 
-def check_opponents(run: Run, env: Environment) -> None:
+def check_opponents(run: Run, env: Environment, objects: UserObjects) -> None:
     """Reject a pool where there is no opponent.
 
     Raises:
@@ -79,6 +80,9 @@ def check_opponents(run: Run, env: Environment) -> None:
     for anchor in run.pool.anchors:
         if anchor == "random":
             continue
+        if not is_program(anchor):
+            UserAnchor(run, objects, anchor, env, np.random.default_rng(0))
+            continue
         if isinstance(env, Turns | Alternating):
-            raise ConfigError(f"pool.anchors: {anchor!r} cannot play {run.env}; only random can")
+            raise ConfigError(f"pool.anchors: {anchor!r} cannot play {run.env}; random, a run or a controller can")
         make_program(anchor, env.game, np.random.default_rng(0), "pool.anchors")

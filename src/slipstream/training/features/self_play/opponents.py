@@ -20,7 +20,7 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.core.snapshot import get_generator_state, restore_generator
 from slipstream.envs.families.board_games.positions import Position
-from slipstream.envs.families.board_games.programs import make_program
+from slipstream.envs.families.board_games.programs import is_program, make_program
 from slipstream.envs.families.board_games.rows import Boards
 from slipstream.envs.families.turn_based.rows import Turns, count_players
 from slipstream.envs.random_actions import sample_random_actions
@@ -28,6 +28,7 @@ from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Saved
 from slipstream.store import checkpoint
+from slipstream.training.features.self_play.anchors import UserAnchor
 from slipstream.training.features.self_play.pool import DECAY_GAMES, get_snapshot_interval, list_files, result_to_score
 
 OPPONENTS_PER_ROLLOUT = 4  # opponents that new games of a rollout are played against
@@ -40,12 +41,12 @@ class PoolMember:
 
     Attributes:
         name: steps at which it joined, or a program's name.
-        moves: (positions, what their movers see, what they may do) -> actions.
+        moves: (rows, their positions, what their movers see, what they may do) -> actions.
         score: mean score of the policy, 1/2 before any game; of about the last WINDOW games.
     """
 
     name: str
-    moves: Callable[[Sequence[Position], Array, Array], Sequence[int] | Array]
+    moves: Callable[[list[int], Sequence[Position], Array, Array], Sequence[int] | Array]
     score: float = 0.5
     games: int = 0
 
@@ -67,17 +68,22 @@ class Opponents:
         self.seat = np.full(env.copies, -1, np.int8)
         self.number = np.zeros(env.copies, np.int32)
         self.every, self.known = get_snapshot_interval(run), -1
-        self.members = [self._make_program_member(spec) for spec in run.pool.anchors]
+        self.user_anchors: list[UserAnchor] = []
+        self.members = [self._make_anchor(spec) for spec in run.pool.anchors]
         self.shortlist: list[int] = []
         self.catch_up(0)
 
-    def _make_program_member(self, spec: str) -> PoolMember:
+    def _make_anchor(self, spec: str) -> PoolMember:
+        if not is_program(spec):
+            anchor = UserAnchor(self.run, self.objects, spec, self.env, self.rng)
+            self.user_anchors.append(anchor)
+            return PoolMember(spec, lambda rows, positions, obs, mask: anchor.choose_moves(rows))
         if isinstance(self.env, Turns):  # which has only `random`
             return PoolMember(
-                spec, lambda positions, obs, mask: sample_random_actions(self.env.head, len(obs), self.rng, mask)
+                spec, lambda rows, positions, obs, mask: sample_random_actions(self.env.head, len(obs), self.rng, mask)
             )
         played = make_program(spec, self.env.game, self.rng, "pool.anchors")
-        return PoolMember(spec, lambda positions, obs, mask: played(positions))
+        return PoolMember(spec, lambda rows, positions, obs, mask: played(positions))
 
     def catch_up(self, steps: int, stopped: Callable[[], bool] = lambda: False) -> None:
         """Load all members up to `steps`, and sample the opponents of the next games.
@@ -108,7 +114,7 @@ class Opponents:
         forward, _ = flat.make_acting_functions()
         value_based = is_value_based(run)
 
-        def choose_moves(positions: Sequence[Position], obs: Array, mask: Array) -> Array:
+        def choose_moves(rows: list[int], positions: Sequence[Position], obs: Array, mask: Array) -> Array:
             seen, n = obs, len(obs)
             if normalizer.obs:
                 seen = np.zeros(obs.shape, np.float32)
@@ -124,6 +130,8 @@ class Opponents:
 
     def begin(self, row: int) -> None:
         """Choose the opponent of a new game."""
+        for anchor in self.user_anchors:
+            anchor.forget_game(row)
         if not self.shortlist or self.rng.random() >= self.run.pool.share:
             self.seat[row], self.number[row] = -1, 0
             return
@@ -147,7 +155,8 @@ class Opponents:
         for number in np.unique(numbers):
             mine = np.flatnonzero(numbers == number)
             member = self.members[number - 1]
-            out[mine] = member.moves([positions[i] for i in mine.tolist()] if positions else (), obs[mine], mask[mine])
+            shown = [positions[i] for i in mine.tolist()] if positions else ()
+            out[mine] = member.moves([rows[i] for i in mine.tolist()], shown, obs[mine], mask[mine])
         return out.tolist()  # type: ignore[no-any-return]
 
     def record_result(self, row: int, result: float) -> None:

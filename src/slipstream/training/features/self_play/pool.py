@@ -14,6 +14,7 @@ from pathlib import Path
 import numpy as np
 
 from slipstream.config.run import Run
+from slipstream.evaluation.matches.opponents import name_match_player
 from slipstream.rollout import Array
 from slipstream.store import checkpoint
 from slipstream.store.layout import Snapshot
@@ -134,6 +135,6 @@ class PoolKeeper:
             out["pool_score"] = self.points / self.games
         for name, tally in zip(self.anchors, self.tallies, strict=False):
             if tally.games:
-                out[f"pool_score_{name.replace(':', '_')}"] = tally.points / tally.games
+                out[f"pool_score_{name_match_player(name).replace(':', '_')}"] = tally.points / tally.games
         self.points = self.games = 0.0
         return out

@@ -1,0 +1,1 @@
+"""Matches: where agents compete, a policy is measured by games against fixed opponents."""

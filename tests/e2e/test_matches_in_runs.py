@@ -1,0 +1,126 @@
+"""Every choice of a run whose agents compete rests on matches."""
+
+from __future__ import annotations
+
+import json
+import random
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+pytest.importorskip("pettingzoo", reason="extra pettingzoo")
+
+from games import DeclaredRace, Duel, Race, add_one, hit, shoot_left
+
+import slipstream as ss
+from slipstream.cli import main as cli
+from slipstream.training.session import match_progress
+from slipstream.watch.reader import read_metrics
+
+pytestmark = pytest.mark.trains
+QUICK = {"workers": 1, "backend": "thread", "show": "none"}
+SURE_HITS = 6  # a duellist that never misses leads random play by 7.5, and self-play has a return of -0.2
+
+
+def test_a_duel_from_its_opponent_to_the_export(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    run = ss.train(Duel, total_steps=6_000, against=shoot_left, evaluate_every=2_000, run=tmp_path / "r", show="plain")
+    assert "the agents compete (teams per-agent)" in capsys.readouterr().out
+    assert (run.verdict.outcome, run.verdict.outcome_reason) == ("won", "the policy beats shoot_left")
+    assert ss.judge(run, recorded=True, show="none") == run.verdict
+    file = ss.load(run, "best").save(tmp_path / "best.safetensors")
+    assert ss.evaluate(file, 40, env=Duel).lead > SURE_HITS
+    level = ss.evaluate(run, 40, against=hit)
+    assert (level.matches[0].draws, level.against.outcome) == (40, "not distinguishable")
+    assert cli.run(["report", str(run.directory)]) == 0
+    page = (run.directory / "report.html").read_text()
+    assert "Score in matches" in page
+    assert "the policy is" in page
+
+
+def test_a_weak_policy_loses_and_judge_plays_the_games_asked_for(tmp_path: Path) -> None:
+    run = ss.train(Duel, total_steps=1_000, algo={"learning_rate": 0.0}, verdict=False, run=tmp_path / "r", **QUICK)
+    assert run.verdict.mean is None
+    assert ss.judge(run, 20, show="none").matches[0].played == 20
+    assert ss.resume(run, total_steps=2_000, verdict=True, against=hit, show="none").verdict.outcome == "lost"
+
+
+@pytest.mark.parametrize("game", [Race, DeclaredRace])
+def test_a_controller_and_a_run_are_anchors(game: type, tmp_path: Path) -> None:
+    class Counting:
+        moves = 0
+
+        def __call__(self, obs: dict[str, Any], env: Race) -> int:
+            assert self.moves <= env.moves, "an instance has played two games"
+            self.moves += 1
+            return 1 + random.choice(np.flatnonzero(obs["action_mask"]).tolist())
+
+    first = ss.train(game, total_steps=1_000, run=tmp_path / "first", **QUICK)
+    pool = {"anchors": [Counting, add_one, first], "every": 10_000}
+    run = ss.train(game, total_steps=3_000, self_play="uniform", pool=pool, against=first, run=tmp_path / "r", **QUICK)
+    last = read_metrics(run.directory)[-1]
+    assert {"pool_score_Counting", "pool_score_add_one", f"pool_score_{first.directory}"} <= last.keys()
+    with pytest.raises(ss.ConfigError, match="only the program that began the run has Counting"):
+        ss.resume(run.directory, total_steps=4_000, show="none")
+    run = ss.resume(run.directory, total_steps=4_000, pool={"anchors": pool["anchors"]}, show="none")
+    assert ss.replay(run).identical
+
+
+@pytest.mark.parametrize(
+    ("env", "options", "message"),
+    [
+        (Race, {"against": lambda obs: 0}, "returned 0, which is not in Discrete"),
+        (Duel, {"against": "mcts:10"}, "mcts:10 searches"),
+        (Duel, {"teams": "per-agnet"}, "per-agent"),
+        ("CartPole-v1", {"against": "random"}, "no competing agents"),
+        ("CartPole-v1", {"teams": "per-agent"}, "is not a game"),
+    ],
+)
+def test_an_impossible_match_is_refused_before_training(env: Any, options: dict, message: str, tmp_path: Path) -> None:
+    with pytest.raises(ss.ConfigError, match=message):
+        ss.train(env, run=tmp_path / "r", **QUICK, **options)
+    assert not (tmp_path / "r").exists()
+
+
+def test_an_assumed_team_is_named_in_the_verdict(tmp_path: Path) -> None:
+    run = ss.train(Duel, env_kwargs={"of_other": 0.0}, total_steps=1_000, run=tmp_path / "r", **QUICK)
+    verdict = ss.judge(run, 10, show="none")
+    assert not verdict.matches
+    assert "--teams" in str(verdict)
+
+
+def test_progress_shows_matches_by_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(match_progress, "MIN_INTERVAL_SECONDS", 0.5)
+    monkeypatch.setattr(match_progress, "PLAYING_FRACTION", 1.0)
+
+    def stop_after_match(live: Any, episode: object) -> None:
+        if "match_lead" in live.metrics:
+            live.stop()
+
+    run = ss.train(Duel, workers=1, on_episode=stop_after_match, run=tmp_path / "r", show="none")
+    assert any(0 <= line.get("match_score_random", -1) <= 1 for line in read_metrics(run.directory))
+
+
+def test_a_population_ranks_by_matches(tmp_path: Path) -> None:
+    ss.train(Duel, total_steps=4_000, population=2, population_every=2_000, run=tmp_path / "r", **QUICK)
+    lives = json.loads((tmp_path / "r/population.json").read_text())["lives"]
+    assert max(score for life in lives for _, score in life["scores"]) > SURE_HITS
+
+
+def test_a_search_ranks_by_matches(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    pytest.importorskip("optuna")
+    monkeypatch.chdir(tmp_path)
+    command = "search games:Duel --trials 1 --total-steps 4000 --check 1 --check-seeds 1 --json"
+    assert cli.run(command.split()) == 0
+    (best,) = json.loads(capsys.readouterr().out)["candidates"]
+    assert min(best["value"], *best["again"]) > SURE_HITS
+
+
+@pytest.mark.slow
+def test_a_race_delivers_a_duellist_that_hits(tmp_path: Path) -> None:
+    run = ss.train(Duel, time_budget=40, against=shoot_left, run=tmp_path / "r", show="none")
+    assert run.verdict.outcome == "won"
+    assert max(trial["score"] or 0 for trial in run.summary["attempts"]) > SURE_HITS
