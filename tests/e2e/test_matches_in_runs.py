@@ -31,6 +31,7 @@ def test_a_duel_from_its_opponent_to_the_export(tmp_path: Path, capsys: pytest.C
     assert ss.judge(run, recorded=True, show="none") == run.verdict
     file = ss.load(run, "best").save(tmp_path / "best.safetensors")
     assert ss.evaluate(file, 40, env=Duel).lead > SURE_HITS
+    assert ss.evaluate(file, 200, env=Duel, against=file, deterministic=False).matches[0].score > 0.35
     level = ss.evaluate(run, 40, against=hit)
     assert (level.matches[0].draws, level.against.outcome) == (40, "not distinguishable")
     assert cli.run(["report", str(run.directory)]) == 0
@@ -44,6 +45,8 @@ def test_a_weak_policy_loses_and_judge_plays_the_games_asked_for(tmp_path: Path)
     assert run.verdict.mean is None
     assert ss.judge(run, 20, show="none").matches[0].played == 20
     assert ss.resume(run, total_steps=2_000, verdict=True, against=hit, show="none").verdict.outcome == "lost"
+    with pytest.raises(ss.ConfigError, match="gives agent 'blue' none"):
+        ss.resume(run, total_steps=3_000, teams="a=red,b=blu")
 
 
 @pytest.mark.parametrize("game", [Race, DeclaredRace])
@@ -61,7 +64,7 @@ def test_a_controller_and_a_run_are_anchors(game: type, tmp_path: Path) -> None:
     run = ss.train(game, total_steps=3_000, self_play="uniform", pool=pool, against=first, run=tmp_path / "r", **QUICK)
     last = read_metrics(run.directory)[-1]
     assert {"pool_score_Counting", "pool_score_add_one", f"pool_score_{first.directory}"} <= last.keys()
-    with pytest.raises(ss.ConfigError, match="only the program that began the run has Counting"):
+    with pytest.raises(ss.ConfigError, match=r"'Counting' is none of .* must be given again"):
         ss.resume(run.directory, total_steps=4_000, show="none")
     run = ss.resume(run.directory, total_steps=4_000, pool={"anchors": pool["anchors"]}, show="none")
     assert ss.replay(run).identical
@@ -73,6 +76,7 @@ def test_a_controller_and_a_run_are_anchors(game: type, tmp_path: Path) -> None:
         (Race, {"against": lambda obs: 0}, "returned 0, which is not in Discrete"),
         (Duel, {"against": "mcts:10"}, "mcts:10 searches"),
         (Duel, {"teams": "per-agnet"}, "per-agent"),
+        (DeclaredRace, {"teams": "one"}, "zero-sum"),
         ("CartPole-v1", {"against": "random"}, "no competing agents"),
         ("CartPole-v1", {"teams": "per-agent"}, "is not a game"),
     ],
@@ -84,8 +88,9 @@ def test_an_impossible_match_is_refused_before_training(env: Any, options: dict,
 
 
 def test_an_assumed_team_is_named_in_the_verdict(tmp_path: Path) -> None:
-    run = ss.train(Duel, env_kwargs={"of_other": 0.0}, total_steps=1_000, run=tmp_path / "r", **QUICK)
-    verdict = ss.judge(run, 10, show="none")
+    with pytest.warns(UserWarning, match="against will not play"):
+        run = ss.train(Duel, env_kwargs={"of_other": 0.0}, against=hit, total_steps=1_000, run=tmp_path / "r", **QUICK)
+    verdict = ss.judge(run, show="none")
     assert not verdict.matches
     assert "--teams" in str(verdict)
 

@@ -27,9 +27,9 @@ from slipstream.verdict.statistics.matches import Match, summarize_match
 SQUADS = ("red_0", "red_1", "blue_0", "blue_1")
 
 
-def play(env: Any, ours: Any, theirs: Any, pairs: int = 30, **options: Any) -> Match:
+def play(env: Any, ours: Any, theirs: Any, pairs: int = 30, seed: int = 0, **options: Any) -> Match:
     run = run_from_dict(options).as_new()
-    schedule = MatchSchedule(run, UserObjects(env), ours, {AGAINST: theirs}, 0, pairs, has_baselines=False)
+    schedule = MatchSchedule(run, UserObjects(env), ours, {AGAINST: theirs}, seed, pairs, has_baselines=False)
     return schedule.play_here()[AGAINST]
 
 
@@ -65,8 +65,8 @@ def test_a_player_moves_for_a_whole_team_from_both_sides(agents: tuple[str, ...]
 def test_a_player_has_no_lead_over_itself_in_any_pair(env: Any, player: Any) -> None:
     if "openspiel" in str(env):
         pytest.importorskip("pyspiel", reason="extra openspiel")
-    match = play(env, player, player, 16)
-    assert [pair.lead for pair in match.pairs] == [0] * 16
+    match = play(env, player, player, 30)
+    assert [pair.lead for pair in match.pairs] == [0] * 30
     assert any(game.lead for pair in match.pairs for game in pair.games)
     assert len(match.list_counted_pairs()) > 4
 
@@ -81,6 +81,30 @@ def test_a_game_that_alternates_its_first_mover_favours_nobody() -> None:
             self.agent_selection = self.agents[self.resets % 2]
 
     assert {pair.lead for pair in play(Alternates, add_one, add_one, 8).pairs} == {-2, 2}
+
+
+def test_openings_do_not_hide_a_rare_loss_at_the_first_move() -> None:
+    class Trap(Duel):
+        """A hit gains a point, but in one game of eight the first hit loses 200."""
+
+        def draw_targets(self) -> dict[str, int]:
+            self.targets = dict.fromkeys(self.possible_agents, 0)
+            return self.targets
+
+        def step(self, actions: dict[str, int]) -> tuple[dict, ...]:
+            factor = -200 if self.time == 0 and self.rng.random() < 1 / 8 else 1
+            obs, rewards, *rest = super().step(actions)
+            return obs, {agent: factor * reward for agent, reward in rewards.items()}, *rest
+
+    matches = [play(Trap, hit, lambda obs: 3, 100, seed) for seed in range(6)]
+    assert any(pair.opening for match in matches for pair in match.pairs)
+    assert all(summarize_match(match, "").lead < 0 for match in matches)
+
+
+def test_random_play_reads_the_true_range_of_a_declared_game() -> None:
+    batch = make_environment(run_from_dict({}).as_new(), UserObjects(DeclaredRace), 1, np.random.SeedSequence(0))
+    (feature,) = random_play.play(batch, 100, 100, np.random.default_rng(0), lambda _: False).features
+    assert (feature.low[0], feature.high[0]) == (0, 1)
 
 
 def test_a_match_repeats_and_leaves_the_global_generators_alone() -> None:

@@ -175,7 +175,7 @@ def test_an_opponent_stays_for_a_whole_game_and_never_changes(tmp_path):
     free = np.ones((1, 9), bool)
     frozen, met = rival.members[2], set()
     state = rival.rng.bit_generator.state
-    before = [frozen.moves([], seen, free)[0] for _ in range(50)]
+    before = [frozen.moves([0], [], seen, free)[0] for _ in range(50)]
     rival.rng.bit_generator.state = state
     for t in range(300):
         if t % 30 == 0:  # a version joins in the middle of games
@@ -193,7 +193,7 @@ def test_an_opponent_stays_for_a_whole_game_and_never_changes(tmp_path):
     assert len(rival.members) == 2 + 11
     assert {0, 1, 2, 3} < met
     rival.rng.bit_generator.state = state
-    assert [frozen.moves([], seen, free)[0] for _ in range(50)] == before
+    assert [frozen.moves([0], [], seen, free)[0] for _ in range(50)] == before
 
 
 def test_a_member_is_waited_for_until_it_is_there(tmp_path):

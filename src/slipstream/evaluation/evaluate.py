@@ -51,7 +51,7 @@ from slipstream.evaluation import players, traces, traffic_baselines, yardstick
 from slipstream.evaluation.episodes import require_completed
 from slipstream.evaluation.last_test import read_horizon, read_scenarios
 from slipstream.evaluation.layout import BASELINE_LENGTH_FACTOR, MANY_EPISODES, MIN_BASELINE_STEPS, get_step_limit
-from slipstream.evaluation.matches.evaluate import add_fixed_matches, evaluate_match
+from slipstream.evaluation.matches.evaluate import add_fixed_matches, enter_match_opponent, evaluate_match
 from slipstream.evaluation.matches.games import is_competitive
 from slipstream.evaluation.observers import Details
 from slipstream.evaluation.player_setup import OURS, THEIRS, ControllerChanged, PlayerSetup, Schedule, sort_episodes
@@ -183,7 +183,9 @@ def evaluate(
     if is_game and against is not None:
         if save is not None:
             traces.check_destination(Path(save), ours.description)
-        evaluation = evaluate_match(ours, against, episodes, seeds.seed, max_episode_steps, baselines, home)
+        schedule = _plan_episodes(ours, episodes, copies, max_episode_steps, Details(), seeds)
+        opponent = enter_match_opponent(against, ours, deterministic, torso)
+        evaluation = evaluate_match(ours, opponent, schedule, baselines, home)
         return replace(evaluation, data=data)
     baselines = baselines and not is_game  # its matches have them
     theirs = None if against is None else _enter_opponent(against, ours, deterministic, torso)

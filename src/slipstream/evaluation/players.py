@@ -216,6 +216,6 @@ def _describe_single_agent(env: Environment, option: str) -> Description:
     described = describe(env)
     if described.team is not None or described.two_players:
         raise ConfigError(
-            f"{option}: needs a single agent, or a policy to play against (see teams and `slipstream arena`)"
+            f"{option}: needs a single agent; among several it is the opponent of a match, if teams compete"
         )
     return described

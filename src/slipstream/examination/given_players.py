@@ -93,7 +93,9 @@ def name_opponent(against: object, objects: UserObjects) -> tuple[str, UserObjec
         try:
             policy_file.read(path) if policy_file.is_policy_file(path) else read_stored_policy(path)
         except ConfigError as error:
-            raise ConfigError(f"against: {error}; give a run, a policy file, or a controller as FILE.py:NAME") from None
+            hint = "".join(f". Did you mean {name!r}?" for name in nearest(str(against), PROGRAMS, 1))
+            forms = "a run, a policy file, or a controller as FILE.py:NAME"
+            raise ConfigError(f"against: {error}; give {forms}{hint}") from None
         return str(path), check_base_of_policy("against", path, None, objects)
     if not is_controller(against):
         raise ConfigError(f"against: {abbreviate_value(against)} is not a controller, a run, a policy or a policy file")
@@ -111,10 +113,7 @@ def name_anchors(anchors: object, objects: UserObjects) -> tuple[list[str], User
             names.append(anchor)
             continue
         if isinstance(anchor, str) and not (is_controller(anchor) or (anchor and Path(anchor).expanduser().exists())):
-            hint = "".join(f" Did you mean {name!r}?" for name in nearest(anchor, PROGRAMS, 1))
-            raise ConfigError(
-                f"pool.anchors: {anchor!r} is none of {', '.join(PROGRAMS)}, a run or FILE.py:NAME.{hint}"
-            )
+            raise make_unknown_player_error("pool.anchors", anchor)
         try:
             name, found = name_opponent(anchor, replace(objects, against=LocalValue()))
         except ConfigError as error:
@@ -125,6 +124,13 @@ def name_anchors(anchors: object, objects: UserObjects) -> tuple[list[str], User
             given[name] = found.against.value
         names.append(name)
     return names, replace(objects, anchors=given)
+
+
+def make_unknown_player_error(option: str, name: str) -> ConfigError:
+    """A stored name may be that of a controller which cannot be imported."""
+    hint = "".join(f"Did you mean {each!r}?" for each in nearest(name, PROGRAMS, 1))
+    hint = hint or "A player that only your own program has must be given again."
+    return ConfigError(f"{option}: {name!r} is none of {', '.join(PROGRAMS)}, a run or FILE.py:NAME. {hint}")
 
 
 def check_base_of_policy(option: str, path: Path, base: object, objects: UserObjects) -> UserObjects:

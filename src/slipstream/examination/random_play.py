@@ -185,7 +185,8 @@ def play(
     played.reset_seconds = read_own_clock() - begun
     played.first_size = float(np.abs(obs).max(initial=0))
     origin = np.zeros(env.encoder.floats if played.features else 0)
-    if played.features:  # from now on differences from the first observation, which float32 does not round away
+    # From now on differences from the first observation, which float32 does not round away. A board takes no offset.
+    if played.features and not d.two_players:
         for feature in played.features:
             origin[feature.place] = np.nan_to_num(
                 env.encoder.view_floats(obs).ravel()[feature.place], posinf=0, neginf=0

@@ -171,7 +171,7 @@ def open_plan(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | No
     plan = prepare_yardstick(prepare_perturbations(plan, objects), objects)
     options = plan.run
     is_new = not (run and Path(run).exists())
-    check_match_options(plan, objects)
+    check_match_options(options, objects, "teams" in plan.request.stated, plan.facts)
     if not parse_duration(options.time_budget):  # a budget makes its own, whose time it counts
         segments.control = control_before_training(plan, objects, None)
         refuse_unfair_test(segments.control)
@@ -274,11 +274,19 @@ def reopen_run(
     objects = _restore_base(base, objects, old.base)
     _check_stored_base(directory, objects)
     _merge_unstored_arguments(old, settings)
+    _check_changed_matches(directory, old, objects, settings)
     if old.population > 1:
         return Pending(_reopen_population(directory, old, objects, settings, segments))
     segments.resume(directory, objects, settings)
     _open_pool(segments.session.context.run, objects, segments)
     return Pending(segments)
+
+
+def _check_changed_matches(directory: Path, old: Run, objects: UserObjects, settings: Json) -> None:
+    changes: Json = {name: settings[name] for name in ("teams", "against") if name in settings}
+    if changes and checkpoint.list_checkpoints(directory):
+        env = read_description(checkpoint.load_newest(directory).state["parts"])
+        check_match_options(run_from_dict(changes, old), objects, "teams" in changes, env)
 
 
 def _restore_base(base: object, objects: UserObjects, stored: str) -> UserObjects:

@@ -3,23 +3,25 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from statistics import fmean
 
 from slipstream.config.machine import use_one_thread
 from slipstream.config.user_objects import LocalValue
+from slipstream.envs.controllers import is_controller
 from slipstream.errors import ConfigError
-from slipstream.evaluation.layout import POLICY_EPISODES
 from slipstream.evaluation.matches.opponents import MatchOpponents, list_opponents, list_users_player
 from slipstream.evaluation.matches.players import store_policy
 from slipstream.evaluation.matches.schedule import Matches, MatchSchedule
 from slipstream.evaluation.matches.strength import require_matches
 from slipstream.evaluation.player_setup import PlayerSetup, Schedule
-from slipstream.evaluation.players import PolicyPlayer
+from slipstream.evaluation.players import PolicyPlayer, StoredPolicy
 from slipstream.evaluation.result import Evaluation, summarize_episodes
 from slipstream.evaluation.result_findings import find_test_number
 from slipstream.examination.given_players import name_opponent
+from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, announce_steps
 from slipstream.verdict.episode import PlayedEpisode
 from slipstream.verdict.record import AGAINST, PlayerId, Role
@@ -48,8 +50,21 @@ def add_matches(evaluation: Evaluation, matches: Matches, tail: float = TAIL) ->
     return replace(evaluation, matches=results, lead=fmean(each.lead for each in results) if results else None)
 
 
+def enter_match_opponent(
+    against: object, ours: PlayerSetup, deterministic: bool | None, torso: Callable[..., object] | None
+) -> MatchOpponents:
+    """Load what `against` was given; raises ConfigError if it is no player."""
+    name, objects = name_opponent(against, replace(ours.objects, against=LocalValue()))
+    ((player, source),) = list_users_player(replace(ours.run, against=name), objects).items()
+    if isinstance(source, str) and Path(source).is_absolute() and not is_controller(source):
+        source = store_policy(load(source, torso=torso))
+    if isinstance(source, StoredPolicy) and deterministic is not None:
+        source = replace(source, deterministic=deterministic)
+    return {player: source}
+
+
 def evaluate_match(
-    ours: PlayerSetup, against: object, games: int | None, seed: int, max_steps: int, baselines: bool, home: Path | None
+    ours: PlayerSetup, opponent: MatchOpponents, schedule: Schedule, baselines: bool, home: Path | None
 ) -> Evaluation:
     """Play one opponent. `home` is the policy's run.
 
@@ -58,22 +73,22 @@ def evaluate_match(
         RunFailed: the environment has raised in every game.
     """
     assert isinstance(ours.player, PolicyPlayer)
-    name, objects = name_opponent(against, replace(ours.objects, against=LocalValue()))
-    opponents = list_users_player(replace(ours.run, against=name), objects)
     announce_steps(ours.run, ours.objects, "eval", "the moves of a match, which may include random ones")
-    matches = _play_matches(ours, opponents, int(games or POLICY_EPISODES), seed, max_steps, baselines)
+    matches = _play_matches(ours, opponent, schedule, baselines)
     if matches[AGAINST].error:
         raise ConfigError(matches[AGAINST].error)
     require_matches(matches)
     evaluation = summarize_games(matches[AGAINST], ours.player.policy, ours.player.deterministic, ours.name)
     evaluation = add_matches(evaluation, matches, allot_tail(find_test_number(ours, home)))
-    return replace(evaluation, against=evaluation.matches[0].to_comparison(evaluation.mean), seed=seed)
+    return replace(
+        evaluation, against=evaluation.matches[0].to_comparison(evaluation.mean), seed=schedule.scenarios.seed
+    )
 
 
 def add_fixed_matches(evaluation: Evaluation, ours: PlayerSetup, schedule: Schedule) -> Evaluation:
     """Add the matches against a run's fixed opponents to its self-play, with a warning for each that has failed."""
     opponents = list_opponents(ours.run, ours.objects)
-    matches = _play_matches(ours, opponents, schedule.episodes, schedule.scenarios.seed, schedule.max_steps, True)
+    matches = _play_matches(ours, opponents, schedule, baselines=True)
     warnings = [
         f"no match against {player.name}: {match.error or match.failures[0]}"
         for player, match in matches.items()
@@ -82,14 +97,13 @@ def add_fixed_matches(evaluation: Evaluation, ours: PlayerSetup, schedule: Sched
     return replace(add_matches(evaluation, matches), is_self_play=True, warning="\n".join(warnings))
 
 
-def _play_matches(
-    ours: PlayerSetup, opponents: MatchOpponents, games: int, seed: int, max_steps: int, baselines: bool
-) -> Matches:
+def _play_matches(ours: PlayerSetup, opponents: MatchOpponents, asked: Schedule, baselines: bool) -> Matches:
     assert isinstance(ours.player, PolicyPlayer)
     policy = ours.player.policy
-    run = replace(ours.run, evaluate_time_limit=max_steps)
+    run = replace(ours.run, evaluate_time_limit=asked.max_steps)
     stored = store_policy(policy, ours.player.deterministic)
-    schedule = MatchSchedule(run, ours.objects, stored, opponents, seed, math.ceil(games / 2), has_baselines=baselines)
+    pairs = math.ceil(asked.episodes / 2)
+    schedule = MatchSchedule(run, ours.objects, stored, opponents, asked.scenarios.seed, pairs, has_baselines=baselines)
     with use_one_thread(needs_torch=not policy.compiled):
         return schedule.play_here()
 

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.assembly.environment import make_environment
+from slipstream.config.facts import Facts
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.controllers import Situation
@@ -181,7 +182,7 @@ class ParallelGame(MatchGame):
         return [infos.as_reward(rewards.get(agent, 0.0)) for agent in self.agents]
 
 
-def is_competitive(run: Run, env: Description | None = None) -> bool:
+def is_competitive(run: Run, env: Description | Facts | None = None) -> bool:
     """Tell whether a run's agents compete. Without `teams`, the players of a game in turns do."""
     if run.teams:
         return run.teams != ONE_TEAM

@@ -15,7 +15,7 @@ from slipstream.evaluation.matches.games import MatchGame, Moves, Situations
 from slipstream.evaluation.matches.players import MatchPlayer
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.verdict.episode import NOT_FINITE
-from slipstream.verdict.statistics.matches import GamePair, PlayedGame
+from slipstream.verdict.statistics.matches import GamePair, Match, PlayedGame
 
 PLAIN_PAIRS = 8  # without an opening, which show whether the games repeat
 
@@ -38,11 +38,13 @@ def seed_global_generators(seed: int) -> None:
     np.random.seed(seed)  # noqa: NPY002
 
 
-def do_games_repeat(game: MatchGame, pairs: list[GamePair]) -> bool:
+def do_games_repeat(game: MatchGame, match: Match) -> bool:
     """Under hidden information a random move would be read as a signal, so only a single game needs openings there."""
-    first = pairs[:PLAIN_PAIRS]
+    plain = match.plain_pairs
+    if len(plain) < PLAIN_PAIRS or match.is_decided_by_chance:
+        return False
     most = 1 if game.mixed_strategies else PLAIN_PAIRS // 2
-    return len(first) == PLAIN_PAIRS and len({pair.checksums for pair in first}) <= most
+    return len({pair.checksums for pair in plain}) <= most
 
 
 @dataclass(frozen=True)
@@ -69,7 +71,7 @@ class Referee:
             if played is None:
                 return None
             games[is_alone] = played
-        return GamePair((games[True], games[False]), deal.opening)
+        return GamePair((games[True], games[False]), deal.opening, deal.alone)
 
     def _play_game(self, deal: Deal, is_alone: bool) -> PlayedGame | None:
         game = self.game

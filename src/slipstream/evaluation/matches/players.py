@@ -17,6 +17,7 @@ from slipstream.envs.random_actions import sample_random_actions
 from slipstream.errors import ConfigError
 from slipstream.evaluation.matches.games import BoardGame, MatchGame, Moves, Situations
 from slipstream.evaluation.players import StoredPolicy
+from slipstream.examination.given_players import make_unknown_player_error
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy
 
@@ -153,7 +154,7 @@ def make_match_player(
             )
         return ProgramPlayer(game, rng, make_program(source, game.rules, rng, option))
     if not Path(source).is_absolute():  # a run stores the path of a policy so
-        raise ConfigError(f"{option}: only the program that began the run has {source}; give it again")
+        raise make_unknown_player_error(option, source)
     return TrainedPlayer(game, rng, name, load(source))
 
 

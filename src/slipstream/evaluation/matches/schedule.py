@@ -143,7 +143,10 @@ class _OpenMatch:
         self.charged_seconds += (time.monotonic() - begun) / (USERS_TIME_FACTOR if self.player == AGAINST else 1)
 
     def _play_longest_opening(self, referee: Referee, seed: int) -> GamePair:
-        opening = 1 + seed % LONGEST_OPENING if do_games_repeat(referee.game, self.match.pairs) else 0
+        """Half of the pairs stay without one, as a rare chance event may make the first moves decisive."""
+        opening = 1 + int(self.seeds.integers(2 * LONGEST_OPENING))
+        if opening > LONGEST_OPENING or not do_games_repeat(referee.game, self.match):
+            opening = 0
         while (pair := referee.play_pair(referee.deal(self.dealt, seed, opening))) is None:
             opening -= 1
         return pair

@@ -13,7 +13,7 @@ from slipstream.evaluation.matches.pairs import PLAIN_PAIRS, Deal, Referee, do_g
 from slipstream.evaluation.matches.players import MatchPlayer
 from slipstream.tools.arena.match import MAX_OPENING_ATTEMPTS, OPENING_MOVES, MatchScore, Outcomes, play_match
 from slipstream.tools.arena.players import Seed
-from slipstream.verdict.statistics.matches import GamePair
+from slipstream.verdict.statistics.matches import GamePair, Match
 
 
 def play_games(
@@ -23,16 +23,18 @@ def play_games(
     generators = GeneratorStates()
     referee = Referee(game, a, b)
     try:
-        repeats = a.repeats and b.repeats and opening is None and _do_games_repeat(referee)
+        repeats = (
+            a.repeats and b.repeats and opening is None and _do_games_repeat(referee, max(PLAIN_PAIRS, games // 4))
+        )
         return play_match(partial(_play_pairs, referee), games, seed, opening, repeats)
     finally:
         generators.restore()
 
 
-def _do_games_repeat(referee: Referee) -> bool:
+def _do_games_repeat(referee: Referee, count: int) -> bool:
     """A game that has no room for an opening is played as it is."""
-    pairs = [referee.play_pair(Deal(seed, 0, 0)) for seed in range(PLAIN_PAIRS)]
-    if not do_games_repeat(referee.game, list(filter(None, pairs))):
+    pairs = [referee.play_pair(Deal(seed, 0, 0)) for seed in range(count)]
+    if not do_games_repeat(referee.game, Match(list(filter(None, pairs)))):
         return False
     return any(referee.play_pair(Deal(seed, OPENING_MOVES, 0)) for seed in range(PLAIN_PAIRS))
 

@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 import math
+import warnings
 from collections.abc import Callable
 from pathlib import Path
 
+from slipstream.config.facts import Facts
+from slipstream.config.run import Run
 from slipstream.config.user_objects import UserObjects
 from slipstream.envs.controllers import is_controller
+from slipstream.envs.description import Description
+from slipstream.envs.families.board_games import rows as boards
 from slipstream.envs.families.board_games.programs import is_program
+from slipstream.envs.families.multi_agent.teams import ONE_TEAM
+from slipstream.envs.families.turn_based import spiel
 from slipstream.errors import ConfigError
 from slipstream.evaluation.advice import describe_later_test
 from slipstream.evaluation.finished_run import find_refusal
@@ -56,14 +63,20 @@ def control_before_training(
     return control_opponents(scheduler, opponents, episode_seconds, should_stop)
 
 
-def check_match_options(plan: Plan, objects: UserObjects) -> None:
+def check_match_options(run: Run, objects: UserObjects, has_new_teams: bool, env: Facts | Description | None) -> None:
     """Raise ConfigError if the matches after training could not be played."""
-    run = plan.run
-    if is_competitive(run):
-        if (run.against or "teams" in plan.request.stated) and not find_refusal(run, objects):
+    is_zero_sum = env is not None and env.two_players
+    if is_competitive(run, env):
+        if (run.against or has_new_teams) and not find_refusal(run, objects):
             check_users_player(run, objects)
+    elif run.teams == ONE_TEAM and (is_zero_sum or (boards.owns(run.env) and not spiel.owns(run.env))):
+        raise ConfigError(f"teams: {ONE_TEAM!r} is for agents that cooperate, and {run.env} is a zero-sum game")
     elif is_program(run.against) and objects.against.value is None and not is_controller(run.against):
         raise ConfigError(f"against: {run.against} plays games, and {run.env} has no competing agents (see teams)")
+    elif run.against and env is not None and env.agents > 1 and not run.hierarchy.every:
+        warnings.warn(
+            "against will not play, as the agents count as one team; if they compete, give teams", stacklevel=2
+        )
 
 
 def refuse_unfair_test(control: Control | None) -> None:

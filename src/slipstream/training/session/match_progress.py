@@ -24,7 +24,7 @@ from slipstream.evaluation.matches.strength import RANKING_PAIRS
 from slipstream.evaluation.players import StoredPolicy
 from slipstream.policies.policy import has_mixed_strategy
 from slipstream.training.session.context import Context, Service
-from slipstream.verdict.statistics.matches import MatchResult, summarize_match
+from slipstream.verdict.statistics.matches import MIN_PAIRS, MatchResult, summarize_match
 
 MIN_INTERVAL_SECONDS = 10.0
 INTERVAL_FRACTION = 0.2  # of the time so far
@@ -44,7 +44,8 @@ def describe_scores(results: Sequence[MatchResult]) -> str:
 
 
 def _write_results(schedule: MatchSchedule, file: Path) -> None:
-    results = [summarize_match(match, player.name) for player, match in schedule.play_here().items() if match.pairs]
+    matches = schedule.play_here().items()
+    results = [summarize_match(match, player.name) for player, match in matches if match.pairs and not match.error]
     write_file(file, json.dumps([asdict(each) for each in results]).encode(), durable=False)
 
 
@@ -64,6 +65,7 @@ class MatchProgress(Service):
         self.file = (context.directory / "workers" / "matches.json").absolute()
         self.pending: list[Json] = []
         self.due = math.inf
+        self.least_interval = MIN_INTERVAL_SECONDS
         self.steps = 0  # of the policy that is playing
         env = context.parts.description
         if env is not None and is_competitive(context.run, env) and _may_open_game(context.run, context.objects):
@@ -91,7 +93,7 @@ class MatchProgress(Service):
         return new
 
     def _get_interval(self) -> float:
-        return max(MIN_INTERVAL_SECONDS, INTERVAL_FRACTION * self.context.seconds)
+        return max(self.least_interval, INTERVAL_FRACTION * self.context.seconds)
 
     def _begin(self) -> None:
         context = self.context
@@ -107,6 +109,9 @@ class MatchProgress(Service):
             context.supervisor.pool.start(len(context.supervisor.seats), _write_results, schedule, self.file)
 
     def _show_results(self) -> None:
-        if results := [MatchResult(**each) for each in json.loads(self.file.read_bytes())]:
+        results = [MatchResult(**each) for each in json.loads(self.file.read_bytes())]
+        if not results or any(each.played < 2 * MIN_PAIRS for each in results):  # so few games would show only noise
+            self.least_interval = 2 * self._get_interval()
+        else:
             self.pending.append(list_match_metrics(results))
             self.context.view.say(f"matches at step {self.steps:,}: {describe_scores(results)}")

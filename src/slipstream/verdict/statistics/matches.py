@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from statistics import fmean
 
@@ -41,10 +42,11 @@ class PlayedGame:
 
 @dataclass(frozen=True)
 class GamePair:
-    """Two games with one seed and one `opening` of random moves."""
+    """Two games with one seed and one `opening` of random moves. One player has the team `alone`."""
 
     games: tuple[PlayedGame, PlayedGame]
     opening: int = 0
+    alone: int = 0
 
     @property
     def lead(self) -> float:
@@ -62,6 +64,13 @@ def _subtract_returns(first: float, second: float) -> float:
     return first - second if abs(first - second) > ROUNDING * abs(first) else 0.0
 
 
+def _estimate_within(values: list[float], lowest: float, highest: float, tail: float = TAIL) -> Interval:
+    if len(values) < MIN_PAIRS:
+        return Interval(fmean(values), -math.inf, math.inf)
+    interval = estimate_mean(values, lowest, highest, tail)
+    return Interval(interval.mean, max(lowest, interval.low), min(highest, interval.high))
+
+
 @dataclass
 class Match:
     """A policy's games against one opponent.
@@ -76,9 +85,20 @@ class Match:
     error: str = ""
 
     @property
+    def plain_pairs(self) -> list[GamePair]:
+        """Those without an opening, which are of the game as it is really played."""
+        return [pair for pair in self.pairs if not pair.opening]
+
+    @property
+    def is_decided_by_chance(self) -> bool:
+        """Whether those have different results."""
+        plain = self.plain_pairs
+        return len({(pair.alone, pair.lead) for pair in plain}) > len({pair.alone for pair in plain})
+
+    @property
     def has_openings(self) -> bool:
-        """Whether its games had to be varied by random moves."""
-        return any(pair.opening for pair in self.pairs)
+        """Whether games that began with random moves count."""
+        return any(pair.opening for pair in self.pairs) and not self.is_decided_by_chance
 
     @property
     def has_many_failures(self) -> bool:
@@ -88,7 +108,7 @@ class Match:
     def list_counted_pairs(self) -> list[GamePair]:
         """Count each scenario once where games repeat. Where chance varies them, their frequencies are evidence."""
         if not self.has_openings and len({pair.checksums for pair in self.pairs}) > 1:
-            return self.pairs
+            return self.plain_pairs
         first: dict[frozenset[int], GamePair] = {}
         for pair in self.pairs:
             first.setdefault(frozenset(game.start for game in pair.games), pair)
@@ -96,13 +116,14 @@ class Match:
 
     def estimate_return(self) -> Interval:
         """Estimate the policy's mean return in a game."""
-        return estimate_mean([fmean(game.total for game in pair.games) for pair in self.list_counted_pairs()])
+        returns = [[game.total for game in pair.games] for pair in self.list_counted_pairs()]
+        return _estimate_within([fmean(each) for each in returns], min(map(min, returns)), max(map(max, returns)))
 
     def estimate_lead(self, tail: float = TAIL) -> Interval:
         """Allow for a further pair with the largest lead, for either player: a few wins in a row have no variance."""
         leads = [pair.lead for pair in self.list_counted_pairs()]
         largest = max(map(abs, leads))
-        return estimate_mean(leads, -largest, largest, tail)
+        return _estimate_within(leads, -largest, largest, tail)
 
 
 @dataclass(frozen=True)
@@ -115,7 +136,7 @@ class MatchResult:
         lead: the policy's mean return minus the opponent's, with the 95 % interval `low` to `high`.
         outcome: `better`, `worse` or `not distinguishable`, by the lead; `withheld` says why that decides nothing.
         played: all games, with those that repeat a scenario.
-        has_openings: the games repeated each other, so later ones began with random moves.
+        has_openings: the games repeated each other, so half of the later ones began with random moves.
         failures: the pairs of games in which the environment has raised; `first_error` says what.
         horizon: the steps after which games were cut; 0 if all have ended by themselves.
     """
@@ -147,18 +168,20 @@ class MatchResult:
         return Comparison(self.opponent, *figures, self.outcome, withheld=self.withheld, horizon=self.horizon)
 
     def __str__(self) -> str:
-        relation = "not distinguishable from" if self.outcome == "not distinguishable" else f"{self.outcome} than"
+        relation = "undecided against" if self.outcome == "not distinguishable" else f"{self.outcome} than"
         counts = f"{self.wins:,} won, {self.draws:,} drawn, {self.losses:,} lost ({100 * self.score:.0f} %)"
         lead = ", ".join(filter(None, [f"lead {format_figure(self.lead)}", describe_interval(self.low, self.high)]))
         parts = [f"{relation} {self.opponent}: {counts}", lead]
         if self.has_openings:
             parts.append("with random openings")
         if self.played > self.games:
-            parts.append(f"{self.played - self.games:,} more games were repeats")
+            parts.append(
+                f"{self.played - self.games:,} more games {'were repeats' if self.has_openings else 'do not count'}"
+            )
         if self.horizon:
             parts.append(f"cut at {self.horizon:,} steps")
         if self.failures:
-            parts.append(f"the environment failed in {self.failures:,} more, first with {self.first_error}")
+            parts.append(f"the environment failed in {self.failures:,} pairs, first with {self.first_error}")
         if self.withheld:
             parts.append(f"that decides nothing, as {self.withheld}")
         return "; ".join(parts)
@@ -202,7 +225,7 @@ def _decide_match(match: Match, interval: Interval, tail: float) -> tuple[Outcom
         return "not distinguishable", ""
     if match.has_many_failures or match.error:
         return "not distinguishable", claims.FAILED
-    if sum(pair.lead for pair in match.pairs if not pair.opening) < 0:
+    if match.has_openings and sum({pair.alone: pair.lead for pair in match.plain_pairs}.values()) < 0:
         return "not distinguishable", LOSES_FROM_START
     if tail < TAIL and match.estimate_lead(tail).low <= 0:
         return "not distinguishable", claims.REPEATED
