@@ -1,5 +1,5 @@
 site_name: Slipstream
-site_description: Asynchronous deep reinforcement learning in Python
+site_description: "Asynchronous deep RL: many actors learn at once on consistent weights, and you get a tested answer for your own simulator."
 site_dir: build/site
 strict: true
 use_directory_urls: false
@@ -36,6 +36,7 @@ nav:
   - index.md
   - getting-started.md
   - Tutorial: tutorial.md
+  - terms.md
   - Why it is fast: speed.md
   - Your own problem:
       - guides/custom-environments.md

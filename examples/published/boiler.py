@@ -1,4 +1,4 @@
-"""A published boiler drum and its authors' tuned PID controller, as in the README.
+"""A published boiler drum and its authors' tuned PID controller.
 
 pip install target-gym==0.6.1
 slipstream train boiler.py:make --base boiler.py:PID --time-budget 5m --run runs/boiler

@@ -165,6 +165,7 @@ def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def desk(tmp_path: Path, old: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """An empty directory with what pages take for granted."""
     shutil.copytree(old, tmp_path / OLD)
+    shutil.copytree(ROOT / "examples/tutorial", tmp_path / "examples/tutorial")
     (tmp_path / "mypackage.py").write_text(MYPACKAGE)
     (tmp_path / "tank.py").write_text(blocks("docs/tutorial.md", "python")[0])
     (tmp_path / "gentle.py").write_text(blocks("docs/guides/robustness.md", "python")[0])
@@ -278,6 +279,11 @@ def test_the_tutorial_runs_and_prints_such_lines(
     ):
         assert text in printed
         assert text in shown
+
+
+def test_the_tank_among_the_examples_is_the_tutorials() -> None:
+    code = blocks("docs/tutorial.md", "python")[0].removeprefix("# tank.py\n")
+    assert (ROOT / "examples/tutorial/tank.py").read_text().endswith(code)
 
 
 def test_the_figures_of_the_readme_are_the_headlines() -> None:
