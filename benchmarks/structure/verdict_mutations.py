@@ -19,10 +19,10 @@ MUTATIONS = {
     "an infeasible controller stays": ("decision", " or BASE in self.infeasible", ""),
     "a suspended proof is delivered": ("decide", " or settled.proof.is_suspended", ""),
     "tests are not counted": ("decide", "get(scenario, 0) + 1", "get(scenario, 1)"),
-    "a proof holds for any data": ("proof", " and proof.conditions.are_repeated_by(record.conditions)", ""),
-    "a worse winner replaces a proof": ("proof", "return not proven.beats_base or", "return True or"),
-    "a smaller test withdraws a proof": ("proof", "is_complete and retest.played", "is_complete or retest.played"),
-    "a proof survives a defeat": ("proof", "BASE in retest.defeats or ", ""),
+    "a proof holds for any data": ("choice", " and proof.conditions.are_repeated_by(record.conditions)", ""),
+    "a worse winner replaces a proof": ("choice", "return not proven.beats_base or", "return True or"),
+    "a smaller test withdraws a proof": ("choice", "is_complete and retest.played", "is_complete or retest.played"),
+    "a proof survives a defeat": ("choice", "BASE in retest.defeats or ", ""),
     "a better clone is not delivered": ("choice", 'Delivery("clone")', 'Delivery("final")'),
 }
 

@@ -1,4 +1,4 @@
-"""Applies the statistics to the players of a record, and to their episodes under stress."""
+"""Applies the statistics to the players of a record, to their matches, and to their episodes under stress."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ import numpy as np
 from slipstream.digits import format_figure
 from slipstream.verdict.decision import Findings, StressOutcome, StressResult, select_results
 from slipstream.verdict.episode import PlayedEpisode, list_completed
-from slipstream.verdict.matches import examine_matches, lacks_games
 from slipstream.verdict.metrics import Yardstick
 from slipstream.verdict.perturbations import UNCHANGED, Stress
 from slipstream.verdict.record import BASE, FINAL, PROOF, SAME_RETURN, SAMPLED, TUNED, Play, PlayerId, Role, TestRecord
@@ -25,6 +24,7 @@ from slipstream.verdict.statistics.comparison import Comparison, find_pairs
 from slipstream.verdict.statistics.estimate import Estimate, estimate_player, estimate_returns
 from slipstream.verdict.statistics.feasibility import MetricJudge, are_feasible, list_violations, measure_violation
 from slipstream.verdict.statistics.intervals import TAIL, allot_tail, is_far_below
+from slipstream.verdict.statistics.matches import MIN_PAIRS, MatchResult, summarize_match
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.statistics.repeats import drop_repeats
 
@@ -60,7 +60,7 @@ class Assessment:
     def lacks_evidence(self, player: PlayerId) -> bool:
         """Tell whether a player, one of its scenarios or the rest of an episode is missing."""
         if self.record.matches:
-            return lacks_games(self.record, player)
+            return _lacks_games(self.record, player)
         estimate = self.estimates.get(player)
         return estimate is None or bool(claims.find_missing_evidence(estimate, self.record.checks))
 
@@ -68,7 +68,7 @@ class Assessment:
         """Find what the test shows of a policy. One that has beaten `base` in `proven_number` defends that win."""
         record = self.record
         if record.matches:
-            return examine_matches(record, test_number)
+            return _examine_matches(record, test_number)
         if player not in self.estimates:
             return self._examine_untested(player)
         own = self.estimates[player]
@@ -278,6 +278,35 @@ class Assessment:
         else:
             is_distant = is_far_below(last, sampled.returns) or is_far_below(sampled.returns, last)
         return float(np.mean(last)) if is_distant else None
+
+
+def summarize_matches(record: TestRecord, test_number: int) -> dict[PlayerId, MatchResult]:
+    """Decide each match that has games and no error."""
+    played = {player: match for player, match in record.matches.items() if match.pairs and not match.error}
+    return {player: summarize_match(match, player.name, allot_tail(test_number)) for player, match in played.items()}
+
+
+def _lacks_games(record: TestRecord, player: PlayerId) -> bool:
+    """Tell whether an opponent's match is too short for any claim. For the policy, the first match counts."""
+    match = record.matches.get(player) or next(iter(record.matches.values()))
+    return bool(match.error) or len(match.pairs) < MIN_PAIRS
+
+
+def _examine_matches(record: TestRecord, test_number: int) -> Findings:
+    """An anchor only measures the strength, as the user has not asked for a win over it."""
+    results = summarize_matches(record, test_number)
+    deciding = {player: each for player, each in results.items() if player.role is not Role.ANCHOR}
+    returns = {player: record.matches[player].estimate_return().mean for player in deciding}
+    of_user = [record.matches[player] for player in record.opponents]
+    return Findings(
+        played=next((each.played for each in results.values()), 0),
+        test_number=test_number,
+        opponents=tuple(record.opponents),
+        comparisons={player: each.to_comparison(returns[player]) for player, each in deciding.items()},
+        has_failures=any(match.has_many_failures for match in record.matches.values()),
+        horizon=max((each.horizon for each in deciding.values()), default=0),
+        is_incomplete=any(len(each.pairs) + len(each.failures) < MIN_PAIRS and not each.error for each in of_user),
+    )
 
 
 def _keep_best_constant(

@@ -1,14 +1,17 @@
-"""Chooses among a run's own players: deterministic or sampled actions, the peak of training, and the clone."""
+"""Chooses what a run delivers: one of its own players, the controller of `base`, or an earlier winner over that."""
 
 from __future__ import annotations
+
+from dataclasses import replace
+from typing import NamedTuple
 
 import numpy as np
 
 from slipstream.verdict.assessment import Assessment
-from slipstream.verdict.decision import Delivery
-from slipstream.verdict.record import CLONE, FINAL, PEAK, PROOF, SAMPLED, TUNED, PlayerId
+from slipstream.verdict.decision import Delivery, Findings, Proof
+from slipstream.verdict.record import BASE, CLONE, FINAL, PEAK, PROOF, SAMPLED, TUNED, PlayerId, TestRecord
 from slipstream.verdict.statistics.estimate import Estimate, fails_more_often
-from slipstream.verdict.statistics.feasibility import measure_violation
+from slipstream.verdict.statistics.feasibility import list_violations, measure_violation
 
 FEW_EPISODES = 8
 MIN_SAMPLING_GAIN = 0.05  # of the larger return, for a policy to give up its deterministic actions
@@ -24,7 +27,7 @@ DELIVERIES = {
 
 
 def choose_policy(assessment: Assessment) -> PlayerId:
-    """Choose the one with the best return, and a feasible one first."""
+    """Choose among deterministic or sampled actions, the peak and the clone: by return, and a feasible one first."""
     record = assessment.record
     estimates = assessment.estimates
     if record.chosen is not None:
@@ -82,3 +85,50 @@ def _was_clone_better(assessment: Assessment) -> bool:
     trained = assessment.estimate_untested(FINAL)
     clone = assessment.estimate_untested(CLONE)
     return trained is not None and clone is not None and assessment.rank_policies(trained, clone).outcome == "worse"
+
+
+class Settlement(NamedTuple):
+    """The findings that a verdict shows, and the run's proof afterwards; see `Decision`."""
+
+    findings: Findings
+    proof: Proof | None
+    rests_on_proof: bool = False
+
+
+def holds_for(proof: Proof, record: TestRecord) -> bool:
+    """Tell whether a proof is of the simulator, the controllers and the data of a test."""
+    return not proof.is_suspended and proof.conditions.are_repeated_by(record.conditions)
+
+
+def settle_proof(record: TestRecord, newer: Findings, proof: Proof | None, retest: Findings | None) -> Settlement:
+    """`retest` has the findings of the proven weights in this test; it is `newer` if they are still the newest."""
+    if proof is None or retest is None or _is_newer_better(record, newer, proof, retest):
+        won = Proof(record.weights, record.plays[newer.player].steps, record.conditions, newer)
+        return Settlement(newer, won if newer.beats_base else None)
+    if retest.beats_base:
+        return Settlement(retest, Proof(proof.weights, proof.steps, record.conditions, retest))
+    if _outweighs(retest, proof, record):
+        return Settlement(retest, None)
+    if holds_for(proof, record) and not retest.has_failures:
+        return Settlement(proof.findings, proof, rests_on_proof=True)
+    shown = retest if retest.played else newer
+    has_errors = retest.has_failures or any(record.plays[each].error for each in (BASE, retest.player))
+    shown = replace(shown, is_incomplete=shown.is_incomplete or not has_errors)
+    return Settlement(shown, replace(proof, is_suspended=True))
+
+
+def _is_newer_better(record: TestRecord, newer: Findings, proof: Proof, retest: Findings) -> bool:
+    """The newer policy must win its own test, with no smaller lead. A proof that has not played keeps its lead."""
+    if not newer.beats_base:
+        return False
+    is_missing = not (retest.played or retest.has_failures)
+    proven = proof.findings if is_missing and holds_for(proof, record) else retest
+    return not proven.beats_base or newer.comparisons[BASE].difference >= proven.comparisons[BASE].difference
+
+
+def _outweighs(retest: Findings, proof: Proof, record: TestRecord) -> bool:
+    """Tell whether the proven weights have lost, or have not won a complete test that is as large as their own."""
+    if BASE in retest.defeats or list_violations(retest.metrics) or retest.lost_stresses:
+        return True
+    is_complete = BASE in retest.comparisons and not retest.is_incomplete
+    return is_complete and retest.played >= (record.checks.listed or proof.findings.played)

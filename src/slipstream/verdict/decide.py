@@ -6,10 +6,9 @@ from dataclasses import replace
 from zlib import crc32
 
 from slipstream.verdict.assessment import Assessment
-from slipstream.verdict.choice import DELIVERIES, choose_policy
+from slipstream.verdict.choice import DELIVERIES, Settlement, choose_policy, holds_for, settle_proof
 from slipstream.verdict.decision import Decision, Delivery, Findings, Ground, Outcome, Proof
 from slipstream.verdict.next_steps import choose_next_steps
-from slipstream.verdict.proof import Settlement, holds_for, settle_proof
 from slipstream.verdict.record import BASE, PROOF, TUNED, Conditions, Play, PlayerId, TestRecord
 from slipstream.verdict.statistics.comparison import ONE_EPISODE
 from slipstream.verdict.statistics.feasibility import list_violations

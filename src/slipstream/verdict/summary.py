@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from slipstream.verdict.assessment import Assessment
+from slipstream.verdict.assessment import Assessment, summarize_matches
 from slipstream.verdict.decide import decide
 from slipstream.verdict.decision import Decision, Findings, NextStep, Reason
 from slipstream.verdict.episode import Json
-from slipstream.verdict.matches import describe_matches
 from slipstream.verdict.record import BASE, CLONE, FINAL, PEAK, PROOF, SAMPLED, TUNED, PlayerId, TestRecord
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.statistics.estimate import Estimate, keep_finite
@@ -62,7 +61,7 @@ def judge_case(case: Case) -> tuple[Decision, Verdict]:
     figures = _describe_run(record, findings)
     figures["tuning"] = summarize_tuning(assessment, findings)
     if record.matches:
-        figures |= describe_matches(record, findings)
+        figures |= _describe_matches(record, findings)
     elif findings.player in assessment.estimates:
         figures |= _describe_policy(assessment, findings) | _describe_test(assessment, findings)
         figures |= _describe_base(assessment, findings) | _describe_scenarios(assessment, findings)
@@ -103,6 +102,35 @@ def _describe_run(record: TestRecord, findings: Findings) -> Json:
         "delivers_clone": findings.player == CLONE,
         "comparisons": tuple(findings.comparisons.values()),
         "metrics": findings.metrics,
+    }
+
+
+def _describe_matches(record: TestRecord, findings: Findings) -> Json:
+    """Return the fields of the `Verdict`. Its mean return is that of the first match."""
+    results = summarize_matches(record, findings.test_number)
+    unmeasured = [
+        f"{player.name} ({match.error or next(iter(match.failures), 'the time was too short')})"
+        for player, match in record.matches.items()
+        if player not in results
+    ]
+    if not results:
+        return {"reason": f"no game has ended against {', '.join(unmeasured)}"}
+    player, first = next(iter(results.items()))
+    interval = record.matches[player].estimate_return()
+    return {
+        "fresh": True,
+        "matches": tuple(results.values()),
+        "unmeasured": tuple(unmeasured),
+        "mean": interval.mean,
+        "margin": keep_finite(interval.margin),
+        "low": keep_finite(interval.low),
+        "high": keep_finite(interval.high),
+        "episodes": first.games,
+        "played": first.played,
+        "deterministic": not record.labels.has_mixed_strategy,
+        "env_kwargs": record.labels.env_kwargs,
+        "test_number": findings.test_number,
+        "horizon": findings.horizon,
     }
 
 
