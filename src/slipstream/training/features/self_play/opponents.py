@@ -155,8 +155,11 @@ class Opponents:
         for number in np.unique(numbers):
             mine = np.flatnonzero(numbers == number)
             member = self.members[number - 1]
-            shown = [positions[i] for i in mine.tolist()] if positions else ()
-            out[mine] = member.moves([rows[i] for i in mine.tolist()], shown, obs[mine], mask[mine])
+            games = [rows[i] for i in mine.tolist()]
+            shown = []
+            if positions:  # only board games have them
+                shown = [positions[i] for i in mine.tolist()]
+            out[mine] = member.moves(games, shown, obs[mine], mask[mine])
         return out.tolist()  # type: ignore[no-any-return]
 
     def record_result(self, row: int, result: float) -> None:
