@@ -180,13 +180,19 @@ class Exits(gym.Env):
 
 def test_it_tells_a_good_termination_from_a_bad_one_with_an_action_that_has_one_bound(tmp_path: Path) -> None:
     algo = QUICK["algo"] | {"action_limit": 2.0, "warmup_steps": 1_000, "model_updates": 100, "horizon": 16}
-    run = ss.train(Exits, algorithm="mbpg", algo=algo, total_steps=3_000, run=tmp_path, show="none", verdict=False)
-    assert ss.evaluate(run, 40).mean > 4
+    options = {"algorithm": "mbpg", "algo": algo, "total_steps": 3_000, "show": "none", "verdict": False}
+    means = []
+    for seed in range(5):
+        run = ss.train(Exits, seed=seed, run=tmp_path / str(seed), **options)
+        means.append(ss.evaluate(run, 40).mean)
+    # About one run in 20 ends in the local optimum of standing still, which returns -3. None may prefer the bad exit.
+    assert np.median(means) > 9, means
+    assert min(means) > -4, means
 
-    resumed = ss.resume(tmp_path, total_steps=3_600, env_kwargs={"side": -1}, show="none")
-    counts = load_newest(tmp_path).arrays["optimizer.counts"].view(np.int64)
+    resumed = ss.resume(run.directory, total_steps=3_600, env_kwargs={"side": -1}, show="none")
+    counts = load_newest(run.directory).arrays["optimizer.counts"].view(np.int64)
     assert counts[Count.FIRST_STEP] == run.steps
-    assert ss.replay(tmp_path).steps == resumed.steps
+    assert ss.replay(run.directory).steps == resumed.steps
 
 
 class Visit(Room):
