@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import importlib
 import sys
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -14,6 +15,7 @@ from helpers import collector
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from slipstream.assembly import compute_path
 from slipstream.assembly.environment import make_environment
 from slipstream.assembly.torch_network import make_network
 from slipstream.config.files import run_from_dict
@@ -593,3 +595,12 @@ def test_connect_four_gets_the_layers_that_its_preset_names(algorithm: str) -> N
     run = complete_run(run_from_dict({"env": FOUR, **find_preset(FOUR, algorithm)}).as_new())
     policy = make_network(run, UserObjects(), make_environment(run, UserObjects(), 1, np.random.SeedSequence(0)))
     assert [layer.out_features for layer in policy.torso.layers] == list(run.net.hidden)
+
+
+def test_a_stored_run_computes_its_board_torso_by_torch_as_its_recording_did() -> None:
+    new = run_from_dict({"env": FOUR, **find_preset(FOUR, "ppo")}).as_new()
+    stored = replace(new, net=replace(new.net, fast_board=None))
+    if compute_path.get_kernels(new) is None:
+        pytest.skip("needs the kernels")
+    assert compute_path.choose(new, UserObjects()) is compute_path.get_kernels(new)
+    assert "net.torso board" in compute_path.choose(stored, UserObjects())

@@ -87,6 +87,8 @@ def _find_uncovered_option(run: Run, objects: UserObjects) -> str:
         return "a custom torso"
     if run.net.torso != "auto" and not _is_torso_covered(run.net.torso):
         return f"net.torso {run.net.torso}"
+    if run.net.torso == "board" and not run.net.fast_board:
+        return "net.torso board without net.fast_board"
     if run.net.frozen:
         return "net.frozen"
     if run.explore in ("rnd", "ucb"):

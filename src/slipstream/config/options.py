@@ -129,6 +129,8 @@ class Net:
     """In sac, td3 and tqc, matrix multiplications skip zero ReLU activations."""
     standardize_rnd: bool | None = on_in_new_runs()
     """RND standardizes its inputs by running statistics of its own, where observations are not normalized."""
+    fast_board: bool | None = on_in_new_runs()
+    """The kernels compute the torso `board`."""
     relative_goals: bool = option(False, kw_only=True)
     """Replace `achieved_goal` by the offset from it to `desired_goal` in the MLP's input."""
     core: Literal["none", "lstm", "attention"] = "none"

@@ -36,6 +36,7 @@ class NetOptions(TypedDict, total=False):
     parts: bool | None
     fixed_modules: bool | None
     standardize_rnd: bool | None
+    fast_board: bool | None
     fast_lstm: bool | None
     base: bool
 

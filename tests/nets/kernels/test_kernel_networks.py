@@ -79,6 +79,17 @@ def test_convolutions_on_differences(seed: int) -> None:
     compare(compiled, module, gradient, obs if shape == planar else obs.transpose(0, 1, 3, 4, 2).copy(), seed)
 
 
+@pytest.mark.parametrize("seed", range(8))
+def test_boards(seed: int) -> None:
+    rng = np.random.default_rng(seed)
+    shape = int(rng.integers(1, 5)), *rng.integers(4, 9, 2).tolist()
+    net = Net(torso="board", critic="shared", core="lstm" if seed == 3 else "none")
+    head = Head("categorical", (7,))
+    compiled, module = CompiledPolicy(kernels(), shape, head, net), Policy(shape, head, net)
+    obs = rng.integers(2, size=(3, int(rng.choice([1, 4, 30])), *shape)).astype(np.uint8 if seed == 1 else np.float32)
+    compare(compiled, module, share_weights(compiled, module, seed), obs, seed)
+
+
 def test_the_work_follows_the_changed_pixels() -> None:
     net = Net(torso="nips", critic="shared", background=True)
     compiled = CompiledPolicy(kernels(), (4, 84, 84), Head("categorical", (4,)), net)

@@ -22,6 +22,7 @@ NOT_INHERITED = (
     "net.orthogonal",
     "net.sparse",
     "net.fast_lstm",
+    "net.fast_board",
     "net.standardize_rnd",
     "revised_adapters",
     "autograd",

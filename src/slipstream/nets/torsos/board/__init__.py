@@ -5,7 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from slipstream.config.options import Net
-from slipstream.nets.torsos.kind import Inputs, StatedSize, Torso, add_image_weights
+from slipstream.nets.kernels.parameters import Parameters, Shapes, list_linear_shapes
+from slipstream.nets.torsos.board.compiled import CompiledBoard
+from slipstream.nets.torsos.board.sizes import FEATURES, FILTERS, SIDE, count_windows
+from slipstream.nets.torsos.kind import CompiledTorso, Inputs, StatedSize, Torso, add_image_weights
 
 if TYPE_CHECKING:
     from slipstream.nets.torsos.module import TorsoModule
@@ -26,6 +29,19 @@ class BoardWindows(Torso):
 
     def add_stated_size(self, size: StatedSize) -> None:
         add_image_weights(size, WEIGHTS_PER_CELL)
+
+    def is_covered(self) -> bool:
+        return True
+
+    def find_uncovered_use(self, has_bytes: bool, has_own_critic: bool) -> str:
+        return "a separate critic for boards" if has_own_critic else ""
+
+    def list_parameter_shapes(self, prefix: str, inputs: Inputs, net: Net) -> tuple[Shapes, int]:
+        of_all = list_linear_shapes(f"{prefix}.fc", count_windows(inputs.shape) * FILTERS, FEATURES)
+        return list_linear_shapes(f"{prefix}.window", inputs.shape[0] * SIDE**2, FILTERS) + of_all, FEATURES
+
+    def make_compiled(self, flat: Parameters, prefix: str, inputs: Inputs, net: Net) -> CompiledTorso:
+        return CompiledBoard(flat, prefix, inputs.shape)
 
 
 TORSOS = [BoardWindows()]

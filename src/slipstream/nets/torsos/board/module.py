@@ -5,28 +5,24 @@ from __future__ import annotations
 import torch
 from torch import Tensor, nn
 
-from slipstream.errors import ConfigError
+from slipstream.nets.torsos.board.sizes import FEATURES, FILTERS, SIDE, count_windows
 from slipstream.nets.torsos.module import TorsoModule
+from slipstream.twins import compiled_twin
 
 
 class Board(TorsoModule):
     """A torso for board games: a shared layer over each 4 x 4 window, then a layer over all windows."""
 
-    SIDE = 4  # of a window
+    SIDE = SIDE
 
-    def __init__(self, shape: tuple[int, ...], filters: int = 64, features: int = 128) -> None:
+    def __init__(self, shape: tuple[int, ...], filters: int = FILTERS, features: int = FEATURES) -> None:
         super().__init__()
-        if len(shape) != 3 or min(shape[1:]) < self.SIDE:
-            raise ConfigError(
-                f"net.torso: board is for boards of at least {self.SIDE} x {self.SIDE} cells, observations are "
-                f"{tuple(shape)}; use --net.torso mlp"
-            )
-        planes, height, width = shape
-        windows = (height - self.SIDE + 1) * (width - self.SIDE + 1)
-        self.window = nn.Linear(planes * self.SIDE**2, filters)
+        windows = count_windows(shape)
+        self.window = nn.Linear(shape[0] * self.SIDE**2, filters)
         self.fc = nn.Linear(windows * filters, features)
         self.out_features = features
 
+    @compiled_twin("nets/torsos/board/compiled.py")
     def forward(self, x: Tensor) -> Tensor:
         """Features of a batch of positions."""
         x = x.float() / 255.0 if x.dtype == torch.uint8 else x
