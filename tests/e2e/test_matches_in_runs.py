@@ -40,6 +40,16 @@ def test_a_duel_from_its_opponent_to_the_export(tmp_path: Path, capsys: pytest.C
     assert "the policy is" in page
 
 
+def test_eval_has_the_level_of_repeated_tests_with_and_without_against(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run = ss.train(Duel, total_steps=2_000, verdict=False, run=tmp_path / "r", **QUICK)
+    assert ss.evaluate(run, 20).matches[0].outcome == "better"
+    monkeypatch.setattr("slipstream.evaluation.matches.evaluate.find_test_number", lambda *_: 10**7)
+    for against in (None, "random"):
+        assert ss.evaluate(run, 20, against=against).matches[0].outcome == "not distinguishable"
+
+
 def test_a_weak_policy_loses_and_judge_plays_the_games_asked_for(tmp_path: Path) -> None:
     run = ss.train(Duel, total_steps=1_000, algo={"learning_rate": 0.0}, verdict=False, run=tmp_path / "r", **QUICK)
     assert run.verdict.mean is None

@@ -226,6 +226,12 @@ def test_each_algorithm_takes_its_own_part_of_an_intent() -> None:
     assert of_impala["long horizon"] == {"algo.gamma": 0.999, "algo.trace_lambda": 0.99}
 
 
+def test_no_candidate_gives_several_agents_an_exploration_bonus() -> None:
+    candidates = portfolio.list_candidates(plan_for("mine", {}, Facts("categorical", agents=2)), "categorical")
+    assert "exploration bonus" not in candidates
+    assert candidates["off-policy"] == {"algorithm": "dqn", "normalize_rewards": False}
+
+
 def test_a_slow_controller_gets_fewer_steps_of_cloning() -> None:
     def count_steps(action_seconds: float) -> int:
         request = Request("mine", {"init": "rule.py:act", "time_budget": 20}, inherited={"teacher": "controller"})

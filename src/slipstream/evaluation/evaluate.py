@@ -237,7 +237,7 @@ def evaluate(
     evaluation = replace(evaluation, baselines=figures, curves=curves, data=data, split=split)
     evaluation = add_findings(evaluation, assessment, "policy" if policy else ours.name, find_test_number(ours, home))
     if is_game:
-        evaluation = add_fixed_matches(evaluation, ours, schedule)
+        evaluation = add_fixed_matches(evaluation, ours, schedule, home)
         warnings.append(evaluation.warning)
     warnings += warn_of_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(ours.run, ours.objects))
     if ours.run.robust:

@@ -99,6 +99,8 @@ def translate_intent(intent: Json, plan: Plan) -> Json:
         owners = list_algorithms_with(option) if option.startswith("algo.") else [intent.get("algorithm", "ppo")]
         run_from_dict({"algorithm": next(iter(owners), "ppo")} | nest_options({option: value}))
     left_out = {*find_foreign_options(algorithm, intent), *plan.request.fixed}
+    if _has_several_agents(plan):
+        left_out.add("explore")
     return {option: value for option, value in intent.items() if option not in left_out}
 
 
@@ -126,6 +128,10 @@ def list_wider_networks(plan: Plan, run: Run) -> list[list[int]]:
     return networks
 
 
+def _has_several_agents(plan: Plan) -> bool:
+    return plan.facts is not None and (plan.facts.agents > 1 or plan.facts.game)
+
+
 def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
     """Raise ConfigError with the reason why a candidate cannot apply. Its first option defines it."""
     if not intent:
@@ -147,6 +153,8 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
         find_learner(intent["algorithm"]).check_candidate(plan, actions, is_corrected)
     if defining == "net.core" and plan.run.traits.critics:
         raise ConfigError(f"the critics of {plan.run.algorithm} are feed-forward")
+    if defining == "explore" and _has_several_agents(plan):
+        raise ConfigError("a bonus needs a single-agent environment")
     if defining == "algo.group_size":
         require_seeded_episodes(facts)
 

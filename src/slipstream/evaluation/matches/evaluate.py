@@ -85,7 +85,7 @@ def evaluate_match(
     )
 
 
-def add_fixed_matches(evaluation: Evaluation, ours: PlayerSetup, schedule: Schedule) -> Evaluation:
+def add_fixed_matches(evaluation: Evaluation, ours: PlayerSetup, schedule: Schedule, home: Path | None) -> Evaluation:
     """Add the matches against a run's fixed opponents to its self-play, with a warning for each that has failed."""
     opponents = list_opponents(ours.run, ours.objects)
     matches = _play_matches(ours, opponents, schedule, baselines=True)
@@ -94,7 +94,8 @@ def add_fixed_matches(evaluation: Evaluation, ours: PlayerSetup, schedule: Sched
         for player, match in matches.items()
         if match.error or not match.pairs
     ]
-    return replace(add_matches(evaluation, matches), is_self_play=True, warning="\n".join(warnings))
+    evaluation = add_matches(evaluation, matches, allot_tail(find_test_number(ours, home)))
+    return replace(evaluation, is_self_play=True, warning="\n".join(warnings))
 
 
 def _play_matches(ours: PlayerSetup, opponents: MatchOpponents, asked: Schedule, baselines: bool) -> Matches:
