@@ -1,9 +1,10 @@
 """The Atari presets: Pong until a mean return of 18 in 100 episodes, and games on which nothing was tuned.
 
-    python -m benchmarks.learning.atari pong [--release CHECKOUT]  # the default algorithm, in turns with a release
+    python -m benchmarks.learning.atari pong [--release CHECKOUT]  # PPO with Muon and with Adam, in turns
     python -m benchmarks.learning.atari workers [--only a3c ...]   # eight workers; draws docs/images/pong-workers.png
+    python -m benchmarks.learning.atari peer --python PYTHON       # Sample Factory, after PPO with eight workers
     python -m benchmarks.learning.atari speed                      # steps/s with Muon against Adam
-    python -m benchmarks.learning.atari unseen --release CHECKOUT  # Breakout and Qbert after 1 M steps
+    python -m benchmarks.learning.atari unseen                     # both on Breakout and Qbert, after 1 M steps
     python -m benchmarks.learning.atari five                       # the Atari-5 estimate
 
 A run of Pong takes 8 to 20 minutes on two cores. Runs are kept in --runs; a second call takes the finished ones as they
@@ -14,8 +15,10 @@ is the mean of its last 100 training episodes.
 from __future__ import annotations
 
 import argparse
+import json
 import math
 import statistics
+import subprocess
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -23,6 +26,7 @@ from typing import Any
 from benchmarks.common.figures import about, median_and_range
 from benchmarks.common.kept_runs import THIS_CHECKOUT, train_once
 from benchmarks.learning.picture import draw
+from benchmarks.versus.sample_factory import SIDE
 
 PONG = "PongNoFrameskip-v4 --no-verdict"
 TO_18 = f"{PONG} --total-steps 2_000_000 --target-return 18"
@@ -36,7 +40,7 @@ EIGHT_WORKERS = {
 PICTURED = ("a2c", "ppo", "a3c")  # the others get one seed
 SAME_WORK = {  # Muon's presets; Adam's have smaller batches
     "a3c": "--algo.rollout-steps 64 --algo.fresh-gradients",
-    "ppo": "--algo.rollout-steps 64 --algo.minibatches 2",
+    "ppo": "--algo.rollout-steps 64 --algo.minibatches 2 --algo.decoupled True --net.torso biasfree",
 }
 PICTURE = THIS_CHECKOUT / "docs" / "images" / "pong-workers.png"
 GAMES = {  # weight in the estimate, score of random play, score of a human
@@ -58,23 +62,28 @@ def print_row(name: str, seed: int, summary: dict[str, Any]) -> None:
     print(f"| {name} | {seed} | {reached} | {speed} | {summary['staleness_mean']:.1f} |", flush=True)
 
 
-def list_checkouts(release: Path | None) -> dict[str, Path]:
-    """Name the checkouts that take turns."""
-    return {"this": THIS_CHECKOUT} | ({} if release is None else {"release": release})
+def list_sides(release: Path) -> list[tuple[str, str, Path]]:
+    """List the name, the option and the checkout of each optimizer's preset."""
+    return [("muon", "--algo.optimizer muon", THIS_CHECKOUT), ("adam", "--net.torso nips", release)]
 
 
-def time_default(runs: Path, seeds: list[int], release: Path | None) -> None:
-    """Print the steps and minutes to 18 without options."""
+def time_optimizers(runs: Path, seeds: list[int], release: Path) -> None:
+    """Print the steps and minutes to 18 of PPO."""
     print(HEAD)
     seconds: dict[str, list[float]] = {}
     for seed in seeds:
-        for name, checkout in list_checkouts(release).items():
-            summary = train_once(f"{TO_18} --seed {seed}", runs / f"pong-{name}-{seed}", checkout)
+        for name, option, checkout in list_sides(release):
+            summary = train_once(f"{TO_18} {option} --seed {seed}", runs / f"pong-{name}-{seed}", checkout)
             seconds.setdefault(name, []).append(summary["seconds_to_solved"] or math.inf)
             print_row(name, seed, summary)
-    if release is not None:
-        ratio = statistics.median(seconds["this"]) / statistics.median(seconds["release"])
-        print(f"\nmedian time, as a fraction of the release's: {ratio:.2f}")
+    ratio = statistics.median(seconds["muon"]) / statistics.median(seconds["adam"])
+    print(f"\nMuon's median time, as a fraction of Adam's: {ratio:.2f}")
+
+
+def train_eight_workers(name: str, seed: int, run: Path, minutes: float = 0.0) -> dict[str, Any]:
+    """Return the summary of a run of Pong."""
+    arguments = f"{TO_18} {EIGHT_WORKERS[name]} --workers 8 --seed {seed} --limits.max-seconds {60 * minutes}"
+    return train_once(arguments, run)
 
 
 def compare_algorithms(runs: Path, seeds: list[int], names: list[str], minutes: float) -> None:
@@ -84,12 +93,27 @@ def compare_algorithms(runs: Path, seeds: list[int], names: list[str], minutes: 
     for name in names:
         for seed in seeds if name in PICTURED else seeds[:1]:
             run = runs / f"pong-{name}-{seed}"
-            arguments = f"{TO_18} {EIGHT_WORKERS[name]} --workers 8 --seed {seed} --limits.max-seconds {60 * minutes}"
-            print_row(name, seed, train_once(arguments, run))
+            print_row(name, seed, train_eight_workers(name, seed, run, minutes))
             if name in PICTURED:
                 pictured.setdefault(name.upper(), []).append(run)
     if len(pictured) == len(PICTURED):
         draw(pictured, 18, None, str(PICTURE))
+
+
+def race_sample_factory(runs: Path, seed: int, python: Path, factor: float) -> None:
+    """Give Sample Factory a multiple of PPO's time to 18."""
+    print(HEAD)
+    ours = train_eight_workers("ppo", seed, runs / f"pong-ppo-{seed}")
+    print_row("ppo", seed, ours)
+    arguments = f"--target 18 --steps 10000000 --seconds {factor * ours['seconds']} --seed {seed}"
+    done = subprocess.run([python, SIDE, *arguments.split()], capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise SystemExit(done.stderr)
+    theirs = json.loads(done.stdout)
+    theirs |= {"seconds_to_solved": theirs["seconds"], "staleness_mean": math.nan}
+    if theirs["mean_return"] is None:
+        theirs["mean_return"] = math.nan
+    print_row("Sample Factory", seed, theirs)
 
 
 def compare_speeds(seeds: list[int]) -> None:
@@ -108,14 +132,14 @@ def compare_speeds(seeds: list[int]) -> None:
         print(f"| {algorithm} | {' | '.join(cells)} |", flush=True)
 
 
-def play_unseen_games(runs: Path, algorithms: list[str], steps: int, release: Path | None) -> None:
+def play_unseen_games(runs: Path, algorithms: list[str], steps: int, release: Path) -> None:
     """Print the scores after so many steps."""
-    print("| game | algorithm | checkout | score | steps/s |\n" + "| --- " * 5 + "|")
+    print("| game | algorithm | optimizer | score | steps/s |\n" + "| --- " * 5 + "|")
     for algorithm in algorithms:
         for game in ("Breakout", "Qbert"):
-            for name, checkout in list_checkouts(release).items():
+            for name, option, checkout in list_sides(release):
                 arguments = f"{game}NoFrameskip-v4 --algo {algorithm} --total-steps {steps} --seed 1 --no-verdict"
-                summary = train_once(arguments, runs / f"{game}-{algorithm}-{steps}-{name}", checkout)
+                summary = train_once(f"{arguments} {option}", runs / f"{game}-{algorithm}-{steps}-{name}", checkout)
                 figures = f"{summary['mean_return']:,.1f} | {summary['steps_per_second']:,.0f}"
                 print(f"| {game} | {algorithm} | {name} | {figures} |", flush=True)
 
@@ -138,20 +162,24 @@ def estimate_median(runs: Path, steps: int, games: list[str]) -> None:
 def main() -> None:
     """Train and print a table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("part", choices=("pong", "workers", "speed", "unseen", "five"))
+    parser.add_argument("part", choices=("pong", "workers", "peer", "speed", "unseen", "five"))
     parser.add_argument("--runs", type=Path, default=Path("runs/atari"))
     parser.add_argument("--seeds", type=int, nargs="+", default=[1, 2, 3], help="of Pong")
-    parser.add_argument("--release", type=Path, help="a checkout of another commit, with its kernels built in place")
+    parser.add_argument("--release", type=Path, default=THIS_CHECKOUT, help="Adam's checkout, with its kernels built")
     parser.add_argument("--only", nargs="+", choices=list(EIGHT_WORKERS), help="the algorithms of workers or unseen")
     parser.add_argument("--steps", type=int, help="of each game; default: 1 M for unseen, 2.5 M for five")
     parser.add_argument("--minutes", type=float, default=0.0, help="after which a run of workers is given up")
+    parser.add_argument("--python", type=Path, default=Path("sf/bin/python"), help="which has Sample Factory")
+    parser.add_argument("--factor", type=float, default=10.0, help="of our time, after which the peer is stopped")
     parser.add_argument("--games", nargs="+", default=list(GAMES), choices=list(GAMES))
     a = parser.parse_args()
     print(about()["machine"])
     if a.part == "pong":
-        time_default(a.runs, a.seeds, a.release)
+        time_optimizers(a.runs, a.seeds, a.release)
     elif a.part == "workers":
         compare_algorithms(a.runs, a.seeds, a.only or list(EIGHT_WORKERS), a.minutes)
+    elif a.part == "peer":
+        race_sample_factory(a.runs, a.seeds[0], a.python, a.factor)
     elif a.part == "speed":
         compare_speeds(a.seeds)
     elif a.part == "unseen":

@@ -8,7 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import torch
 from harness import Live, resume, train
+from torch import nn
 
 import slipstream as ss
 from slipstream.assembly.store_contents import plan_store
@@ -96,3 +98,39 @@ def test_the_heads_keep_adam(options: dict[str, Any], shapes: list[tuple[int, in
     run = complete_run(run_from_dict(options | {"env": "Pendulum-v1", "workers": 1, "algo": {"optimizer": "muon"}}))
     layout, _, _ = plan_store(run, UserObjects())
     assert [(each.rows, each.columns) for each in layout.matrices] == shapes
+
+
+class Mixed(nn.Module):
+    out_features = 8
+
+    def __init__(self, shape: tuple[int, ...]) -> None:
+        super().__init__()
+        self.lora_A = nn.Parameter(torch.randn(shape[0], 5))
+        self.pos_embed = nn.Parameter(torch.zeros(2, 4))
+        self.fixed = nn.Parameter(torch.eye(8), requires_grad=False)
+        self.layer = nn.utils.parametrizations.weight_norm(nn.Linear(5, 8))
+        self.norm = nn.LayerNorm((2, 4))
+        self.table = nn.Embedding(3, 8)
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        x = self.layer(x @ self.lora_A) @ self.fixed + self.table((x[:, 0] > 0).long())
+        return self.norm(x.view(-1, 2, 4) + self.pos_embed).flatten(1)
+
+
+def plan_muon(env: str, net: dict[str, Any], torso: type | None = None) -> Any:
+    options = {"env": env, "algorithm": "a3c", "workers": 1, "net": net, "algo": {"optimizer": "muon"}}
+    return plan_store(complete_run(run_from_dict(options).as_new()), UserObjects(torso=torso))
+
+
+def test_the_matrices_of_a_users_torso_may_have_any_name() -> None:
+    layout, _, parts = plan_muon("CartPole-v1", {}, Mixed)
+    assert [(each.rows, each.columns) for each in layout.matrices] == [(4, 5), (8, 5)]
+    assert "muon" not in "".join(parts.warnings)
+
+
+@pytest.mark.parametrize(
+    ("env", "net", "warning"),
+    [("CartPole-v1", {"hidden": []}, "muon changes nothing"), ("slipstream/Catch-v0", {"torso": "nips"}, "inactive")],
+)
+def test_a_network_that_does_not_suit_it_gets_a_warning(env: str, net: dict[str, Any], warning: str) -> None:
+    assert warning in "".join(plan_muon(env, net)[2].warnings)

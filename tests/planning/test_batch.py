@@ -132,8 +132,8 @@ def test_the_users_workers_share_the_batch(workers: int, options: dict[str, Any]
 
 def test_a_preset_keeps_its_minibatch_under_another_rule() -> None:
     for options in ({}, {"workers": 8}, {"workers": 8, "update": "sync"}, {"workers": 1, "update": "sync"}):
-        assert updates(plan_for("ALE/Pong-v5", options).run) == (Fraction(3, 256), 256)
-        assert updates(plan_for("ALE/Pong-v5", options | {"net.torso": "nips"}).run) == (Fraction(3, 64), 64)
+        assert updates(plan_for("ALE/Pong-v5", options).run) == (Fraction(3, 64), 64)
+        assert updates(plan_for("ALE/Pong-v5", options | {"algo.optimizer": "muon"}).run) == (Fraction(3, 256), 256)
 
 
 def test_atari_has_up_to_eight_workers_while_the_kl_divergence_controls_the_learning_rate() -> None:
@@ -198,7 +198,14 @@ def test_an_update_of_atari_has_one_size_under_both_rules(options, workers):
     assert together * run.copies * run.algo.rollout_steps == 256
 
 
-@pytest.mark.parametrize("algorithm", ["ppo", "a3c", "a2c"])
+@pytest.mark.parametrize("algorithm", ["ppo", "appo", "impala", "dqn"])
+def test_muon_brings_its_torso_to_atari(algorithm):
+    for options, expected in (({}, ("adam", "nips")), ({"algo.optimizer": "muon"}, ("muon", "biasfree"))):
+        run = plan_for("ALE/Pong-v5", {"algorithm": algorithm} | options).run
+        assert (run.algo.optimizer, run.net.torso) == expected
+
+
+@pytest.mark.parametrize("algorithm", ["a3c", "a2c"])
 def test_atari_has_muon_only_with_its_own_torso(algorithm):
     for torso, optimizer in (("biasfree", "muon"), ("nips", "adam"), ("nature", "adam"), ("auto", "adam")):
         assert plan_for("ALE/Pong-v5", {"algorithm": algorithm, "net.torso": torso}).run.algo.optimizer == optimizer

@@ -214,7 +214,9 @@ def test_the_command_trains_the_same(tmp_path: Path, options: dict[str, Any]) ->
 
 
 @pytest.mark.parametrize("algorithm", ["ppo", "a3c", "a2c"])
-@pytest.mark.parametrize("given", ["", "--algo.optimizer adam", "--net.torso nips --algo.optimizer muon"])
+@pytest.mark.parametrize(
+    "given", ["", "--algo.optimizer adam", "--algo.optimizer muon", "--net.torso nips --algo.optimizer muon"]
+)
 def test_the_command_has_the_options_that_a_preset_depends_on(tmp_path: Path, algorithm: str, given: str) -> None:
     pytest.importorskip("ale_py")
     config = complete_run(train_options(f"ALE/Pong-v5 --algo {algorithm} --workers 2 {given}".split())[0])

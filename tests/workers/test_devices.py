@@ -122,10 +122,10 @@ def test_a_loss_for_numpy_learns_on_a_device(device, tmp_path):
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize(("torso", "updates"), [("nips", 48), ("biasfree", 12)])
-def test_1024_steps_of_pong_copy_little_and_seldom_wait(torso, updates, simulated):
+@pytest.mark.parametrize(("optimizer", "updates"), [("adam", 48), ("muon", 12)])
+def test_1024_steps_of_pong_copy_little_and_seldom_wait(optimizer, updates, simulated):
     pytest.importorskip("ale_py")
-    options = {"device": "cuda", "copies": 8, "algo.rollout_steps": 128, "net.torso": torso}
+    options = {"device": "cuda", "copies": 8, "algo.rollout_steps": 128, "algo.optimizer": optimizer}
     with closing(Lockstep("ALE/Pong-v5", options)) as run:
         assert isinstance(run.actor.policy.network, CompiledPolicy)
         simulated.counts.clear()

@@ -1,4 +1,4 @@
-"""Sample Factory's APPO, for `versus.sample_factory` and `versus.pong`. It needs an environment of its own:
+"""Sample Factory's APPO, for `versus.sample_factory`, `versus.pong` and `learning.atari`, in its own environment:
 
     python -m venv sf && sf/bin/pip install torch==2.13.0 'numpy<2' sample-factory 'ale-py>=0.10' mujoco imageio
 
@@ -8,6 +8,7 @@ The settings start from Sample Factory's own examples, and are the fastest of fo
 
 import argparse
 import json
+import math
 import os
 import statistics
 import tempfile
@@ -62,6 +63,7 @@ def main() -> None:
     parser.add_argument("--epochs", type=int)
     parser.add_argument("--steps", type=int, default=10_000)
     parser.add_argument("--target", type=float)
+    parser.add_argument("--seconds", type=float, default=math.inf, help="of training, after which it is stopped")
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--set", nargs="*", default=[], metavar="NAME=VALUE", help="other settings")
     a = parser.parse_args()
@@ -81,11 +83,12 @@ def main() -> None:
                 return
             seen.append((time.monotonic(), steps))
             returns = runner.policy_avg_stats.get("reward", [()])[0]
-            if len(returns) == runner.cfg.stats_avg:
+            if returns:
                 result["mean_return"] = statistics.fmean(returns)
-                if a.target is not None and result["mean_return"] >= a.target:
-                    result["solved_at"] = steps
-                    runner.cfg.train_for_env_steps = 0
+            if len(returns) == runner.cfg.stats_avg and a.target is not None and result["mean_return"] >= a.target:
+                result["solved_at"] = steps
+            if result["solved_at"] or seen[-1][0] - seen[0][0] > a.seconds:
+                runner.cfg.train_for_env_steps = 0
 
     out = os.dup(1)
     os.dup2(2, 1)  # its log does not belong to the answer

@@ -3,32 +3,63 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
 
-from slipstream.config.run import Run
+from slipstream.assembly.compute_path import get_torso_name
+from slipstream.assembly.flat_network import AnyNetwork, FlatNetwork, TorchFree
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs.description import Description
 from slipstream.nets.pieces import Piece
 from slipstream.store.muon import HiddenMatrix
 
 HIDDEN_PARTS = {"torso", "value_torso", "encoder", "core"}
+OFFSETS = ("bias", "embed", "background", "distance")  # in the names of tables that are added, and map nothing
+WIDE_WITHOUT_NORM = ("nature", "nips", "a3c")
 OF_CRITICS = "weights"  # their layers are `[critics, inputs, outputs]`
 
 
-def list_hidden_matrices(run: Run, pieces: Sequence[Piece]) -> tuple[HiddenMatrix, ...]:
+def list_hidden_matrices(run: Run, flat: FlatNetwork) -> tuple[HiddenMatrix, ...]:
     """Return `Layout.matrices`. A convolution has a row for each output channel."""
     if run.algo.optimizer != "muon":
         return ()
-    names = {piece.name for piece in pieces}
+    names = {piece.name for piece in flat.pieces}
+    left_out = _list_unsuited_parameters(flat.network)
     matrices = []
-    for piece in pieces:
+    for piece in flat.pieces:
         *path, leaf = piece.name.split(".")
-        if len(piece.shape) < 2 or "novelty" in path or run.net.freezes(piece.name):
+        if len(piece.shape) < 2 or "novelty" in path or run.net.freezes(piece.name) or piece.name in left_out:
             continue
-        if HIDDEN_PARTS.intersection(path) and "weight" in leaf:
+        if HIDDEN_PARTS.intersection(path) and not any(word in leaf for word in OFFSETS):
             matrices.append(HiddenMatrix(piece.offset, piece.shape[0], math.prod(piece.shape[1:])))
         elif path[-1:] == [OF_CRITICS] and len(piece.shape) == 3 and _name_next_layer(piece) in names:
             _, rows, columns = piece.shape
             matrices += [HiddenMatrix(first, rows, columns) for first in range(piece.offset, piece.end, rows * columns)]
     return tuple(matrix for matrix in matrices if min(matrix.rows, matrix.columns) > 1)
+
+
+def warn_of_muon(run: Run, objects: UserObjects, env: Description, matrices: tuple[HiddenMatrix, ...]) -> list[str]:
+    """List what speaks against Muon for this network."""
+    if vars(run.algo).get("optimizer") != "muon":
+        return []
+    if not matrices:
+        return ["algo.optimizer: muon changes nothing, as no hidden matrix is trained; Adam trains the other weights"]
+    torso = get_torso_name(run, env)
+    if objects.torso is None and torso in WIDE_WITHOUT_NORM:
+        return [f"algo.optimizer: muon can leave the units of net.torso {torso} inactive; net.torso biasfree suits it"]
+    return []
+
+
+def _list_unsuited_parameters(network: AnyNetwork) -> set[str]:
+    """Name the parameters of norms and embeddings, and those without a gradient."""
+    if isinstance(network, TorchFree):
+        return set()
+    from torch import nn
+
+    names = set()
+    for name, parameter in network.named_parameters():
+        owner = network.get_submodule(name.rpartition(".")[0])
+        if isinstance(owner, nn.LayerNorm | nn.RMSNorm | nn.Embedding | nn.EmbeddingBag) or not parameter.requires_grad:
+            names.add(name)
+    return names
 
 
 def _name_next_layer(piece: Piece) -> str:

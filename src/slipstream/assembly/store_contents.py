@@ -21,6 +21,7 @@ from slipstream.assembly.features import Setup, list_features
 from slipstream.assembly.fine_tuning import source, transfer
 from slipstream.assembly.flat_network import AnyNetwork, FlatNetwork, Traits
 from slipstream.assembly.forgetting import plan_forgetting
+from slipstream.assembly.hidden_matrices import warn_of_muon
 from slipstream.assembly.network import can_shard
 from slipstream.assembly.normalization import get_moment_sizes
 from slipstream.assembly.program_settings import describe_program_settings
@@ -76,6 +77,7 @@ def plan_store(
         forgetting = plan_forgetting(run, objects, description.describe(env), flat.pieces)
         parts = _describe_parts(run, setup, flat.network, traits)
         layout = builder.plan_layout(env, flat, traits, parts)
+        parts.warnings += warn_of_muon(run, objects, description.describe(env), layout.matrices)
         return replace(layout, forgetting=forgetting), flat.weights, parts
 
 

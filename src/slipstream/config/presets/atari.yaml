@@ -6,22 +6,24 @@ ALE/*-v5 *NoFrameskip-v4:
   precision: auto
   net:
     core_size: 256
+  when:
+    algo.optimizer=muon:  # without LayerNorm, its large steps leave units inactive
+      net:
+        torso: biasfree
   ppo:  # found by runs on Pong alone
     update: lock
     copies: 8
     normalize_rewards: true
     net:
-      torso: biasfree
+      torso: nips
       core_size: 256
     algo:
-      rollout_steps: 64
+      rollout_steps: 128
       epochs: 3
-      minibatches: 2  # of 256 steps each, which repay the cost of Muon
+      minibatches: 16  # of 64 steps each; see normalize_over
       normalize_over: rollout
       gamma: 0.99
-      gae_lambda: 0.92
-      optimizer: muon
-      decoupled: true  # the first gradient of a rollout is then as fresh as the others
+      gae_lambda: 0.9
       learning_rate: 1.0e-3
       desired_kl: 0.03  # lowers the learning rate once the policy is sensitive to it
       clip_range: 0.2
@@ -29,13 +31,14 @@ ALE/*-v5 *NoFrameskip-v4:
       entropy: 0.003  # with 0.01 play stays too random
       entropy_schedule: linear
     when:
-      net.torso algo.optimizer:  # without LayerNorm, Muon's large steps leave units inactive
+      algo.optimizer=muon:
+        net:
+          torso: biasfree
         algo:
-          optimizer: adam
-          decoupled: null
-          rollout_steps: 128
-          minibatches: 16
-          gae_lambda: 0.9
+          rollout_steps: 64
+          minibatches: 2  # of 256 steps each, which repay the cost of Muon
+          gae_lambda: 0.92
+          decoupled: true  # the first gradient of a rollout is then as fresh as the others
   appo:
     workers: 1  # three passes over each step take its learner longer than an actor takes for the next
     copies: 8
@@ -94,6 +97,7 @@ ALE/*-v5 *NoFrameskip-v4:
       update=sync:  # two workers' rollouts together make an update of the same size
         copies: 8
         algo:
+          fresh_gradients: false
           rollout_steps: 16
       net.torso algo.optimizer:
         copies: 4

@@ -105,7 +105,7 @@ def _plan_layout(run: Run, env: Environment, flat: FlatNetwork, traits: Traits) 
         resting=network.resting,
         sums=count_exchanged_sums(run, len(network.beginnings)),
         unit_columns=_list_unit_columns(run, flat),
-        matrices=list_hidden_matrices(run, flat.pieces),
+        matrices=list_hidden_matrices(run, flat),
     )
     if run.split.inference == "server":
         mailbox = inference_client.count_mailbox_bytes(get_inference_shapes(run, env, network))

@@ -27,7 +27,7 @@ class DirectionFinder:
     """Makes each pull of a policy copy the momentum too."""
 
     def __init__(self, run: Run, policy: PolicyCopy) -> None:
-        self.matrices = list_hidden_matrices(run, policy.pieces)
+        self.matrices = list_hidden_matrices(run, policy.flat)
         self.momentum = np.zeros_like(policy.gradient)
         self.direction = np.zeros_like(policy.gradient)
         policy.snapshot.momentum = self.momentum
