@@ -358,11 +358,11 @@ def test_openings_are_sampled_at_random():
     env = rows(FOUR, 64)
     env.opening = 3
     env.reset()
-    assert {len(p.history()) for p in env.positions} == {3}
-    assert env.player.tolist() == [1] * 64
+    assert {len(p.history()) for p in env.positions} == {0, 1, 2, 3}
+    assert env.player.tolist() == [len(p.history()) % 2 for p in env.positions]
     assert len({tuple(p.history()) for p in env.positions}) > 20
     env = rows(TTT, 64)
-    env.opening = 9  # ends every game, which is then begun without one
+    env.opening = 100_000  # ends every game, which is then begun without one
     env.reset()
     assert not any(p.over or p.history() for p in env.positions)
 

@@ -142,6 +142,8 @@ def make_environment(
     made: Environment = objects.opened or registry.make(asked)
     if meter is not None and isinstance(made, Copies):
         made.meter = meter
+    if training and run.random_opening and hasattr(made, "opening"):
+        made.opening = run.random_opening
     if perturber is not None:
         vars(made)["perturber"] = perturber
     if run.revised_adapters and isinstance(asked.env, instances.Instance) and not asked.env.borrowed:

@@ -48,6 +48,11 @@ def list_environment_warnings(run: Run, objects: UserObjects, env: Environment) 
     warnings = []
     if run.stagger and not isinstance(env, Copies):
         warnings.append(f"stagger: {run.stagger} changes nothing, as the environment is vectorized or multi-agent")
+    if run.random_opening and not hasattr(env, "opening"):
+        warnings.append(
+            f"random_opening: {run.random_opening} changes nothing, as the environment is no two-player zero-sum game "
+            "of perfect information"
+        )
     if isinstance(env, FirstOfBatch):
         env = env.batch
     if isinstance(env, Native) and not env.declares_mode and registry.find_family(objects.env or run.env).wraps:

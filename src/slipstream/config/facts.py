@@ -160,6 +160,7 @@ class Facts:
         action_scale: the size of unbounded actions that the plant responds to.
         differs_in_workers: the same seed and actions give other steps there than in the user's process.
         teams: `Run.teams`; with `has_doubtful_teams` the rewards of random play have not shown them.
+        has_board: a board game's observation suits the torso `board`.
     """
 
     actions: str
@@ -215,6 +216,7 @@ class Facts:
     differs_in_workers: bool = False
     teams: str = ""
     has_doubtful_teams: bool = False
+    has_board: bool = False
 
     @staticmethod
     def from_dict(values: dict[str, Any]) -> Facts:

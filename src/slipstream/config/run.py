@@ -122,6 +122,9 @@ class Run(Compatibility):
     )
     """The opponent in board games: the policy itself (mirror), or past versions from a pool: the latest, uniformly, or
     by prioritized fictitious self-play (pfsp)."""
+    random_opening: int = option(0, at_least(0), group="environment", kw_only=True)
+    """Begin each game of the policy against itself with 0 to this many random moves, which are not learned from
+    (exploring starts). For two-player zero-sum games of perfect information."""
     policies: str = option("shared", group="environment", needs=(IS_FLAT,), fixed=True, in_policy=True)
     """Parameter sharing among agents: `shared`, `per-kind`, `per-agent`, or NAME=PATTERN,... over the agents' names."""
     teams: str = option("", group="environment", in_policy=True, kw_only=True)

@@ -47,6 +47,7 @@ from slipstream.examination.reuse import add_reuse, has_cheap_copies
 from slipstream.examination.shared_state import SeededCopy
 from slipstream.examination.step_cost import MIN_TIMED_STEPS
 from slipstream.examination.tables.evidence import AMPLE_STEPS, find_tables, needs_evidence
+from slipstream.nets.torsos.board.sizes import is_board
 from slipstream.planning.decisions.algorithms import rank_algorithms
 from slipstream.planning.throughput import MIN_CORES
 from slipstream.planning.time_limits import get_time_limit
@@ -246,6 +247,7 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         tables=find_tables(d, played.samples, run.net),
         teams=teams,
         has_doubtful_teams=has_doubtful_teams,
+        has_board=d.two_players and d.dtype != np.uint8 and is_board(d.shape),
     )
 
 

@@ -50,48 +50,20 @@ openspiel:tic_tac_toe pettingzoo:classic/tictactoe_v3:
       entropy: 0.2
       entropy_schedule: linear
 openspiel:connect_four pettingzoo:classic/connect_four_v3:
+  derived: true
   algorithm: ppo
   teams: per-agent
   copies: 64
-  total_steps: 4_000_000
+  total_steps: 10_000_000
   net:
     torso: mlp  # auto would take the board for a small image
     hidden: [256, 256]
     activation: relu
-  ppo:
-    copies: 128
-    total_steps: 25_000_000
-    net:
-      torso: board
-      critic: shared  # with a torso of its own there are a third fewer moves in the same time
-    algo:
-      rollout_steps: 32
-      epochs: 3
-      minibatches: 8
-      gamma: 1.0
-      gae_lambda: 0.9
-      learning_rate: 1.0e-3
-      normalize_advantages: false
-      entropy: 0.1
-      entropy_schedule: linear
-  dqn:
-    workers: 1
-    replay:
-      kind: uniform
-      capacity: 400_000
-      batch: 128
-      start: 20_000
-      samples_per_insert: 4.0
-    algo:
-      rollout_steps: 8
-      gamma: 1.0
-      learning_rate: 1.0e-3
-      learning_rate_schedule: linear
-      target_every: 500
-      explore_start: 1.0
-      explore_end: 0.1
-      explore_steps: 500_000
+  appo: {total_steps: 4_000_000}
+  impala: {total_steps: 4_000_000}
+  nstep_q: {total_steps: 4_000_000}
   a3c:
+    total_steps: 4_000_000
     algo:
       rollout_steps: 16
       gamma: 1.0

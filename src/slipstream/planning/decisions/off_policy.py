@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from slipstream.planning.decisions.board_games import BOARD_GAME_DECISIONS
 from slipstream.planning.decisions.conditions import (
     BOARD_GAME,
     EXPENSIVE,
@@ -174,4 +175,4 @@ OF_FEW_STEPS = restrict_decisions(
         note=_describe_throttle,
     ),
 )
-OFF_POLICY_DECISIONS = (*COMMON, *OF_DQN, *OF_FEW_STEPS)
+OFF_POLICY_DECISIONS = (*COMMON, *OF_DQN, *OF_FEW_STEPS, *BOARD_GAME_DECISIONS)

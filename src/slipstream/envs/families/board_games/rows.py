@@ -91,7 +91,7 @@ class Boards:
     Attributes:
         player: int8 `[B]`, the player to move in each game.
         positions: the games.
-        opening: moves drawn at random at the beginning of each game; none if they would end it.
+        opening: a game without a rival begins with 0 to so many random moves; with none if they would end it.
         rival: plays the other seat of some games, within the step, so that their rows see only one player's moves; set
             before the first `reset`.
         side: `[B]`, -1 where player 1 of a game without an opponent is to move: an episode's return is player 0's, or
@@ -127,18 +127,25 @@ class Boards:
         return self._see()
 
     def _begin(self, b: int) -> None:
-        position = self._sample_opening()
-        for _ in range(self.opening):
-            position.play(int(self.rng.choice(position.list_legal_actions())))
-            position.sample_chance(self.rng)
-            if position.over:
-                position = self._sample_opening()
-                break
-        self.positions[b], self.totals[b] = position, position.returns()
         if self.rival is not None:
             self.rival.begin(b)
+        is_mirrored = self.rival is None or self.rival.seat[b] < 0
+        position = self._play_opening() if self.opening and is_mirrored else self._sample_start()
+        self.positions[b] = position
+        self.totals[b] = position.returns()
 
-    def _sample_opening(self) -> Position:
+    def _play_opening(self) -> Position:
+        position = self._sample_start()
+        for draw in self.rng.random(self.rng.integers(self.opening + 1)).tolist():
+            legal = position.list_legal_actions()
+            position.play(legal[int(draw * len(legal))])
+            if self.game.chance:
+                position.sample_chance(self.rng)
+            if position.over:
+                return self._sample_start()
+        return position
+
+    def _sample_start(self) -> Position:
         position = self.game.make_position()
         position.sample_chance(self.rng)
         return position

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from slipstream.config.options import Net
 from slipstream.nets.kernels.parameters import Parameters, Shapes, list_linear_shapes
 from slipstream.nets.torsos.board.compiled import CompiledBoard
-from slipstream.nets.torsos.board.sizes import FEATURES, FILTERS, SIDE, count_windows
+from slipstream.nets.torsos.board.sizes import FEATURES, FILTERS, count_window_inputs, count_windows
 from slipstream.nets.torsos.kind import CompiledTorso, Inputs, StatedSize, Torso, add_image_weights
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ class BoardWindows(Torso):
 
     def list_parameter_shapes(self, prefix: str, inputs: Inputs, net: Net) -> tuple[Shapes, int]:
         of_all = list_linear_shapes(f"{prefix}.fc", count_windows(inputs.shape) * FILTERS, FEATURES)
-        return list_linear_shapes(f"{prefix}.window", inputs.shape[0] * SIDE**2, FILTERS) + of_all, FEATURES
+        return list_linear_shapes(f"{prefix}.window", count_window_inputs(inputs.shape), FILTERS) + of_all, FEATURES
 
     def make_compiled(self, flat: Parameters, prefix: str, inputs: Inputs, net: Net) -> CompiledTorso:
         return CompiledBoard(flat, prefix, inputs.shape)

@@ -5,7 +5,14 @@ from __future__ import annotations
 import torch
 from torch import Tensor, nn
 
-from slipstream.nets.torsos.board.sizes import FEATURES, FILTERS, SIDE, count_windows
+from slipstream.nets.torsos.board.sizes import (
+    FEATURES,
+    FILTERS,
+    SIDE,
+    count_window_inputs,
+    count_windows,
+    has_planes_last,
+)
 from slipstream.nets.torsos.module import TorsoModule
 from slipstream.twins import compiled_twin
 
@@ -18,7 +25,8 @@ class Board(TorsoModule):
     def __init__(self, shape: tuple[int, ...], filters: int = FILTERS, features: int = FEATURES) -> None:
         super().__init__()
         windows = count_windows(shape)
-        self.window = nn.Linear(shape[0] * self.SIDE**2, filters)
+        self.has_planes_last = has_planes_last(shape)
+        self.window = nn.Linear(count_window_inputs(shape), filters)
         self.fc = nn.Linear(windows * filters, features)
         self.out_features = features
 
@@ -26,6 +34,8 @@ class Board(TorsoModule):
     def forward(self, x: Tensor) -> Tensor:
         """Features of a batch of positions."""
         x = x.float() / 255.0 if x.dtype == torch.uint8 else x
+        if self.has_planes_last:
+            x = x.permute(0, 3, 1, 2)
         x = x.unfold(2, self.SIDE, 1).unfold(3, self.SIDE, 1).permute(0, 2, 3, 1, 4, 5)  # [N, windows …, planes, 4, 4]
         x = torch.relu(self.window(x.reshape(-1, self.window.in_features)))
         return torch.relu(self.fc(x.reshape(-1, self.fc.in_features)))

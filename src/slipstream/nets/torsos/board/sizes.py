@@ -7,13 +7,39 @@ from slipstream.errors import ConfigError
 SIDE = 4  # of a window
 FILTERS = 64
 FEATURES = 128
+MAX_DEFAULT_SIDE = 19
+
+
+def has_planes_last(shape: tuple[int, ...]) -> bool:
+    """Tell whether the last axis is too short for a side, as in PettingZoo's `[height, width, planes]`."""
+    return len(shape) == 3 and shape[2] < SIDE
+
+
+def put_planes_first(shape: tuple[int, ...]) -> tuple[int, ...]:
+    """Return `[planes, height, width]`."""
+    return (shape[2], *shape[:2]) if has_planes_last(shape) else shape
+
+
+def is_board(shape: tuple[int, ...]) -> bool:
+    """Tell whether the torso would take the right axes of an observation for the sides of a board."""
+    if len(shape) != 3:
+        return False
+    planes, *sides = put_planes_first(shape)
+    is_clear = sides[0] == sides[1] or planes < min(sides)
+    return is_clear and min(sides) >= SIDE and max(sides) <= MAX_DEFAULT_SIDE
 
 
 def count_windows(shape: tuple[int, ...]) -> int:
-    """Count the windows of an observation `[planes, height, width]`; raise ConfigError if it has none."""
-    if len(shape) != 3 or min(shape[1:]) < SIDE:
+    """Count the windows of an observation; raise ConfigError if it has none."""
+    sides = put_planes_first(shape)[1:]
+    if len(shape) != 3 or min(sides) < SIDE:
         raise ConfigError(
             f"net.torso: board is for boards of at least {SIDE} x {SIDE} cells, observations are {tuple(shape)}; "
             "use --net.torso mlp"
         )
-    return (shape[1] - SIDE + 1) * (shape[2] - SIDE + 1)
+    return (sides[0] - SIDE + 1) * (sides[1] - SIDE + 1)
+
+
+def count_window_inputs(shape: tuple[int, ...]) -> int:
+    """Count the numbers in one window."""
+    return put_planes_first(shape)[0] * SIDE**2

@@ -1,0 +1,120 @@
+"""The decisions of PPO and DQN for two-player zero-sum games of perfect information."""
+
+from __future__ import annotations
+
+import math
+
+from slipstream.planning.decisions.conditions import (
+    BOARD_GAME,
+    OWN_TORSO,
+    TABLES,
+    get_step_budget,
+    when_set,
+    when_unstated,
+)
+from slipstream.planning.decisions.record import Case, Decision, Formula, When, restrict_decisions
+
+BENCHMARK = "learning.strength"
+UNKNOWN_LENGTH = 200  # moves, where no random game has ended
+MAX_OPENING = 30
+HAS_BOARD = When("planes of 4 to 19 cells a side", lambda case: case.facts.has_board)
+STATES_MLP = ~when_unstated("net.hidden", "net.activation")
+
+
+def _get_length(case: Case) -> float:
+    return case.facts.length or UNKNOWN_LENGTH
+
+
+def _choose_learning_rate(case: Case) -> float:
+    """Muon's steps have a constant size, so the weights grow with the root of their number."""
+    rate = min(0.01, 20 / math.sqrt(get_step_budget(case.asked)))
+    return float(f"{rate / 2 if case.tuned_as == 'dqn' else rate:.1g}")
+
+
+def _describe_openings(case: Case) -> str:
+    return f"games begin with 0 to {case.get('random_opening')} random moves (random_opening)"
+
+
+BOARD_GAME_DECISIONS = restrict_decisions(
+    ("ppo", "dqn"),
+    Decision(
+        "random openings",
+        when=(when_unstated("random_opening"),),
+        sets={
+            "random_opening": Formula(
+                f"min({MAX_OPENING}, moves of a game / 2)", lambda case: min(MAX_OPENING, int(_get_length(case) / 2))
+            )
+        },
+        reason="self-play alone meets few of the positions that another opponent leads to",
+        benchmark=BENCHMARK,
+        note=_describe_openings,
+    ),
+    Decision(
+        "board torso",
+        when=(HAS_BOARD, when_unstated("net.torso"), ~STATES_MLP),
+        sets={"net.torso": "board", "net.critic": "shared"},
+        reason="it is several times as fast as a CNN",
+        benchmark=BENCHMARK,
+    ),
+    Decision(
+        "MLP for a board",
+        when=(HAS_BOARD, STATES_MLP),
+        sets={"net.torso": "mlp"},
+        reason="only an MLP has these options",
+    ),
+    Decision(
+        "Muon in a board game",
+        when=(when_unstated("algo.optimizer", "net.core"),),
+        sets={
+            "algo.optimizer": "muon",
+            "algo.learning_rate": Formula("min(0.01, 20 / √steps); half of it for DQN", _choose_learning_rate),
+            "algo.learning_rate_schedule": "linear",
+        },
+        reason="it learns more from each move than Adam",
+        benchmark=BENCHMARK,
+    ),
+    Decision(
+        "PPO in a board game",
+        when=(),
+        sets={
+            "algo.epochs": Formula(
+                "2, or 1 beyond 2,000,000 moves", lambda case: 1 if get_step_budget(case.asked) > 2_000_000 else 2
+            ),
+            "algo.gae_lambda": 0.5,
+            "algo.value_coefficient": 2.0,
+        },
+        reason="the later moves explore, so the critic says more of a move than the game's result does",
+        benchmark=BENCHMARK,
+        algorithms=("ppo",),
+    ),
+    Decision(
+        "DQN in a board game",
+        when=(),
+        sets={
+            "workers": 1,
+            "copies": 64,
+            "replay.batch": 512,
+            "replay.samples_per_insert": Formula(
+                "2,000,000 / steps, from 2 to 16",
+                lambda case: float(min(16, max(2, 2_000_000 // get_step_budget(case.asked)))),
+            ),
+            "algo.rollout_steps": 8,
+            "algo.double": False,
+            "algo.dueling": True,
+            "algo.target_every": 20,
+            "algo.explore_end": 0.15,
+        },
+        reason="a fresh move costs less than a sample of the replay buffer",
+        benchmark=BENCHMARK,
+        algorithms=("dqn",),
+    ),
+    Decision(
+        "uniform replay of moves",
+        when=(when_unstated("replay.alpha", "replay.beta"),),
+        sets={"replay.kind": "uniform"},
+        reason="each move is sampled only a few times",
+        benchmark=BENCHMARK,
+        algorithms=("dqn",),
+    ),
+    when=(BOARD_GAME, ~when_set("init"), ~OWN_TORSO, ~TABLES),
+)
