@@ -88,6 +88,14 @@ BOARD_GAME_DECISIONS = restrict_decisions(
         algorithms=("ppo",),
     ),
     Decision(
+        "minibatches of a long game run",
+        when=(When("more than 5,000,000 moves", lambda case: get_step_budget(case.asked) > 5_000_000),),
+        sets={"algo.minibatches": 2},
+        reason="all workers wait for each of Muon's steps",
+        benchmark=BENCHMARK,
+        algorithms=("ppo",),
+    ),
+    Decision(
         "DQN in a board game",
         when=(),
         sets={

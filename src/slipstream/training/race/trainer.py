@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from statistics import fmean
 
+from slipstream.config.facts import Facts
 from slipstream.config.files import load_config
 from slipstream.config.run import Run
 from slipstream.config.step_cost import CostClass
@@ -37,6 +38,7 @@ MIN_BURSTY_SECONDS = 8.0  # the same where steps are counted between rounds of u
 EPISODE_FRACTION = 0.25  # of the budget, for which a pilot waits for the end of an episode
 MAX_MISS = 0.15  # of its steps, by which a schedule may miss the deadline
 MIN_CORRECTED_SECONDS = 10.0  # that must be left
+MAX_FEATURE_BYTES = 8  # in a replay buffer: a float, and as much again for the rest of a transition
 OPENING_SLOWNESS = 2  # times the opening of the examined simulator, which had the machine to itself
 INCOMPARABLE = (
     "cannot change within a time budget, whose trials must be validated in the same environment; give "
@@ -218,7 +220,7 @@ class Trainer:
     def _can_correct_schedules(self, run: Run) -> bool:
         """A restart must not lose a replay buffer of images, or interrupt the episode of a real machine."""
         facts = self.state.plan.facts
-        keeps_buffer = not run.has_replay or (facts is not None and not facts.images)
+        keeps_buffer = not run.has_replay or (facts is not None and _is_buffer_saved(run, facts))
         has_schedules = get_race_profile(run).has_schedules
         return keeps_buffer and has_schedules and not (self.state.has_fixed_steps or run.exclusive)
 
@@ -323,6 +325,11 @@ class Trainer:
         is_asked = "ended" in result.summary and get_stop_cause(result.summary) is not StopCause.SPEED_IS_KNOWN
         is_asked &= not (result.summary.get("out_of_patience") or self.state.is_stopping)
         return is_asked or result.solved_at is not None
+
+
+def _is_buffer_saved(run: Run, facts: Facts) -> bool:
+    """The observations are most of a replay buffer of images, and the planes of a board are small ones."""
+    return not facts.images or MAX_FEATURE_BYTES * facts.features * run.replay.capacity <= run.replay.save_mib * 2**20
 
 
 def _account_for_work(result: Result, cores: int) -> dict[str, float]:
