@@ -8,6 +8,7 @@ from __future__ import annotations
 import importlib
 import sys
 from dataclasses import replace
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -367,6 +368,19 @@ def test_openings_are_sampled_at_random():
     assert not any(p.over or p.history() for p in env.positions)
 
 
+def test_only_training_against_the_policy_itself_has_openings():
+    need(FOUR)
+    run = complete_run(run_from_dict({"env": FOUR, "random_opening": 6}).as_new())
+    evaluated, trained = (
+        make_environment(run, UserObjects(), 32, np.random.SeedSequence(0), training) for training in (False, True)
+    )
+    trained.rival = SimpleNamespace(seat=np.repeat([0, -1], 16), number=np.zeros(32), begin=lambda row: None)
+    evaluated.reset()
+    trained.reset()
+    assert not any(p.history() for p in evaluated.positions + trained.positions[:16])
+    assert any(p.history() for p in trained.positions[16:])
+
+
 # -- saving, restoring, replacing ------------------------------------------------------------------
 
 
@@ -589,7 +603,7 @@ def test_a_collector_plays(name):
     assert not r.truncated.any()
 
 
-@pytest.mark.parametrize("algorithm", ["dqn", "a3c"])
+@pytest.mark.parametrize("algorithm", ["a3c", "impala", "appo", "nstep_q"])
 def test_connect_four_gets_the_layers_that_its_preset_names(algorithm: str) -> None:
     """Its board is as large as a small picture, whose convolutions take several times as long."""
     run = complete_run(run_from_dict({"env": FOUR, **find_preset(FOUR, algorithm)}).as_new())
@@ -598,7 +612,7 @@ def test_connect_four_gets_the_layers_that_its_preset_names(algorithm: str) -> N
 
 
 def test_a_stored_run_computes_its_board_torso_by_torch_as_its_recording_did() -> None:
-    new = run_from_dict({"env": FOUR, **find_preset(FOUR, "ppo")}).as_new()
+    new = run_from_dict({"env": FOUR, "algorithm": "ppo", "net": {"torso": "board", "critic": "shared"}}).as_new()
     stored = replace(new, net=replace(new.net, fast_board=None))
     if compute_path.get_kernels(new) is None:
         pytest.skip("needs the kernels")

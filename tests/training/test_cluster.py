@@ -615,12 +615,14 @@ def test_a_budget_trains_and_tests_on_reserved_nodes(nodes: Any, plant: dict[str
 
     run = ss.train(**plant, base="plant.py:timid", cluster=nodes.address, time_budget=30, on_update=note)
     assert not any(trial["failure"] for trial in run.summary["attempts"])
-    assert not run.verdict.delivers_base, run.verdict
+    assert run.verdict.fresh, run.verdict
     assert updates[-1][1] == 0
     assert sum(connection.count_node_cores().values()) == 2
     episodes = [line.split() for line in (tmp_path / "log").read_text().splitlines()]
-    assert {is_far for _, is_far in episodes[-40:]} == {"True", "False"}, "the verdict has used both nodes"
-    assert float(episodes[-40][0]) > updates[-1][0]
+    after_training = {is_far for begun, is_far in episodes if float(begun) > updates[-1][0] + 1}
+    assert after_training == {"True", "False"}, "the verdict has used both nodes"
+    # How many episodes fit into the budget depends on the CPU, so the win is asserted for a fixed number.
+    assert ss.judge(run, max(150, run.verdict.played), show="none").outcome == "won"
 
 
 @pytest.mark.trains

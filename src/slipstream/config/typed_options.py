@@ -272,6 +272,7 @@ class TrainOptions(TypedDict, total=False):
     backend: Literal["process", "thread"]
     cluster: str
     self_play: Literal["mirror", "latest", "uniform", "pfsp"]
+    random_opening: int
     policies: str
     teams: str
     agent_id: bool

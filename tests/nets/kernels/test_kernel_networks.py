@@ -83,6 +83,8 @@ def test_convolutions_on_differences(seed: int) -> None:
 def test_boards(seed: int) -> None:
     rng = np.random.default_rng(seed)
     shape = int(rng.integers(1, 5)), *rng.integers(4, 9, 2).tolist()
+    if seed > 5:  # the planes come last
+        shape = *shape[1:], seed - 4
     net = Net(torso="board", critic="shared", core="lstm" if seed == 3 else "none")
     head = Head("categorical", (7,))
     compiled, module = CompiledPolicy(kernels(), shape, head, net), Policy(shape, head, net)

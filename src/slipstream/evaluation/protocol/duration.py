@@ -10,6 +10,7 @@ from slipstream.evaluation.protocol.control import Control
 
 SAFETY = 1.15  # times the measured time
 START_SECONDS = 0.5  # for the workers to start, to check their copies, and to stop
+CLUSTER_SECONDS = 1.5  # more, for its jobs to reach other nodes, and their reports to come back
 
 
 @dataclass(frozen=True)
@@ -44,7 +45,7 @@ class Duration:
         opening = control.opening_seconds
         if not self.run.uses_pool or (self.run.keep_open and self.run.evaluate_env_kwargs):
             opening = max(opening, control.first_opening_seconds)
-        return SAFETY * seconds + opening + START_SECONDS
+        return SAFETY * seconds + opening + START_SECONDS + CLUSTER_SECONDS * bool(self.run.cluster)
 
     def _list_episode_seconds(self) -> list[float]:
         """List the policy's, that of the control experiment's player, and those of the other controllers."""

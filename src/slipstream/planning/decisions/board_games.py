@@ -21,6 +21,10 @@ HAS_BOARD = When("planes of 4 to 19 cells a side", lambda case: case.facts.has_b
 STATES_MLP = ~when_unstated("net.hidden", "net.activation")
 
 
+def _when_allowed(option: str, value: str) -> When:
+    return When(f"no other `{option}` than {value}", lambda case: case.asked.get(option, value) == value)
+
+
 def _get_length(case: Case) -> float:
     return case.facts.length or UNKNOWN_LENGTH
 
@@ -51,7 +55,7 @@ BOARD_GAME_DECISIONS = restrict_decisions(
     ),
     Decision(
         "board torso",
-        when=(HAS_BOARD, when_unstated("net.torso"), ~STATES_MLP),
+        when=(HAS_BOARD, _when_allowed("net.torso", "board"), ~STATES_MLP),
         sets={"net.torso": "board", "net.critic": "shared"},
         reason="it is several times as fast as a CNN",
         benchmark=BENCHMARK,
@@ -64,7 +68,7 @@ BOARD_GAME_DECISIONS = restrict_decisions(
     ),
     Decision(
         "Muon in a board game",
-        when=(when_unstated("algo.optimizer", "net.core"),),
+        when=(_when_allowed("algo.optimizer", "muon"), _when_allowed("net.core", "none")),
         sets={
             "algo.optimizer": "muon",
             "algo.learning_rate": Formula("min(0.01, 20 / √steps); half of it for DQN", _choose_learning_rate),
