@@ -17,7 +17,7 @@ from slipstream.planning.decisions.record import Case, Decision, Formula, When, 
 BENCHMARK = "learning.strength"
 UNKNOWN_LENGTH = 200  # moves, where no random game has ended
 MAX_OPENING = 30
-HAS_BOARD = When("planes of 4 to 19 cells a side", lambda case: case.facts.has_board)
+HAS_BOARD = When("planes of 5 to 19 cells a side", lambda case: case.facts.has_board and case.facts.images)
 STATES_MLP = ~when_unstated("net.hidden", "net.activation")
 
 
