@@ -61,7 +61,9 @@ def main() -> None:
         for seed in a.seeds:
             with tempfile.TemporaryDirectory() as place:
                 against = f"{__file__}:chase_or_flee"
-                run = ss.train(ENV, against=against, total_steps=steps, seed=seed, run=place, show="none")
+                run = ss.train(
+                    ENV, teams="per-kind", against=against, total_steps=steps, seed=seed, run=place, show="none"
+                )
                 policy = ss.load(run)
                 leads = [play_pair(policy, FIRST_SEED + pair) for pair in range(a.pairs)]
             match = run.verdict.matches[0]
