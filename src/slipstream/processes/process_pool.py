@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 import threading
@@ -210,8 +211,7 @@ class ThreadPool:
 
     def is_in_debugger(self, index: int) -> bool:
         """Whether any thread waits at a breakpoint, which holds the others up too."""
-        stacks = map(traceback.walk_stack, sys._current_frames().values())
-        return any(frame.f_code.co_name in ("interaction", "do_wait_suspend") for stack in stacks for frame, _ in stack)
+        return not _list_running_functions().isdisjoint(("interaction", "do_wait_suspend"))
 
     def interrupt(self, index: int) -> None:
         """Do nothing, as a thread cannot be interrupted."""
@@ -245,3 +245,19 @@ class MixedPool(ProcessPool):
         """See `ProcessPool.close`."""
         super().close(keep)
         self.threads.close()
+
+
+def _list_running_functions() -> set[str]:
+    """Name the functions on the stacks of all threads.
+
+    Python 3.11 may collect garbage while it makes a frame object. A finalizer then lets the frame's thread run on, and
+    the object points to freed memory.
+    """
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        stacks = map(traceback.walk_stack, sys._current_frames().values())
+        return {frame.f_code.co_name for stack in stacks for frame, _ in stack}
+    finally:
+        if was_enabled:
+            gc.enable()

@@ -24,12 +24,16 @@ def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[],
         time.sleep(POLL_SECONDS)
         if why := asked():
             raise Interrupted.by(why, " before training began")
-        if (begun is None and pool.has_begun(0)) or (pool.room / BEAT).exists() or pool.is_in_debugger(0):
+        if (begun is None and pool.has_begun(0)) or (pool.room / BEAT).exists():
             remove_file(pool.room / BEAT)
             begun = time.monotonic()
-        if begun is not None and time.monotonic() - begun > PROMPT_SECONDS:
+        silence = 0.0 if begun is None else time.monotonic() - begun
+        if silence > min(PROMPT_SECONDS, seconds / 2) and pool.is_in_debugger(0):
+            begun = time.monotonic()
+            continue
+        if silence > PROMPT_SECONDS:
             shown = _show_output(pool, shown)
-        if begun is not None and time.monotonic() - begun > seconds:
+        if silence > seconds:
             pool.dump(0)
             time.sleep(0.1)  # for the dump
             raise RunFailed(
