@@ -5,11 +5,17 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 
 import slipstream as ss
+from slipstream.assembly.setup_messages import list_environment_warnings
 from slipstream.cli import main as cli
 from slipstream.config.facts import Facts
+from slipstream.config.files import run_from_dict
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs.families.board_games import rows as boards
+from slipstream.examination import probe
 from slipstream.nets.torsos.board.sizes import is_board
 from slipstream.planning.defaults import derive
 
@@ -53,4 +59,65 @@ def test_connect_four_is_resumed_replayed_and_exported(algorithm: str, tmp_path:
     assert (run.net.torso, run.algo.optimizer, run.teams) == ("board", "muon", "per-agent")
     assert run.random_opening > 4
     assert ss.replay(tmp_path).identical
-    assert cli.run(["export", str(tmp_path), "--format", "policy"]) == 0
+    for kind in ("policy", "numpy", "c"):  # each is verified against the policy
+        assert cli.run(["export", str(tmp_path), "--format", kind]) == 0
+
+
+def test_openings_that_mostly_end_the_game_get_a_note() -> None:
+    for opening, is_noted in ((20, False), (500, True)):
+        notes = derive("ppo", BOARD, {"random_opening": opening}).notes
+        assert any("most games get no opening" in note for note in notes) == is_noted
+
+
+def examine(game: str, **options: Any) -> Facts:
+    pytest.importorskip("pyspiel")
+    run, env = probe.open_environment(Run(f"openspiel:{game}", total_steps=10_000, **options), UserObjects())
+    return probe.collect_facts(run, probe.play(run, UserObjects(), env), False)
+
+
+@pytest.mark.parametrize("options", [{"init": "runs/earlier"}, {"random_opening": 15}])
+def test_whole_random_games_are_examined(options: dict[str, Any]) -> None:
+    assert examine("connect_four", **options).length == examine("connect_four").length > 15
+
+
+def test_the_return_of_a_random_game_is_the_first_players() -> None:
+    assert {-1.0, 1.0} <= set(examine("connect_four").returns)  # the last mover never loses
+
+
+@pytest.mark.parametrize(
+    ("options", "warning"),
+    [
+        ({"random_opening": 4, "self_play": "uniform", "pool": {"share": 1.0}}, "pool.share 1 leaves none"),
+        ({"target_return": 0.5}, "says nothing of strength"),
+        ({"net": {"torso": "board"}}, "as 4 planes of 6 x 4 cells"),
+    ],
+)
+def test_doubtful_options_of_a_game_get_a_warning(options: dict[str, Any], warning: str) -> None:
+    pytest.importorskip("pyspiel")
+    run, env = probe.open_environment(Run("openspiel:connect_four(columns=4)", teams="per-agent"), UserObjects())
+    assert list_environment_warnings(run, UserObjects(), env) == []
+    (given,) = list_environment_warnings(run_from_dict(options, run), UserObjects(), env)
+    assert warning in given
+
+
+def test_the_players_of_a_board_game_share_one_network() -> None:
+    with pytest.raises(ss.ConfigError, match="both players share one network"):
+        examine("connect_four", policies="per-agent")
+
+
+@pytest.mark.trains
+@pytest.mark.parametrize("name", sorted(boards.ZOO))
+def test_a_policy_takes_the_observations_of_pettingzoo(name: str, tmp_path: Path) -> None:
+    pytest.importorskip("pettingzoo")
+    policy = ss.load(ss.train(name, algorithm="ppo", total_steps=0, verdict=False, run=tmp_path, show="none"))
+    game = boards.load(name)
+    position = game.make_position()
+    planes = np.empty(game.shape, np.float32)
+    while not position.over:
+        own = position.env.observe(position.env.agent_selection)
+        position.observation(planes)
+        expected = policy.distribution(planes, own["action_mask"]).probabilities
+        assert np.array_equal(policy.distribution(own).probabilities, expected)
+        batch = policy.act(np.stack([own["observation"]] * 2), action_mask=np.stack([own["action_mask"]] * 2))
+        assert batch.tolist() == [policy.act(own)] * 2
+        position.apply(int(policy.act(own)))

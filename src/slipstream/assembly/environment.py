@@ -154,6 +154,11 @@ def make_environment(
         if not isinstance(made, Agents) and asked.seen != InputOptions():
             name = "policies" if run.policies != "shared" else "agent_id" if run.agent_id else "net.critic"
             value = {"policies": run.policies, "agent_id": run.agent_id}.get(name, run.net.critic)
+            if hasattr(made, "opening"):
+                raise ConfigError(
+                    f"{name}: {value} does not suit {run.env}: in a two-player zero-sum game of perfect information, "
+                    "both players share one network, which sees the whole position; leave the option out"
+                )
             raise ConfigError(f"{name}: {value} is for multi-agent environments (pettingzoo:...), not for {run.env}")
         changes_spaces = any(feature.changes_spaces() for feature in list_features(run))
         if training or not changes_spaces:

@@ -18,6 +18,7 @@ from slipstream.envs.description import Description
 from slipstream.errors import format_one_line
 from slipstream.nets.kernels.definitions import find_edited_update_path
 from slipstream.nets.kernels.library import Library
+from slipstream.nets.torsos.board.sizes import has_clear_axes, put_planes_first
 from slipstream.rollout import Environment
 from slipstream.system.process_state import has_read_arguments
 
@@ -45,18 +46,36 @@ def add_module_messages(run: Run, setup: Setup) -> None:
 
 def list_environment_warnings(run: Run, objects: UserObjects, env: Environment) -> list[str]:
     """List what a vectorized or multi-agent environment does not support or declare."""
-    warnings = []
+    warnings = _list_game_warnings(run, env)
     if run.stagger and not isinstance(env, Copies):
         warnings.append(f"stagger: {run.stagger} changes nothing, as the environment is vectorized or multi-agent")
+    if isinstance(env, FirstOfBatch):
+        env = env.batch
+    if isinstance(env, Native) and not env.declares_mode and registry.find_family(objects.env or run.env).wraps:
+        warnings.append(UNDECLARED_MODE)
+    return warnings
+
+
+def _list_game_warnings(run: Run, env: Environment) -> list[str]:
+    warnings = []
     if run.random_opening and not hasattr(env, "opening"):
         warnings.append(
             f"random_opening: {run.random_opening} changes nothing, as the environment is no two-player zero-sum game "
             "of perfect information"
         )
-    if isinstance(env, FirstOfBatch):
-        env = env.batch
-    if isinstance(env, Native) and not env.declares_mode and registry.find_family(objects.env or run.env).wraps:
-        warnings.append(UNDECLARED_MODE)
+    elif run.random_opening and run.self_play != "mirror" and run.pool.share == 1:
+        warnings.append(f"random_opening: {run.random_opening} is for mirror games, and pool.share 1 leaves none")
+    if run.net.torso == "board" and len(env.shape) == 3 and not has_clear_axes(env.shape):
+        planes, height, width = put_planes_first(env.shape)
+        warnings.append(
+            f"net.torso: board reads observations {tuple(env.shape)} as {planes} planes of {height} x {width} cells; "
+            "if that is wrong, make the planes the first axis"
+        )
+    if run.target_return is not None and run.teams not in ("", "one") and run.self_play == "mirror":
+        warnings.append(
+            f"target_return: {run.target_return:g} is compared with the return of self-play, which says nothing of "
+            "strength; evaluate_every with evaluate_patience ends a run by its matches"
+        )
     return warnings
 
 

@@ -19,7 +19,7 @@ from slipstream.config.ranges import (
     at_least,
 )
 
-SEPARATE_CRITIC = "is for a plain MLP; with a core or another torso use shared"
+SEPARATE_CRITIC = "is for a plain MLP; with a core or another torso use shared, or give net.torso mlp and no core"
 HAS_MLP = requires("built.mlp", "the torso is not an MLP")
 HAS_CNN = requires("built.images", "the torso is an MLP")
 HAS_CORE = excludes("run.net.core", "net.core is none", among=("none",))

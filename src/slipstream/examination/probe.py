@@ -31,7 +31,7 @@ from slipstream.envs.core.goals import find_outermost_method
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
-from slipstream.envs.description import describe
+from slipstream.envs.description import Description, describe
 from slipstream.envs.families.turn_based.game import MAX_MOVES
 from slipstream.envs.remote import Remote
 from slipstream.envs.seeding import get_global_generators
@@ -81,7 +81,7 @@ _costs = WeakKeyDictionary[Environment, tuple[float, float]]()  # the MiB and th
 
 def open_environment(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
     """Open one copy of the environment. Agents whose spaces differ get a network per kind or per agent."""
-    run = replace(run, robust={}, plant_scales=None)  # the facts are of the unchanged plant
+    run = replace(run, robust={}, plant_scales=None, random_opening=0)  # the facts are of the unchanged environment
     *others, last = ("shared", "per-kind", "per-agent") if run.policies == "shared" else (run.policies,)
     for policies in others:
         try:
@@ -112,7 +112,7 @@ def play(
         return _costs_too_much(run, played)
 
     rng = np.random.default_rng(derive_seeds(run, Role.EVALUATION, 4))
-    if run.has_start:  # random actions may harm a real machine
+    if _rules_out_random_play(run, describe(env)):
         return _follow_start(run, objects, env)
     steps = max(min(MAX_STEPS, run.total_steps // 20), 2 * MIN_TIMED_STEPS * env.agents) if run.total_steps else 0
     if steps and needs_evidence(describe(env)) and not run.exclusive:
@@ -121,6 +121,12 @@ def play(
     if (played.description.turns or played.description.two_players) and not played.returns and not run.exclusive:
         return _finish_one_game(run, env, rng)
     return played
+
+
+def _rules_out_random_play(run: Run, env: Description) -> bool:
+    """Random actions may harm a real machine, which a game in turns is only if it exists once."""
+    is_harmless = (env.turns or env.two_players) and not (run.exclusive or run.base)
+    return run.has_start and not is_harmless
 
 
 def _finish_one_game(run: Run, env: Environment, rng: np.random.Generator) -> RandomPlay:
@@ -255,7 +261,7 @@ def _list_unmeasured(run: Run, played: RandomPlay, found_hidden_state: bool) -> 
     """Return `Facts.unmeasured`."""
     described, unmeasured = played.description, {}
     too_short = f"random play had only {played.steps:,} steps"
-    if run.has_start:
+    if _rules_out_random_play(run, described):
         too_short = f"{'base' if run.base else 'init'} rules out random play"
     if played.cost.seconds is None:
         unmeasured["step_seconds"] = too_short

@@ -201,6 +201,7 @@ def play(
     has_samples = may_have_tables(d)
     while played.steps < steps and len(played.returns) < episodes and not enough(played):
         action = recorded() if recorded else sample_random_actions(env.head, env.agents, rng, mask)
+        sign = float(env.side[0]) if d.two_players else 1.0  # the return of a game is the first player's
         step = played.cost.time_step(env, action)
         first_steps.add_step(mask, action, step)
         if played.agent_rewards is not None:
@@ -236,7 +237,7 @@ def play(
             low, high = np.fmin(low, finite), np.fmax(high, finite)
         ended = [(returned, n) for returned, n, who, _ in step.over if not who]
         if played.description.team is None:
-            total, length = (total + float(step.reward[0]), length + 1) if step.valid[0] else (0.0, 0)
+            total, length = (total + sign * float(step.reward[0]), length + 1) if step.valid[0] else (0.0, 0)
             if (step.terminated[0] or step.truncated[0]) and (step.lost is None or not step.lost[0]):
                 ended, total, length = [(total, length)], 0.0, 0
         for returned, n in ended:

@@ -20,6 +20,8 @@ from slipstream.nets.policy import Policy
 from slipstream.nets.program import Program, Value
 from slipstream.nets.relative_goals import GAIN
 from slipstream.nets.tables import Table, Tables
+from slipstream.nets.torsos.board.module import Board
+from slipstream.nets.torsos.board.sizes import locate_windows
 from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.nets.torsos.table.module import LOWEST, RowHead, RowLayer, TableTorso
 from slipstream.policies.standalone import Standalone, list_input_affines
@@ -174,7 +176,9 @@ class Translation:
 
     # -- torsos
 
-    def _run_torso(self, torso: MLP | TableTorso, x: Value) -> tuple[Value, Rows]:
+    def _run_torso(self, torso: MLP | TableTorso | Board, x: Value) -> tuple[Value, Rows]:
+        if isinstance(torso, Board):
+            return self._run_board_torso(torso, x), []
         if isinstance(torso, TableTorso):
             return self._run_table_torso(torso, x)
         return self._run_mlp(torso, x), []
@@ -196,6 +200,11 @@ class Translation:
         for layer in torso.layers:
             x = self._activate(self.run_linear(layer, x), torso.activation_name)
         return x
+
+    def _run_board_torso(self, torso: Board, x: Value) -> Value:
+        windows = self.program.take(x, locate_windows(self.policy.shape))
+        filtered = self._activate(self.run_linear(torso.window, windows), "relu")
+        return self._activate(self.run_linear(torso.fc, self.program.reshape(filtered, 1)), "relu")
 
     def _run_row_layer(self, layer: RowLayer | nn.Module, rows: Value, context: Value) -> Value:
         sums = self.program.apply("add", self.run_linear(layer.own, rows), self.run_linear(layer.context, context))
@@ -280,7 +289,7 @@ class Translation:
 
     def _check_torsos(self) -> None:
         for torso in (self.network.torso, self.network.value_torso or self.network.torso):
-            if type(torso) not in (MLP, TableTorso):
+            if type(torso) not in (MLP, TableTorso, Board):
                 raise ConfigError(
                     f"format: {self.format} takes fully connected networks only, not {type(torso).__name__}; the "
                     "formats onnx and torch.export do"

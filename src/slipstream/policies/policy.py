@@ -33,6 +33,8 @@ from slipstream.envs.core import infos
 from slipstream.envs.core.instances import Instance
 from slipstream.envs.core.sequences import Padded
 from slipstream.envs.core.spaces import Space, list_leaf_paths
+from slipstream.envs.families.board_games.positions import convert_zoo_observation
+from slipstream.envs.families.board_games.rows import ZOO
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.envs.residual.parameters import Parameters
 from slipstream.envs.space_changes import list_space_changes
@@ -361,6 +363,8 @@ class Policy:
         """Return the policy for the observation's tables, and the results of its `_encode_inputs`."""
         with _explain_inputs(call, obs, self.description.observation_space):
             require_finite(obs)
+            if self.run.env in ZOO:
+                obs, action_mask = convert_zoo_observation(obs, action_mask)
             sized = self._find_size(obs, batched)
             return sized, *sized._encode_inputs(obs, action_mask, batched)
 

@@ -66,7 +66,11 @@ class TrainedPlayer(MatchPlayer):
         """Raises ConfigError if it was trained on another game."""
         super().__init__(game, rng, name)
         if not _fits(policy, game):
-            raise ConfigError(f"players: {name} was trained on {policy.run.env}, whose players or spaces differ")
+            may_be_twin = isinstance(game, BoardGame) and (policy.run.env in boards.ZOO) != (
+                game.rules.name in boards.ZOO
+            )
+            hint = "; `slipstream arena` plays one game across PettingZoo and OpenSpiel" if may_be_twin else ""
+            raise ConfigError(f"players: {name} was trained on {policy.run.env}, whose players or spaces differ{hint}")
         self.policy = policy
         self.repeats = policy.deterministic
         policy.rng = rng

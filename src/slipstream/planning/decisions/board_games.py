@@ -39,20 +39,41 @@ def _describe_openings(case: Case) -> str:
     return f"games begin with 0 to {case.get('random_opening')} random moves (random_opening)"
 
 
-BOARD_GAME_DECISIONS = restrict_decisions(
-    ("ppo", "dqn"),
-    Decision(
-        "random openings",
-        when=(when_unstated("random_opening"),),
-        sets={
-            "random_opening": Formula(
-                f"min({MAX_OPENING}, moves of a game / 2)", lambda case: min(MAX_OPENING, int(_get_length(case) / 2))
-            )
-        },
-        reason="self-play alone meets few of the positions that another opponent leads to",
-        benchmark=BENCHMARK,
-        note=_describe_openings,
+def _describe_dropped_openings(case: Case) -> str:
+    return (
+        f"most games get no opening, as random_opening {case.get('random_opening')} is far above the "
+        f"{_get_length(case):.0f} moves of a random game"
+    )
+
+
+OPENINGS = Decision(
+    "random openings",
+    when=(BOARD_GAME, when_unstated("random_opening")),
+    sets={
+        "random_opening": Formula(
+            f"min({MAX_OPENING}, moves of a game / 2)", lambda case: min(MAX_OPENING, int(_get_length(case) / 2))
+        )
+    },
+    reason="self-play alone meets few of the positions that another opponent leads to",
+    benchmark=BENCHMARK,
+    note=_describe_openings,
+    algorithms=("ppo", "dqn"),
+)
+LONG_OPENINGS = Decision(
+    "long openings",
+    when=(
+        BOARD_GAME,
+        When(
+            "`random_opening` above twice the moves of a game",
+            lambda case: case.get("random_opening", 0) > 2 * _get_length(case),
+        ),
     ),
+    sets={},
+    reason="an opening that ends the game is dropped",
+    note=_describe_dropped_openings,
+)
+FROM_SCRATCH = restrict_decisions(
+    ("ppo", "dqn"),
     Decision(
         "board torso",
         when=(HAS_BOARD, _when_allowed("net.torso", "board"), ~STATES_MLP),
@@ -130,3 +151,4 @@ BOARD_GAME_DECISIONS = restrict_decisions(
     ),
     when=(BOARD_GAME, ~when_set("init"), ~OWN_TORSO, ~TABLES),
 )
+BOARD_GAME_DECISIONS = (OPENINGS, LONG_OPENINGS, *FROM_SCRATCH)

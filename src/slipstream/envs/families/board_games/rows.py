@@ -1,6 +1,6 @@
 """Board games as a batch: a row is one game, observed by the player to move.
 
-A step's reward belongs to the player the acting agent. `flip` marks that the next observation is the opponent's, so the
+A step's reward belongs to the player who has moved. `flip` marks that the next observation is the opponent's, so the
 value changes its sign. Games are stepped sequentially in this process: a move takes microseconds.
 """
 
@@ -233,7 +233,7 @@ class Boards:
         )
 
     def _collect_rewards(self, actors: list[int], fresh: list[bool]) -> list[float]:
-        """The reward of the player the acting agent in each game; earlier rewards are included in the first move's."""
+        """The reward of the player who has moved in each game; earlier rewards are included in the first move's."""
         reward, late = [0.0] * self.copies, self.game.late
         for b, (position, actor) in enumerate(zip(self.positions, actors, strict=True)):
             if fresh[b] or (late and not position.over):

@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-import math
-
-import numpy as np
-from numpy.lib.stride_tricks import sliding_window_view
-
 from slipstream.nets.kernels.layers import Layers, as_inputs, plan_of
 from slipstream.nets.kernels.parameters import Parameters
-from slipstream.nets.torsos.board.sizes import SIDE, has_planes_last
+from slipstream.nets.torsos.board.sizes import locate_windows
 from slipstream.nets.torsos.kind import CompiledTorso
 from slipstream.rollout import Array
 
@@ -22,10 +17,7 @@ class CompiledBoard(CompiledTorso):
     def __init__(self, flat: Parameters, prefix: str, shape: tuple[int, ...]) -> None:
         self.window = Layers(flat, plan_of(flat, f"{prefix}.window", "relu"))
         self.layers = plan_of(flat, f"{prefix}.fc", "relu")
-        cells = np.arange(math.prod(shape)).reshape(shape)
-        if has_planes_last(shape):
-            cells = cells.transpose(2, 0, 1)
-        self.cells = sliding_window_view(cells, (len(cells), SIDE, SIDE)).flatten()
+        self.cells = locate_windows(shape).flatten()
 
     def encode(self, obs: Array, rows: int, keep: bool) -> Array:
         """See `CompiledTorso.encode`."""

@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+import math
+
+import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
+
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 
 SIDE = 4  # of a window
 FILTERS = 64
@@ -20,13 +26,18 @@ def put_planes_first(shape: tuple[int, ...]) -> tuple[int, ...]:
     return (shape[2], *shape[:2]) if has_planes_last(shape) else shape
 
 
+def has_clear_axes(shape: tuple[int, ...]) -> bool:
+    """Tell whether the axis that is taken for the planes can hardly be a side."""
+    planes, *sides = put_planes_first(shape)
+    return sides[0] == sides[1] or planes < min(sides)
+
+
 def is_board(shape: tuple[int, ...]) -> bool:
     """Tell whether the torso would take the right axes of an observation for the sides of a board."""
     if len(shape) != 3:
         return False
-    planes, *sides = put_planes_first(shape)
-    is_clear = sides[0] == sides[1] or planes < min(sides)
-    return is_clear and min(sides) >= SIDE and max(sides) <= MAX_DEFAULT_SIDE
+    sides = put_planes_first(shape)[1:]
+    return has_clear_axes(shape) and min(sides) >= SIDE and max(sides) <= MAX_DEFAULT_SIDE
 
 
 def count_windows(shape: tuple[int, ...]) -> int:
@@ -43,3 +54,11 @@ def count_windows(shape: tuple[int, ...]) -> int:
 def count_window_inputs(shape: tuple[int, ...]) -> int:
     """Count the numbers in one window."""
     return put_planes_first(shape)[0] * SIDE**2
+
+
+def locate_windows(shape: tuple[int, ...]) -> Array:
+    """Return the indices `[windows, inputs]` of each window's numbers in a flat observation."""
+    cells = np.arange(math.prod(shape)).reshape(shape)
+    if has_planes_last(shape):
+        cells = cells.transpose(2, 0, 1)
+    return sliding_window_view(cells, (len(cells), SIDE, SIDE)).reshape(count_windows(shape), -1)
