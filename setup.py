@@ -1,14 +1,18 @@
-"""The compiled kernels; all else is in pyproject.toml. Where they cannot be built, Slipstream goes without them."""
+"""The commit, and the kernels, which are left out where they cannot be built. All else is in pyproject.toml."""
 
 import os
+import runpy
 import shutil
 import subprocess
 import sys
 import sysconfig
 from glob import glob
+from pathlib import Path
 
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
+from setuptools.command.build_py import build_py
+from setuptools.command.sdist import sdist
 
 SOURCE = "src/slipstream/nets/kernels/c"
 # No option changes a result: contraction would fuse other operations on other CPUs, and the last two only let loops
@@ -17,6 +21,29 @@ FLAGS = ["-O3", "-g0", "-ffp-contract=off", "-fno-math-errno", "-fno-trapping-ma
 # The folder of the python.exe to build for. The variable lets MinGW build a wheel on Linux.
 WINDOWS_PYTHON = sys.base_prefix if sys.platform == "win32" else os.environ.get("SLIPSTREAM_WINDOWS_PYTHON")
 FREE_THREADED = bool(sysconfig.get_config_var("Py_GIL_DISABLED"))  # such a Python loads no abi3 module
+
+
+def write_commit(package: Path) -> None:
+    """Tell a copy of the package which commit it is of."""
+    version = runpy.run_path("src/slipstream/version.py")
+    (package / version["COMMIT_FILE"]).write_text(version["find_commit"](), encoding="ascii")
+
+
+class BuildWithCommit(build_py):
+    """An editable installation asks git instead."""
+
+    def run(self) -> None:
+        super().run()
+        if not self.editable_mode:
+            write_commit(Path(self.build_lib, "slipstream"))
+
+
+class SourceWithCommit(sdist):
+    """A wheel that is built from it has no repository to ask."""
+
+    def make_release_tree(self, base_dir: str, files: list[str]) -> None:
+        super().make_release_tree(base_dir, files)
+        write_commit(Path(base_dir, "src", "slipstream"))
 
 
 class BuildForWindows(build_ext):
@@ -55,6 +82,10 @@ kernels = Extension(
 )
 setup(
     ext_modules=[kernels],
-    cmdclass={"build_ext": BuildForWindows} if WINDOWS_PYTHON else {},
+    cmdclass={
+        "build_py": BuildWithCommit,
+        "sdist": SourceWithCommit,
+        "build_ext": BuildForWindows if WINDOWS_PYTHON else build_ext,
+    },
     options={} if FREE_THREADED else {"bdist_wheel": {"py_limited_api": "cp311"}},
 )

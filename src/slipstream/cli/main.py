@@ -11,7 +11,7 @@ import sys
 from slipstream.cli.train import resume_command, train_command
 from slipstream.errors import ConfigError, Interrupted, SlipstreamError, limit_of, nearest
 from slipstream.processes.launcher import Launcher
-from slipstream.version import __version__
+from slipstream.version import describe_version
 from slipstream.watch.wrapping import print_wrapped
 
 USAGE = """slipstream: asynchronous deep reinforcement learning
@@ -120,7 +120,7 @@ def _dispatch(arguments: list[str], launcher: Launcher | None) -> int:
         print(USAGE, end="")
         return 0
     if arguments[0] == "--version":
-        print(__version__)
+        print(describe_version())
         return 0
     name, rest = arguments[0], arguments[1:]
     if name in ("train", "resume"):

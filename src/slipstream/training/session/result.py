@@ -22,6 +22,7 @@ from slipstream.display import show_briefly
 from slipstream.store.counters import Counter
 from slipstream.training.session.context import Context
 from slipstream.verdict.result import Verdict
+from slipstream.version import describe_version
 from slipstream.watch.episode_metrics import EXTREMES, summarize_extremes
 
 
@@ -144,6 +145,7 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
     if episodes.metrics:
         summary["mean_metrics"] = episodes.metrics.compute_means()
         summary[EXTREMES] = summarize_extremes(episodes.metrics)
+    summary["slipstream"] = describe_version()
     summary["step_seconds"] = context.step_seconds
     summary["mean_length"] = statistics.fmean(episodes.lengths or [0])
     summary["work_seconds"] = _sum_work_seconds(context)

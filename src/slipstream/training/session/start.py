@@ -14,6 +14,7 @@ from slipstream.planning.plan import GIVEN, Plan
 from slipstream.store import recording
 from slipstream.store.layout import Header
 from slipstream.training.session.context import Context
+from slipstream.version import describe_version
 
 
 class Start:
@@ -84,6 +85,7 @@ def begin_recording(context: Context, earlier: list[Json], more: Json) -> None:
         "callables": list(callables),
         "given": callables,
         "machine": describe_machine(),
+        "slipstream": describe_version(),
     }
     segments = [*(each for each in earlier if each["entry"] <= entries), segment | more]
     write_file(context.directory / "parts.json", json.dumps(segments, indent=1).encode())
