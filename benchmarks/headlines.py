@@ -1,4 +1,4 @@
-"""Measure the README's table with each algorithm's default options, and write it there and into RESULTS.md.
+"""Measure the headlines of speed with each algorithm's default options, and write them into RESULTS.md.
 
     python -m benchmarks.headlines [--parts simulators ppo ...] [--seeds 3]
 
@@ -24,7 +24,7 @@ from benchmarks.system import asynchrony
 from slipstream.algos import ppo
 from slipstream.config.files import load_config
 
-README, RESULTS = Path(__file__).parents[1] / "README.md", Path(__file__).with_name("RESULTS.md")
+RESULTS = Path(__file__).with_name("RESULTS.md")
 Pair = tuple[float, float]  # ours and the peer's
 
 
@@ -69,7 +69,7 @@ def speed(env: str, algorithm: str, steps: int, their_steps: int, seed: int) -> 
 
 
 PARTS: dict[str, tuple[str, Callable[[int], Pair], str]] = {
-    "simulators": ("PPO on eight imitated external simulators: the time that each is busy", simulators, ".0%"),
+    "simulators": ("PPO on eight mock simulators: their utilization", simulators, ".0%"),
     "ppo": ("PPO on Pendulum, steps/s", partial(speed, "Pendulum-v1", "ppo", 200_000, 30_000), ",.0f"),
     "copy": ("the same with your own loss, in torch", partial(speed, "Pendulum-v1", "copy", 200_000, 30_000), ",.0f"),
     "mujoco": ("PPO on HalfCheetah-v5, steps/s", partial(speed, "HalfCheetah-v5", "ppo", 40_000, 8_000), ",.0f"),
@@ -96,7 +96,6 @@ def main() -> None:
         cells = [median_and_range(side, form) for side in zip(*pairs, strict=True)]
         cells.append(f"{statistics.median(ours / theirs for ours, theirs in pairs):.1f}")
         print(title, *cells, sep=" | ", flush=True)
-        write(README, title, *cells)
         write(RESULTS, title, *cells)
 
 

@@ -273,7 +273,8 @@ def test_the_tutorial_runs_and_prints_such_lines(
         ": no problems",
         "episode return ",
         "  wait ",
-        "of PI",
+        "of optimum",
+        "it still wins",
         "paired episodes",
         "final temperature",
     ):
@@ -287,9 +288,11 @@ def test_the_tank_among_the_examples_is_the_tutorials() -> None:
 
 
 def test_the_figures_of_the_readme_are_the_headlines() -> None:
-    rows = table("README.md", "Results")
-    assert 0 < len(rows) <= 6
-    assert rows == table("benchmarks/RESULTS.md", "Headlines")
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    rows = {row[0]: row[1:] for row in table("benchmarks/RESULTS.md", "Headlines")}
+    assert f"PPO makes {rows['PPO on Pendulum, steps/s'][-1]} times" in readme
+    ours, theirs, _ = (cell.split()[0] for cell in rows["PPO on eight mock simulators: their utilization"])
+    assert f"busy {ours} of the time, against {theirs}" in readme
 
 
 @pytest.mark.trains
