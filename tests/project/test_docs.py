@@ -289,7 +289,7 @@ def test_the_tank_among_the_examples_is_the_tutorials() -> None:
 
 def test_the_figures_of_the_readme_are_the_headlines() -> None:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    rows = {row[0]: row[1:] for row in table("benchmarks/RESULTS.md", "Headlines")}
+    rows = {row[0]: row[1:4] for row in table("benchmarks/RESULTS.md", "Headlines")}
     assert f"PPO makes {rows['PPO on Pendulum, steps/s'][-1]} times" in readme
     ours, theirs, _ = (cell.split()[0] for cell in rows["PPO on eight mock simulators: their utilization"])
     assert f"busy {ours} of the time, against {theirs}" in readme
