@@ -61,6 +61,9 @@ def test_connect_four_is_resumed_replayed_and_exported(algorithm: str, tmp_path:
     assert ss.replay(tmp_path).identical
     for kind in ("policy", "numpy", "c"):  # each is verified against the policy
         assert cli.run(["export", str(tmp_path), "--format", kind]) == 0
+    (header,) = tmp_path.glob("exports/*.h")
+    assert "_act(observation, mask," in header.read_text()
+    assert "the mover's stones" in header.read_text()
 
 
 def test_openings_that_mostly_end_the_game_get_a_note() -> None:
@@ -121,3 +124,5 @@ def test_a_policy_takes_the_observations_of_pettingzoo(name: str, tmp_path: Path
         batch = policy.act(np.stack([own["observation"]] * 2), action_mask=np.stack([own["action_mask"]] * 2))
         assert batch.tolist() == [policy.act(own)] * 2
         position.apply(int(policy.act(own)))
+    with pytest.warns(UserWarning, match="allows no action"):
+        policy.act(own | {"action_mask": np.zeros(game.actions)})

@@ -73,11 +73,11 @@ def _format_comment(s: Standalone, about: Json) -> Iterator[str]:
         start += size
     lines.append(f"action: {s.action_space}")
     if "deployment" in about:
-        lines.append(f"With the controller: {about['deployment']}")
+        lines.append(f"To deploy it: {about['deployment']}")
     for line in lines:
         # the user's text must not end the comment, or continue its line
         plain = re.sub(
-            r"[^\w ,.:;'()\[\]=+-]", lambda c: " " if c[0].isascii() else f"U+{ord(c[0]):04X}", line, flags=re.A
+            r"[^\w ,.:;'()\[\]=+/-]", lambda c: " " if c[0].isascii() else f"U+{ord(c[0]):04X}", line, flags=re.A
         )
         yield from textwrap.wrap(" ".join(plain.split()), 120, initial_indent=" * ", subsequent_indent=" *     ")
 
@@ -106,6 +106,7 @@ def write(s: Standalone, path: Path, about: Json) -> None:
         actions=len(s.head.sizes),
         parameters=s.head.parameters,
         choices=s.head.choices,
+        mask="mask" if s.head.choices else "0",
         state=s.state_size,
         work=source.size,
         fallback=fallback,

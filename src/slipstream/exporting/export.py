@@ -52,7 +52,7 @@ class Export:
         observations: of the real environment, with which it was compared with the original.
         difference: the largest there was; of each output in `differences`.
         files: of a multi-agent policy, each network's file and its agents; `file` is the first.
-        deployment: how the file and the controller of `base` make an action together.
+        deployment: what a program must do besides calling the file, such as adding the controller's action.
         is_sampled: the observations were sampled from their space, as the environment is exclusive or external.
     """
 

@@ -292,7 +292,7 @@ class Translation:
             if type(torso) not in (MLP, TableTorso, Board):
                 raise ConfigError(
                     f"format: {self.format} takes fully connected networks only, not {type(torso).__name__}; the "
-                    "formats onnx and torch.export do"
+                    "formats onnx and torch.export do take it"
                 )
 
     def run_network(self, x: Value) -> Value:

@@ -363,8 +363,11 @@ class Policy:
         """Return the policy for the observation's tables, and the results of its `_encode_inputs`."""
         with _explain_inputs(call, obs, self.description.observation_space):
             require_finite(obs)
+            if self.description.two_players and infos.strip_mask(obs) is not obs:
+                action_mask = cast(Json, obs)[infos.MASK] if action_mask is None else action_mask
+                obs = infos.strip_mask(obs)
             if self.run.env in ZOO:
-                obs, action_mask = convert_zoo_observation(obs, action_mask)
+                obs = convert_zoo_observation(obs)
             sized = self._find_size(obs, batched)
             return sized, *sized._encode_inputs(obs, action_mask, batched)
 
@@ -411,6 +414,8 @@ class Policy:
         if action_mask is None:
             return rows, None, many
         mask = infos.to_full_mask(action_mask, env.head, env.decoder.space, lead).reshape(len(rows), -1)
+        if not many and not infos.allows_an_action(mask[0], env.head):  # a batch may hold finished episodes
+            warnings.warn("the action mask allows no action, so the policy's choice is arbitrary", stacklevel=5)
         return rows, mask, many
 
     def choose(self, rows: Array, deterministic: bool, mask: Array | None) -> Array:

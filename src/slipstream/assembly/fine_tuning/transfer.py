@@ -121,9 +121,10 @@ def _check(
             torso = f", and torso= must be {source.custom_torso}" if source.custom_torso else ""
             if not torso and (own := source.options["net"]["torso"]) != run.net.torso:
                 torso = f", and net.torso is {own} there and {run.net.torso} here"
+            origin = f"; it was trained on {source.env}" if source.env and source.env != run.env else ""
             raise ConfigError(
                 f"init: {name} is {was} in {run.init}, and {now} in this run; the spaces and the options of net must "
-                f"be the same{torso}"
+                f"be the same{torso}{origin}"
             )
     theirs, ours = flatten_options(source.options), flatten_options(run_to_dict(run))
     same = [name for name in SAME if name != "net.lags" or theirs.get(name)]  # lqr may add feedback to a network

@@ -64,7 +64,7 @@ def _describe_first_row_action(case: Case) -> str:
 
 def _describe_sharing(case: Case) -> str:
     facts = case.facts
-    how = "share one network" if facts.policies == "shared" else f"differ in their spaces: policies {facts.policies}"
+    how = "share one network" if facts.policies == "shared" else f"have several networks: policies {facts.policies}"
     return f"{facts.agents} agents {how}"
 
 

@@ -14,6 +14,7 @@ from slipstream.config.options import Net
 from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.description import Description
+from slipstream.envs.families.board_games.rows import explain_observation
 from slipstream.nets.program import Translator, Value
 from slipstream.rollout import Environment
 
@@ -30,6 +31,9 @@ class NetworkKind(PolicyKind):
 
     def build(self, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:
         return make_differentiable_network(self.run, objects, env, on_device)
+
+    def explain_deployment(self, env: Description) -> str:
+        return explain_observation(self.run.env) if env.two_players else ""
 
     def initialize(self, flat: FlatNetwork, env: Environment, own_torso: bool) -> Traits:
         return initial_weights.initialize(self.run, flat, env, own_torso)

@@ -138,9 +138,7 @@ def _find_training_game(policy: Policy, game: Game, name: str) -> Game:
     """The game a policy was trained on: `game`, or another of the same rules and numbers of actions."""
     env = policy.run.env
     if not boards.owns(env):
-        raise ConfigError(
-            f"players: {name} was trained on {env}, which is not a board game, and cannot play {game.name}"
-        )
+        raise ConfigError(f"players: {name} was trained on {env} and cannot play {game.name}")
     if env == game.name:
         return game
     own = boards.load(env)

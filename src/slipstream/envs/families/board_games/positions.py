@@ -11,7 +11,7 @@ from __future__ import annotations
 import copy
 import functools
 import importlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
 import gymnasium as gym
@@ -391,16 +391,13 @@ class ZooPosition:
         return "\n".join("".join(".xo"[int(c[0] + 2 * c[1])] for c in row) for row in planes)
 
 
-def convert_zoo_observation(obs: Any, mask: object) -> tuple[object, object]:
-    """Arrange PettingZoo's own observations as `Game.arrange` does, with their action masks; others stay unchanged."""
-    if isinstance(obs, Mapping):
-        mask = obs.get("action_mask") if mask is None else mask
-        obs = obs["observation"]
+def convert_zoo_observation(obs: Any) -> object:
+    """Arrange PettingZoo's own observations as `Game.arrange` does; others stay unchanged."""
     if np.ndim(obs) < 3 or np.shape(obs)[-1] != 2:
-        return obs, mask
+        return obs
     stones = np.moveaxis(np.asarray(obs, np.float32), -1, -3)
     mover = stones.sum((-3, -2, -1), keepdims=True) % 2  # each move adds one stone
-    return np.concatenate([stones, np.broadcast_to(mover, stones[..., :1, :, :].shape)], -3), mask
+    return np.concatenate([stones, np.broadcast_to(mover, stones[..., :1, :, :].shape)], -3)
 
 
 def load_zoo(env: str) -> Game:

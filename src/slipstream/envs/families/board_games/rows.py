@@ -14,7 +14,7 @@ import numpy as np
 
 from slipstream.config.values import Json
 from slipstream.envs.core import snapshot
-from slipstream.envs.families.board_games.positions import TWINS, Game, Position, check, load_spiel, load_zoo
+from slipstream.envs.families.board_games.positions import ORDERS, TWINS, Game, Position, check, load_spiel, load_zoo
 from slipstream.envs.families.turn_based import text_image
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array, Saved, Step
@@ -29,6 +29,20 @@ __all__ = ["Boards", "Game", "Position", "load", "make", "owns"]
 def owns(env: object) -> bool:
     """Whether an environment is a board game, by its name."""
     return isinstance(env, str) and (env.startswith("openspiel:") or env in ZOO)
+
+
+def explain_observation(env: str) -> str:
+    """Say how a network's input differs from the observation of a named game; empty for any other environment."""
+    if env in ZOO:
+        return (
+            "observation has the environment's two planes as its first axis, and a third plane that is filled with the "
+            "mover's index"
+        )
+    name = env.partition(":")[2].partition("(")[0]
+    is_reordered = name in ORDERS and "egocentric_obs_tensor=true" not in env.lower()
+    planes = "the mover's stones, the opponent's stones and the empty cells"
+    source = f"the planes of {planes}" if is_reordered else "OpenSpiel's observation_tensor of the mover"
+    return f"observation has {source}, and then a plane or number with the mover's index" if owns(env) else ""
 
 
 def load(env: str) -> Game:
