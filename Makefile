@@ -10,7 +10,7 @@ TEST_EXTRAS := pettingzoo minigrid
 EXTRAS := export box2d atari mujoco openspiel pettingzoo minari minigrid cluster federated sumo robotics mlflow wandb
 ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' TORCH='$(TORCH)' sh .ci/environment.sh
 
-.PHONY: demo test test-all guarantees test-first-tier test-quick kernels test-lowest test-jax test-windows published evidence docs lint extras browser compilers bench clean new-environment
+.PHONY: demo test test-all guarantees test-first-tier test-quick kernels test-lowest test-jax capabilities test-windows published evidence docs lint extras browser compilers bench clean new-environment
 
 new-environment:
 	@$(ENVIRONMENT) create
@@ -120,12 +120,19 @@ test-lowest:
 
 # In an environment of its own, as gymnax needs an older Gymnasium. It also has environments of tuples of agents, and `gym`.
 JAX := .venv-jax
-test-jax: $(VENV)/.core
+$(JAX)/.installed: $(VENV)/.core
 	test -x $(JAX)/bin/python || $(PYTHON) -m venv $(JAX)
 	VENV='$(JAX)' TORCH='$(TORCH)' sh .ci/environment.sh torch
 	UV_FIND_LINKS="$${UV_FIND_LINKS-$$PIP_FIND_LINKS}" $(BIN)/uv pip install -q --python $(JAX)/bin/python \
 	  -e '.[jax,video]' pytest pytest-timeout hypothesis lbforaging rware highway-env gym shimmy
+	@touch $@
+
+test-jax: $(JAX)/.installed
 	$(JAX)/bin/python -m pytest tests/envs/test_jax_envs.py tests/envs/test_tuple_agents.py tests/envs/test_foreign_conventions.py
+
+capabilities: $(VENV)/.all $(JAX)/.installed  # a small task for each; fails if one is learned worse than recorded
+	$(BIN)/python -m benchmarks.learning.capabilities --only arm traffic hierarchy exploration federated
+	$(JAX)/bin/python -m benchmarks.learning.capabilities --only smax
 
 # The environment of benchmarks/learning/published, whose packages pin other versions than the tests need.
 PUBLISHED := .venv-published

@@ -33,9 +33,9 @@ BODIES = [
 EPISODES = 100
 
 
-def on_each(run: object, seed: int) -> list[float]:
+def on_each(loaded: ss.Policy, seed: int) -> list[float]:
     """The mean return of a policy with each body."""
-    found, loaded = [], ss.load(run)  # type: ignore[arg-type]
+    found = []
     for body in BODIES:
         options = run_from_dict({"env_kwargs": body, "seed": seed + 1000}, loaded.run)
         found.append(measure(loaded, options, EPISODES).mean)
@@ -70,7 +70,7 @@ def main() -> None:
                 run=Path(room) / "all",
                 say=lambda text: None,
             )
-            returns = on_each(done, seed)
+            returns = on_each(ss.load(done), seed)
             least["federated"].append(min(returns))
             print(line(f"federated, seed {seed}", returns, done.bytes / 2**20, done.seconds), flush=True)
             alone = ss.train(
@@ -83,7 +83,7 @@ def main() -> None:
                 run=Path(room) / "one",
                 show="none",
             )
-            returns = on_each(alone, seed)
+            returns = on_each(ss.load(alone), seed)
             least["alone"].append(min(returns))
             sent = (alone.summary["bytes_up"] + alone.summary["bytes_down"]) / 2**20
             print(line(f"one device, seed {seed}", returns, sent, alone.seconds), flush=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import json
 import os
 import pkgutil
 from typing import Any
@@ -12,6 +13,7 @@ import pytest
 
 import benchmarks
 from benchmarks.common import throughput
+from benchmarks.learning import capabilities
 from benchmarks.learning.demanding import scoring
 from benchmarks.micro import replay_buffer
 from slipstream.watch.budget import sum_phase_seconds
@@ -66,3 +68,14 @@ def test_the_classical_method_of_a_demanding_task_beats_its_naive_rule(name: str
         return action
 
     assert scoring.play_task(name, act, episodes=40).mean() > scoring.play_rule(name, "naive", 40).mean()
+
+
+@pytest.mark.parametrize("name", capabilities.TASKS)
+def test_a_capability_fails_if_half_of_its_gain_is_lost(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    trained, baseline = min(json.loads(capabilities.RECORDS.read_text())[name])
+    monkeypatch.setattr("sys.argv", ["capabilities", "--only", name])
+    for result, fails in ((trained, False), ((trained + baseline) / 2, True), (np.nan, True)):
+        monkeypatch.setitem(capabilities.TASKS, name, lambda seed, run, result=result: (result, baseline))
+        with pytest.raises(SystemExit) as ended:
+            capabilities.main()
+        assert bool(ended.value.code) == fails

@@ -1,7 +1,7 @@
 """Whether the wins on ten plants of TargetGym survive a slightly different plant, by a wrapper of this file's own.
 
     make published
-    .venv-published/bin/python -m benchmarks.learning.published.plant_stress [--parts default robust]
+    .venv-published/bin/python -m benchmarks.learning.published.plant_stress [--parts default robust] [--reserved]
 
 default      a budget of 120 s: the stresses under which the policy loses here, and those that its ending names
 tune         the same with `tune`
@@ -31,6 +31,7 @@ from benchmarks.learning.published.plants import (
     AUTHORS_SEEDS,
     DEVELOPMENT,
     PID,
+    RESERVED,
     Plant,
     get_spec,
     list_gains,
@@ -139,7 +140,8 @@ def format_row(name: str, run: dict[str, Any], controller: dict[str, list[float]
 def main() -> None:
     """Measure and print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", nargs="+", choices=DEVELOPMENT, default=DEVELOPMENT, metavar="NAME")
+    parser.add_argument("--only", nargs="+", choices=DEVELOPMENT + RESERVED, default=DEVELOPMENT, metavar="NAME")
+    parser.add_argument("--reserved", dest="only", action="store_const", const=RESERVED, help="the ten unseen plants")
     parser.add_argument("--parts", nargs="+", choices=list(PARTS), default=list(PARTS))
     add_budget_arguments(parser)
     arguments = parser.parse_args()
@@ -150,13 +152,17 @@ def main() -> None:
     for part in arguments.parts:
         print(f"\n| {part} | outcome | score | travel | loses with (the ending says) | policy |\n{'| --- ' * 6}|")
         medians = []
+        losses_of_wins = []
         for name in names:
             runs = [
                 measurements.map(measure_policy, [name], seed, arguments.seconds, part)[0] for seed in arguments.seeds
             ]
             print(*(format_row(name, run, controllers[name]) for run in runs), sep="\n", flush=True)
             medians.append(median(run["gain"] for run in runs))
+            losses_of_wins += [list_losses(run, controllers[name]) for run in runs if run["outcome"] == "won"]
         print(f"\nmedian {median(medians):.2f}; lowest {min(medians):.2f}")
+        wins = f"{len(losses_of_wins)} of {len(names) * len(arguments.seeds)} runs won"
+        print(f"{wins}; {losses_of_wins.count([])} of these lose under no stress")
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import gymnasium as gym
 import numpy as np
 
-# Defaults are chosen on these alone. The package's other plants stay unseen.
+# Defaults are chosen on these alone.
 DEVELOPMENT = (
     "boiler_drum",
     "cstr",
@@ -22,6 +22,19 @@ DEVELOPMENT = (
     "wind_turbine",
     "plane_sine",
     "plane3d_heading",
+)
+# The package's other plants with an MPC. Nothing may be tuned on them.
+RESERVED = (
+    "battery",
+    "first_order",
+    "glass_furnace",
+    "patrol",
+    "plane",
+    "plane3d_circle",
+    "plane3d_figure8",
+    "plane3d_racetrack",
+    "plane_energy",
+    "reactor",
 )
 AUTHORS_SEEDS = range(10)  # of the recorded returns
 
