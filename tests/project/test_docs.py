@@ -396,7 +396,7 @@ def test_options_named_exist(page: str) -> None:
     every |= {"--disable-usage-stats"}
     every |= {"--working-dir", "--entrypoint-num-cpus", "--runtime-env-json"}  # of `ray job submit`
     every |= {"--no-deps"}  # pip's
-    every |= {f"--{n}" for n in ("from", "worker", "critical-batch", "dump", "pdb", "stochastic")}
+    every |= {f"--{n}" for n in ("from", "worker", "critical-batch", "dump", "pdb", "stochastic", "version")}
     every |= {f"--no-{f[2:]}" for f in flags | {"--preset"}} | {"--shm-size", "--logdir"}
     for option in re.findall(r"--[a-z][\w.-]*", " ".join(named(page))):
         assert option in every, f"{page}: {option}"
