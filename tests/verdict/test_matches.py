@@ -72,6 +72,19 @@ def test_the_figures_of_a_match() -> None:
     assert (result.wins, result.draws, result.losses, result.score, result.lead) == (16, 3, 1, 0.875, 1.5)
 
 
+def test_pairs_that_cancel_allow_for_a_rare_loss_from_the_better_seat() -> None:
+    tied = summarize_match(make_match([(1, -1)] * 10), "bot")
+    assert (tied.low, tied.high) == pytest.approx((-0.62, 0.62), abs=0.06)  # 2 (1 - 0.025^(1/10))
+    # One lost pair in twenty would outweigh these leads.
+    assert summarize_match(make_match([(10, -9.9)] * 10), "bot").outcome == "not distinguishable"
+
+
+def test_equal_results_give_no_interval_of_zero_width() -> None:
+    drawn = summarize_match(make_match([(0, 0)] * 10), "bot")
+    assert (drawn.low, drawn.high, drawn.outcome) == (None, None, "not distinguishable")
+    assert make_match(WINS[:10]).estimate_return().low == pytest.approx(0.38, abs=0.06)
+
+
 def test_equal_games_count_once() -> None:
     result = summarize_match(Match([make_pair((1, 1), 0)] * 100), "bot")
     assert (result.games, result.played, result.withheld) == (2, 200, FEW_GAMES)

@@ -65,7 +65,7 @@ def _subtract_returns(first: float, second: float) -> float:
 
 
 def _estimate_within(values: list[float], lowest: float, highest: float, tail: float = TAIL) -> Interval:
-    if len(values) < MIN_PAIRS:
+    if len(values) < MIN_PAIRS or lowest == highest:  # draws alone do not show what a rare loss costs
         return Interval(fmean(values), -math.inf, math.inf)
     interval = estimate_mean(values, lowest, highest, tail)
     return Interval(interval.mean, max(lowest, interval.low), min(highest, interval.high))
@@ -116,14 +116,19 @@ class Match:
 
     def estimate_return(self) -> Interval:
         """Estimate the policy's mean return in a game."""
-        returns = [[game.total for game in pair.games] for pair in self.list_counted_pairs()]
-        return _estimate_within([fmean(each) for each in returns], min(map(min, returns)), max(map(max, returns)))
+        pairs = self.list_counted_pairs()
+        means = [fmean(game.total for game in pair.games) for pair in pairs]
+        seen = [total for pair in pairs for game in pair.games for total in (game.total, game.other_total)]
+        return _estimate_within(means, min(seen), max(seen))
 
     def estimate_lead(self, tail: float = TAIL) -> Interval:
-        """Allow for a further pair with the largest lead, for either player: a few wins in a row have no variance."""
-        leads = [pair.lead for pair in self.list_counted_pairs()]
-        largest = max(map(abs, leads))
-        return _estimate_within(leads, -largest, largest, tail)
+        """Allow for a further pair that either player wins by the largest lead of a game.
+
+        A few wins in a row have no variance, and neither have pairs in which each player wins from the better seat.
+        """
+        pairs = self.list_counted_pairs()
+        largest = max(abs(game.lead) for pair in pairs for game in pair.games)
+        return _estimate_within([pair.lead for pair in pairs], -largest, largest, tail)
 
 
 @dataclass(frozen=True)
