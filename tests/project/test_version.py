@@ -38,6 +38,24 @@ def test_the_commit_is_of_a_checkout_or_a_build_and_never_the_users(tmp_path: Pa
     assert find_commit(built) == "0123abcd"
 
 
+@pytest.mark.skipif(not shutil.which("git"), reason="needs git")
+@pytest.mark.parametrize(("file", "is_modified"), [("src/slipstream/ppo.py", True), ("README.md", False)])
+def test_an_edited_source_is_not_taken_for_its_commit(file: str, is_modified: bool, tmp_path: Path) -> None:
+    git = ["git", "-C", str(tmp_path), "-c", "user.name=A", "-c", "user.email=a@example.org"]
+    (tmp_path / "src/slipstream").mkdir(parents=True)
+    (tmp_path / file).write_text("released")
+    for command in ("init -q", "add .", "commit -q --no-gpg-sign --no-verify -m Begin"):
+        subprocess.run([*git, *command.split()], check=True)
+    (tmp_path / file).write_text("edited")
+    assert find_commit(tmp_path / "src/slipstream").endswith(", modified") == is_modified
+
+
+@pytest.mark.heavy
+def test_the_doctor_names_the_code(capsys: pytest.CaptureFixture[str]) -> None:
+    cli.run(["doctor", "--json"])
+    assert f"Slipstream {describe_version()}, Python" in capsys.readouterr().out
+
+
 @pytest.mark.trains
 def test_a_run_names_its_code(tmp_path: Path) -> None:
     run = ss.train("CartPole-v1", total_steps=200, backend="thread", verdict=False, run=tmp_path, show="none")

@@ -12,6 +12,7 @@ from slipstream.config.machine import count_usable_cores, is_installed
 from slipstream.config.values import Json
 from slipstream.planning.devices import examine_gpus
 from slipstream.system.shared_memory import list_segment_directories
+from slipstream.version import describe_version
 
 
 def examine() -> list[Json]:
@@ -69,7 +70,7 @@ def _check_versions() -> Json:
     return {
         "name": "packages",
         "ok": sys.version_info >= (3, 11),
-        "text": ", ".join([python, *names]),
+        "text": ", ".join([f"Slipstream {describe_version()}", python, *names]),
         "needed": True,
     }
 
