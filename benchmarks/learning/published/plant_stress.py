@@ -10,15 +10,18 @@ travel       120 s with at most twice the controller's travel
 tune-travel  the same with `tune`
 
 Each policy plays the author's ten episodes under six stresses. It loses where the 95 % interval of its paired lead over
-the PID lies below zero. The score is of the unchanged plant: 0 is the PID, and 1 the MPC.
+the PID lies below zero, and wins where it lies above. The score is of the unchanged plant: 0 is the PID, and 1 the MPC.
+`--keep FILE` also keeps the runs, in a folder beside that file.
 """
 
 from __future__ import annotations
 
 import argparse
 import functools
+import itertools
 import tempfile
 from collections import deque
+from pathlib import Path
 from statistics import median
 from typing import Any
 
@@ -33,6 +36,7 @@ from benchmarks.learning.published.plants import (
     PID,
     RESERVED,
     Plant,
+    get_recorded_returns,
     get_spec,
     list_gains,
     measure_gain,
@@ -99,42 +103,64 @@ def play_stresses(name: str, player: Any) -> dict[str, list[float]]:
     return figures | {"travel": [float(np.abs(np.diff(each.actions, axis=0)).sum()) for each in unchanged]}
 
 
-def measure_controller(name: str) -> dict[str, list[float]]:
-    """Play the PID."""
-    return play_stresses(name, PID(name))
-
-
-def measure_policy(name: str, seed: int, seconds: float, part: str) -> dict[str, Any]:
-    """Train, and play what is delivered."""
+def train_policy(name: str, seed: int, seconds: float, part: str, folder: str) -> dict[str, Any]:
+    """Train in a new directory of the folder."""
     get_spec(name)  # a user's script has imported its packages before it trains
     factor, options = PARTS[part]
     options = options | ({"tune": list_gains(name)} if part.startswith("tune") else {})
-    with tempfile.TemporaryDirectory() as place:
-        options |= {"time_budget": factor * seconds, "seed": seed, "run": f"{place}/run", "show": "none"}
-        run = ss.train(functools.partial(Plant, name), base=functools.partial(PID, name), **options)
-        policy = ss.load(run)
+    directory = tempfile.mkdtemp(prefix=f"{part}-{name}-{seed}-", dir=folder)
+    options |= {"time_budget": factor * seconds, "seed": seed, "run": directory, "show": "none"}
+    run = ss.train(functools.partial(Plant, name), base=functools.partial(PID, name), **options)
     verdict = run.verdict
     return {
-        "gain": measure_gain(name, policy),
+        "directory": directory,
         "outcome": verdict.outcome,
+        "delivers_base": verdict.delivers_base,
         "verdict": str(verdict),
         "policy": run.summary["policy"],
         "ending": {f"{each.stress.name} {each.stress.size:g}": each.outcome for each in verdict.stresses},
-        "played": {} if verdict.delivers_base else play_stresses(name, policy),
     }
 
 
-def list_losses(run: dict[str, Any], controller: dict[str, list[float]]) -> list[str]:
-    """Name the stresses under which a policy loses."""
-    leads = {label: np.subtract(own, controller[label]) for label, own in run["played"].items() if label != "travel"}
-    return [label for label, each in leads.items() if estimate_mean(each.tolist()).high < 0]
+def play_policies(name: str, trained: dict[str, list[dict[str, Any]]]) -> list[dict[str, Any]]:
+    """Add to each run of a plant the score of what it delivers, and the outcomes against the PID under stress."""
+    controller = play_stresses(name, PID(name))
+    controller_travel = np.mean(controller.pop("travel"))
+    runs = []
+    for run in trained[name]:
+        policy = ss.load(run["directory"], base=functools.partial(PID, name))
+        figures = {"gain": measure_gain(name, policy), "travel": 1.0, "wins": [], "losses": []}
+        if not run["delivers_base"]:
+            played = play_stresses(name, policy)
+            figures["travel"] = float(np.mean(played.pop("travel")) / controller_travel)
+            leads = {label: estimate_mean(np.subtract(played[label], controller[label]).tolist()) for label in played}
+            figures["wins"] = [label for label, lead in leads.items() if lead.low > 0]
+            figures["losses"] = [label for label, lead in leads.items() if lead.high < 0]
+        runs.append(run | figures)
+    return runs
 
 
-def format_row(name: str, run: dict[str, Any], controller: dict[str, list[float]]) -> str:
+def format_row(name: str, run: dict[str, Any]) -> str:
     """Give a run's figures, and what its ending says of each loss."""
-    travel = np.mean(run["played"].get("travel", controller["travel"])) / np.mean(controller["travel"])
-    losses = [f"{label} ({run['ending'].get(label, 'not played')})" for label in list_losses(run, controller)]
-    return f"| {name} | {run['outcome']} | {run['gain']:.2f} | {travel:.1f} | {', '.join(losses)} | {run['policy']} |"
+    losses = [f"{label} ({run['ending'].get(label, 'not played')})" for label in run["losses"]]
+    cells = [name, *(f"{mean:.1f}" for mean in get_recorded_returns(name)), run["outcome"], f"{run['gain']:.2f}"]
+    cells += [f"{run['travel']:.1f}", str(len(run["wins"])), ", ".join(losses), run["policy"]]
+    return f"| {' | '.join(cells)} |"
+
+
+def print_table(part: str, plants: dict[str, list[dict[str, Any]]]) -> None:
+    """Print a row for each run, and count the wins."""
+    head = [part, "PID", "MPC", "outcome", "score", "travel", "stresses won", "loses with (the ending says)", "policy"]
+    print(f"\n| {' | '.join(head)} |\n{'| --- ' * len(head)}|")
+    for name, runs in plants.items():
+        print(*(format_row(name, run) for run in runs), sep="\n")
+    medians = [median(run["gain"] for run in runs) for runs in plants.values()]
+    print(f"\nmedian {median(medians):.2f}; lowest {min(medians):.2f}")
+    every = [run for runs in plants.values() for run in runs]
+    won = [run for run in every if run["outcome"] == "won"]
+    print(f"{len(won)} of {len(every)} runs won")
+    print(f"{sum(not run['losses'] for run in won)} of these lose under no stress")
+    print(f"{sum(len(run['wins']) == len(STRESSES) for run in won)} win under every stress", flush=True)
 
 
 def main() -> None:
@@ -147,22 +173,18 @@ def main() -> None:
     arguments = parser.parse_args()
     measurements = Measurements(arguments.keep)
     names = list(arguments.only)
-    controllers = dict(zip(names, measurements.map(measure_controller, names, jobs=2), strict=True))
     print(about()["machine"])
-    for part in arguments.parts:
-        print(f"\n| {part} | outcome | score | travel | loses with (the ending says) | policy |\n{'| --- ' * 6}|")
-        medians = []
-        losses_of_wins = []
-        for name in names:
-            runs = [
-                measurements.map(measure_policy, [name], seed, arguments.seconds, part)[0] for seed in arguments.seeds
-            ]
-            print(*(format_row(name, run, controllers[name]) for run in runs), sep="\n", flush=True)
-            medians.append(median(run["gain"] for run in runs))
-            losses_of_wins += [list_losses(run, controllers[name]) for run in runs if run["outcome"] == "won"]
-        print(f"\nmedian {median(medians):.2f}; lowest {min(medians):.2f}")
-        wins = f"{len(losses_of_wins)} of {len(names) * len(arguments.seeds)} runs won"
-        print(f"{wins}; {losses_of_wins.count([])} of these lose under no stress")
+    with tempfile.TemporaryDirectory() as place:
+        folder = Path(f"{arguments.keep}.runs" if arguments.keep else place)
+        folder.mkdir(exist_ok=True)
+        for part in arguments.parts:
+            trained: dict[str, list[dict[str, Any]]] = {name: [] for name in names}
+            # One call for each run gives it a new process, as a user's script has.
+            for seed, name in itertools.product(arguments.seeds, names):
+                trained[name] += measurements.map(train_policy, [name], seed, arguments.seconds, part, str(folder))
+            # A plain loop uses one core, and no clock limits it.
+            played = Measurements().map(play_policies, names, trained, jobs=2)
+            print_table(part, dict(zip(names, played, strict=True)))
 
 
 if __name__ == "__main__":

@@ -174,11 +174,16 @@ def play_episodes(env: gym.Env, player: Any, seeds: Iterable[int]) -> list[Traje
     return episodes
 
 
-def measure_gain(name: str, player: Any) -> float:
-    """Play the author's episodes. The gain is 0 for the PID and 1 for the MPC."""
+def get_recorded_returns(name: str) -> tuple[float, float]:
+    """Return the mean returns of the PID and of the MPC, as the author has recorded them."""
     from target_gym.provenance import load_recorded_baselines
 
-    mean = np.mean([episode.total for episode in play_episodes(Plant(name), player, AUTHORS_SEEDS)])
     recorded = load_recorded_baselines()[name]
-    pid = np.mean(recorded["pid_returns"])
-    return float((mean - pid) / (np.mean(recorded["mpc_returns"]) - pid))
+    return float(np.mean(recorded["pid_returns"])), float(np.mean(recorded["mpc_returns"]))
+
+
+def measure_gain(name: str, player: Any) -> float:
+    """Play the author's episodes. The gain is 0 for the PID and 1 for the MPC."""
+    mean = np.mean([episode.total for episode in play_episodes(Plant(name), player, AUTHORS_SEEDS)])
+    pid, mpc = get_recorded_returns(name)
+    return float((mean - pid) / (mpc - pid))
