@@ -286,7 +286,7 @@ def list_supported_features(name: str) -> dict[str, bool]:
     algorithm = find_algorithm(name)
     has_gradients = algorithm.has_loss
     has_critics = algorithm.critics is not None
-    is_discrete = not has_critics and algorithm.design_feedback is None
+    is_discrete = not has_critics and algorithm.design_feedback is None and algorithm.Losses is None
     return {
         "discrete": is_discrete,
         "multi-discrete": is_discrete and not algorithm.by_value,

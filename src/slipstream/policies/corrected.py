@@ -25,8 +25,8 @@ def find_base(run: Run, objects: UserObjects) -> Callable[..., Any]:
     """
     if objects.base is None and not is_controller(run.base):
         raise ConfigError(
-            f"base: this policy needs the controller {run.base}, which cannot be imported here; give it as base= in "
-            "Python, or as --base FILE.py:NAME"
+            f"base: this policy needs the controller {run.base}; give it as base= in Python, or as --base FILE.py:NAME."
+            " A policy file imports no code, and a run only a controller that has an importable name"
         )
     return import_controller(run.base if objects.base is None else objects.base)
 

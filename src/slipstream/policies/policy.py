@@ -319,7 +319,7 @@ class Policy:
             action_mask: `[actions]` or `[B, actions]`, True where an action is allowed; multi-agent: a dictionary.
             batched: whether `obs` is a batch; inferred from its shape if not given.
             info, env: for a controller of `base` that reads them. Such a policy takes one observation at a time, and
-                `reset` gives it a new controller.
+                `reset` gives it a new controller. The controller gets `obs` unchanged, so keep the environment's types.
 
         Returns:
             An action the environment takes, or `B` of them; multi-agent: a dictionary.

@@ -159,15 +159,21 @@ EXPLORATION = restrict_decisions(
         benchmark="learning.suite",
     ),
     Decision(
-        "correlated noise",
+        "size of the noise",
         when=(CONTINUOUS,),
         sets={
             "net.log_std": Formula(
                 "log max(0.5, 1 / √actions)", lambda case: round(math.log(1 / min(4, case.facts.dimensions)) / 2, 2)
             ),
-            "correlated_noise": 0.3,
         },
-        reason="the noise has a norm of 1, and reaches further than white noise",
+        reason="the noise has a norm of about 1",
+        benchmark="learning.suite",
+    ),
+    Decision(
+        "correlated noise",
+        when=(CONTINUOUS,),
+        sets={"correlated_noise": 0.3},
+        reason="correlated noise reaches further than white noise",
         benchmark="learning.suite",
     ),
     Decision(
