@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 
 import slipstream as ss
+from slipstream.assembly.features import Setup
 from slipstream.assembly.setup_messages import list_environment_warnings
 from slipstream.cli import main as cli
 from slipstream.config.facts import Facts
@@ -18,6 +19,7 @@ from slipstream.envs.families.board_games import rows as boards
 from slipstream.examination import probe
 from slipstream.nets.torsos.board.sizes import is_board
 from slipstream.planning.defaults import derive
+from slipstream.training.features.self_play.hooks import Hooks
 
 BOARD = Facts("categorical", features=168, images=True, two_players=True, has_board=True, length=21.0)
 
@@ -90,7 +92,6 @@ def test_the_return_of_a_random_game_is_the_first_players() -> None:
 @pytest.mark.parametrize(
     ("options", "warning"),
     [
-        ({"random_opening": 4, "self_play": "uniform", "pool": {"share": 1.0}}, "pool.share 1 leaves none"),
         ({"target_return": 0.5}, "says nothing of strength"),
         ({"net": {"torso": "board"}}, "as 4 planes of 6 x 4 cells"),
     ],
@@ -101,6 +102,16 @@ def test_doubtful_options_of_a_game_get_a_warning(options: dict[str, Any], warni
     assert list_environment_warnings(run, UserObjects(), env) == []
     (given,) = list_environment_warnings(run_from_dict(options, run), UserObjects(), env)
     assert warning in given
+
+
+@pytest.mark.parametrize(("share", "warns"), [(1.0, True), (0.8, False)])
+def test_openings_without_mirror_games_get_a_warning(share: float, warns: bool) -> None:
+    pytest.importorskip("pyspiel")
+    run, env = probe.open_environment(Run("openspiel:tic_tac_toe"), UserObjects())
+    options = {"random_opening": 4, "self_play": "uniform", "pool": {"share": share}}
+    setup = Setup(UserObjects(), None, env, [], np.zeros(0))
+    Hooks(run_from_dict(options, run)).set_up(setup)
+    assert any("pool.share 1 leaves none" in warning for warning in setup.warnings) == warns
 
 
 def test_the_players_of_a_board_game_share_one_network() -> None:

@@ -63,15 +63,13 @@ def _list_game_warnings(run: Run, env: Environment) -> list[str]:
             f"random_opening: {run.random_opening} changes nothing, as the environment is no two-player zero-sum game "
             "of perfect information"
         )
-    elif run.random_opening and run.self_play != "mirror" and run.pool.share == 1:
-        warnings.append(f"random_opening: {run.random_opening} is for mirror games, and pool.share 1 leaves none")
     if run.net.torso == "board" and len(env.shape) == 3 and not has_clear_axes(env.shape):
         planes, height, width = put_planes_first(env.shape)
         warnings.append(
             f"net.torso: board reads observations {tuple(env.shape)} as {planes} planes of {height} x {width} cells; "
             "if that is wrong, make the planes the first axis"
         )
-    if run.target_return is not None and run.teams not in ("", "one") and run.self_play == "mirror":
+    if run.target_return is not None and run.teams not in ("", "one"):
         warnings.append(
             f"target_return: {run.target_return:g} is compared with the return of self-play, which says nothing of "
             "strength; evaluate_every with evaluate_patience ends a run by its matches"

@@ -30,6 +30,9 @@ class Hooks(Feature):
 
     def set_up(self, setup: Setup) -> None:
         check_opponents(self.run, setup.env, setup.objects)
+        opening = self.run.random_opening
+        if opening and self.run.pool.share == 1 and isinstance(setup.env, Boards):
+            setup.warnings.append(f"random_opening: {opening} is for mirror games, and pool.share 1 leaves none")
 
     def join_actor(self, context: WorkerContext, env: Environment) -> BeforeRollout:
         assert isinstance(env, Boards | Turns)
