@@ -92,6 +92,16 @@ def mark_rotating_cases(items: list[pytest.Item], rotation: int) -> None:
             seen[key] += 1
 
 
+def mark_alternating_fixtures(items: list[pytest.Item], rotation: int) -> None:
+    """Mark all cases of every other value of a costly fixture as slow, so that the fixture is not made."""
+    for item in items:
+        if marker := item.get_closest_marker("alternating"):
+            assert not item.get_closest_marker("guarantee"), f"{item.nodeid} is a guarantee, and must not alternate"
+            (fixture,) = marker.args
+            if (rotation + marker.kwargs["values"].index(item.callspec.params[fixture])) % 2:  # type: ignore[attr-defined]
+                item.add_marker("slow")
+
+
 def is_in_first_tier(item: pytest.Item) -> bool:
     """Tell whether `make test` runs a test."""
     names = {marker.name for marker in item.iter_markers()}
@@ -102,7 +112,9 @@ def is_in_first_tier(item: pytest.Item) -> bool:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Ray's tests first and in one process: at the end the others would wait for them, and two Rays for each other."""
     mark_exhaustive_cases(items)
-    mark_rotating_cases(items, find_rotation(config))
+    rotation = find_rotation(config)
+    mark_rotating_cases(items, rotation)
+    mark_alternating_fixtures(items, rotation)
     for item in items:
         if is_in_first_tier(item):
             item.add_marker("first_tier")

@@ -139,6 +139,7 @@ def trained(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 @pytest.mark.parametrize("door", DOORS)
 @pytest.mark.rotating("door", ["onnx", "torch.export", "torchscript", "against", "init"], every=3)
+@pytest.mark.alternating("trained", values=list(FORMS))
 @pytest.mark.trains
 def test_the_return_is_the_verdicts(trained: Trained, door: str, tmp_path: Path) -> None:
     if trained.form.wins or door not in (*EXPORTS, "as_module"):

@@ -280,7 +280,7 @@ OPERATIONS: dict[str, Callable[[Trained, Path], None]] = {
     "replay": check_replay,
     "report": check_report,
 }
-# Every run has these for each kind. The others take turns, and `make evidence` has all of their cells.
+# A run has every other kind, and these operations for each. The others take turns; `make evidence` has all cells.
 ALWAYS = ["verdict", "act", "export policy", "as_module", "distribution", "resume", "replay", "report"]
 
 
@@ -301,6 +301,7 @@ def trained(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 @pytest.mark.parametrize("operation", OPERATIONS)
 @pytest.mark.rotating("operation", [name for name in OPERATIONS if name not in ALWAYS], every=9)
+@pytest.mark.alternating("trained", values=list(KINDS))
 @pytest.mark.trains
 def test_cell(trained: Trained, operation: str, tmp_path: Path, record_property: Callable) -> None:
     is_refused = any(operation in REFUSALS[trait] and applies(trained.policy) for trait, applies in TRAITS.items())

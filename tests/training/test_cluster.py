@@ -613,7 +613,8 @@ def test_a_budget_trains_and_tests_on_reserved_nodes(nodes: Any, plant: dict[str
         if not updates or time.time() > updates[-1][0] + 0.2:
             updates.append((time.time(), ray.available_resources().get("CPU", 0)))
 
-    run = ss.train(**plant, base="plant.py:timid", cluster=nodes.address, time_budget=30, on_update=note)
+    # The first run on new nodes starts all their processes, which can take 25 s.
+    run = ss.train(**plant, base="plant.py:timid", cluster=nodes.address, time_budget=60, on_update=note)
     assert not any(trial["failure"] for trial in run.summary["attempts"])
     assert run.verdict.fresh, run.verdict
     assert updates[-1][1] == 0

@@ -134,6 +134,7 @@ def test_only_training_without_limits_includes_the_unchanged_plant(tmp_path: Pat
 
 
 @pytest.mark.parametrize("algorithm", ["ppo", "sac", "mbpg", "lqr"])
+@pytest.mark.rotating(every=2)
 def test_each_kind_of_learner_trains_on_the_perturbed_plant(tmp_path: Path, algorithm: str) -> None:
     options = QUICK | {"algorithm": algorithm, "total_steps": 800, "verdict": False}
     returns: list[float] = []
@@ -148,6 +149,7 @@ def test_each_kind_of_learner_trains_on_the_perturbed_plant(tmp_path: Path, algo
 
 
 @pytest.mark.parametrize("format", ["numpy", "c", "torchscript", "onnx"])
+@pytest.mark.rotating(every=2)
 def test_every_export_keeps_the_last_action(limited: ss.Result, tmp_path: Path, format: str) -> None:
     if format == "onnx":
         pytest.importorskip("onnxruntime")

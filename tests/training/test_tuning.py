@@ -104,7 +104,8 @@ def test_typed_values_give_the_return_of_the_verdict(tuned: ss.Result) -> None:
     assert (verdict.outcome, verdict.tuning.before) == ("won", {"kp": 0.2, "ki": 0.05})
     assert play(partial(PI, **verdict.parameters), verdict.seeds) == pytest.approx(verdict.mean)
     assert play(WEAK, verdict.seeds) == pytest.approx(verdict.tuning.base_mean)
-    assert verdict.tuning.on_bounds == ("kp",)
+    # The search is asynchronous, and may end with ki on its default bound of 100 times the first value.
+    assert verdict.tuning.on_bounds == (("kp", "ki") if verdict.parameters["ki"] == 5.0 else ("kp",))
     assert "kp from 0.2 to 1.0 (on its bound), ki from 0.05 to " in str(verdict)
     assert ss.replay(tuned).identical
 
@@ -137,6 +138,7 @@ def test_a_policy_file_a_server_an_export_and_the_report_have_the_values(tuned: 
         (heat, "kp"),
     ],
 )
+@pytest.mark.rotating(every=2)
 def test_each_kind_of_controller_is_tuned(controller: Any, name: str, tmp_path: Path) -> None:
     before = repr(vars(getattr(controller, "func", controller)))
     run = ss.train(Room, base=controller, tune=[name], run=tmp_path, **QUICK | {"total_steps": 2_000})
