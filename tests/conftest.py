@@ -98,7 +98,8 @@ def mark_alternating_fixtures(items: list[pytest.Item], rotation: int) -> None:
         if marker := item.get_closest_marker("alternating"):
             assert not item.get_closest_marker("guarantee"), f"{item.nodeid} is a guarantee, and must not alternate"
             (fixture,) = marker.args
-            if (rotation + marker.kwargs["values"].index(item.callspec.params[fixture])) % 2:  # type: ignore[attr-defined]
+            value = item.callspec.params[fixture]  # type: ignore[attr-defined]
+            if (rotation + marker.kwargs["values"].index(value)) % 2:
                 item.add_marker("slow")
 
 
