@@ -93,7 +93,7 @@ def test_no_margin_is_claimed_that_was_not_played(fragile: ss.Result) -> None:
         fragile, {"env_kwargs": {"effect": (0.4, 9), "unused": (1, 2)}}, episodes=6, env=Loop, show="none"
     )
     assert [(each.stress.size, each.outcome) for each in hidden.edges] == [(4.7, "lost")]
-    assert "at no size" in str(hidden)
+    assert "only unchanged" in str(hidden)
     assert "No size of env_kwargs.unused changes an episode" in str(hidden)
 
 

@@ -213,9 +213,12 @@ def test_a_budget_tunes_first_and_its_correction_builds_on_that(tmp_path: Path) 
     assert abs(verdict.tuning.network.difference) < 0.01
     assert ss.load(tmp_path / "tuning", "last", base=WEAK).parameters == verdict.parameters
     assert play_policy(ss.load(run), verdict.seeds) == pytest.approx(verdict.mean)
-    assert json.loads(Path(ss.export(run).file).read_text()) == verdict.parameters
-    file = ss.export(run, "policy").file
-    assert play_policy(ss.load(file, base=WEAK), verdict.seeds) == pytest.approx(verdict.mean)
+    values = ss.export(run)
+    assert json.loads(Path(values.file).read_text()) == verdict.parameters
+    assert values.describe_file() == f"{values.file}: {Path(values.file).stat().st_size} bytes, json"
+    whole = ss.export(run, "policy")
+    assert "give the controller to ss.load" in whole.deployment
+    assert play_policy(ss.load(whole.file, base=WEAK), verdict.seeds) == pytest.approx(verdict.mean)
     correction = ss.export(ss.load(run, "last").checkpoint, "numpy", base=WEAK, env=Room)
     assert correction.deployment.startswith(f"give PI the values kp = {verdict.parameters['kp']}, ki = ")
     assert ss.replay(run).identical

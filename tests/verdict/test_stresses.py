@@ -40,8 +40,13 @@ def test_a_loss_under_stress_is_named_and_leaves_the_outcome() -> None:
     assert (verdict.outcome, verdict.delivery) == ("won", "final")
     loss = f"it loses to {PID.name} with one step of delay (35.0 against 55.0)"
     assert f"{loss}; it still wins under 1 of 2" in str(verdict)
-    assert "`slipstream stress run` finds its margins" in str(verdict)
+    assert "`slipstream stress run` finds its margins; a new run with --robust trains" in str(verdict)
     assert Verdict.from_dict(json.loads(json.dumps(verdict.to_dict()))) == verdict
+
+
+def test_only_a_loss_under_stress_suggests_robust_training() -> None:
+    _, verdict = judge_case(Case(add_stresses(lead(5), {DELAY: lead(0.1), NOISE: lead(4)})))
+    assert verdict.stress_note == "`slipstream stress run` finds its margins"
 
 
 @pytest.mark.parametrize(

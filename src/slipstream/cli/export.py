@@ -44,10 +44,10 @@ def run_command(arguments: list[str]) -> int:
     if a.json:
         put(e.to_dict())
         return 0
-    print(f"{e.file}: {e.bytes / 1024:,.0f} KiB, {e.format}, checkpoint {e.checkpoint} ({e.steps:,} steps)")
-    if e.format in OF_VALUES and e.deployment:
-        print_wrapped(f"  {e.deployment}", sys.stdout)
+    print(f"{e.describe_file()}, checkpoint {e.checkpoint} ({e.steps:,} steps)")
     if e.format in ("policy", *OF_VALUES):
+        if e.deployment:
+            print_wrapped(f"  {e.deployment}", sys.stdout)
         return 0
     for file, agents in e.files.items():
         print(f"  {file} is for {', '.join(agents[:8])}{', ...' if len(agents) > 8 else ''}")

@@ -17,7 +17,7 @@ from slipstream.cli.train_options import (
 from slipstream.config.files import load_config
 from slipstream.config.values import Json
 from slipstream.digits import format_figure
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, format_count
 from slipstream.processes.launcher import Launcher
 from slipstream.watch.terminal import is_interactive
 
@@ -135,7 +135,7 @@ def _print_run_figures(s: Json) -> None:
     elif "policy_lag_mean" in s:
         print(
             f"policy lag: mean {s['policy_lag_mean']:.2f}, at most {s['policy_lag_max']} updates; "
-            f"{s['rollouts_dropped']} rollouts dropped; "
+            f"{format_count(s['rollouts_dropped'], 'rollout')} dropped; "
             f"learner idle {100 * s['phases']['learner_idle'] / s['seconds']:.0f} % of the time"
         )
         if "inference_batch_mean" in s:

@@ -39,6 +39,7 @@ FORMAT_BY_SUFFIX = KIND_BY_SUFFIX | {".json": "json", ".yaml": "yaml", ".yml": "
 OBSERVATIONS = 1000  # used to verify the file
 TOLERANCE = 1e-4
 LOWEST_OPSET = 13
+NEEDS_CONTROLLER = "the file has none of your code; give the controller to ss.load as base="
 NEEDS_CORRECTION = "these are the values that the correction needs; the verdict is of both together"
 
 
@@ -76,6 +77,11 @@ class Export:
     def to_dict(self) -> Json:
         """Return the fields as a JSON-compatible dict."""
         return asdict(self)
+
+    def describe_file(self) -> str:
+        """Give the file's name, size and format."""
+        size = f"{self.bytes / 1024:,.0f} KiB" if self.bytes >= 1024 else f"{self.bytes} bytes"
+        return f"{self.file}: {size}, {self.format}"
 
     _repr_pretty_ = show_briefly
 
@@ -175,9 +181,9 @@ def _export_unverified(run: Any, format: str, policy: Policy, file: Path) -> Exp
     from slipstream.exporting.values_file import write_values
 
     _warn_of_verdict(policy)
-    deployment = ""
     if format == "policy":
         policy.save(file)
+        deployment = NEEDS_CONTROLLER if policy.kind.needs_controller(policy.usage) else ""
     else:
         write_values(policy, format, file)
         deployment = "" if policy.is_controller_alone else NEEDS_CORRECTION

@@ -199,6 +199,7 @@ class Reason(StrEnum):
     LONGER_RACE = auto()
     EXPORT = auto()
     FIND_MARGINS = auto()
+    TRAIN_ROBUSTLY = auto()
 
 
 @dataclass(frozen=True)

@@ -271,7 +271,10 @@ def _describe_plant(assessment: Assessment, decision: Decision) -> Json:
     if findings.stresses and (record.robust or findings.beats_base or decision.outcome.word == "won"):
         notes = [ESCAPES_NOISE] if record.labels.reads_environment and meets_sensors(record.stresses) else []
         if any(each.outcome != "survived" for each in findings.stresses) and not findings.lacks_stresses:
-            notes.append(describe_steps([NextStep(Reason.FIND_MARGINS, "stress")], record))
+            steps = [NextStep(Reason.FIND_MARGINS, "stress")]
+            if not record.robust and any(each.outcome in ("lost", "infeasible") for each in findings.stresses):
+                steps.append(NextStep(Reason.TRAIN_ROBUSTLY))
+            notes.append(describe_steps(steps, record))
         values |= {"stresses": findings.stresses, "stress_note": "; ".join(notes)}
     return values
 

@@ -68,8 +68,10 @@ STEPS = {
     Reason.LONGER_RACE: "A new run with a longer {time_budget} tries other configurations",
     Reason.EXPORT: "{command} writes this policy to a file",
     Reason.FIND_MARGINS: "{command} finds its margins",
+    Reason.TRAIN_ROBUSTLY: "a new run with {robust} trains under these stresses",
 }
-CLAUSES = (Reason.NARROW_INTERVAL, Reason.MEASURE_LEARNED, Reason.EXPORT)  # they continue the sentence before them
+# They continue the sentence before them.
+CLAUSES = (Reason.NARROW_INTERVAL, Reason.MEASURE_LEARNED, Reason.EXPORT, Reason.TRAIN_ROBUSTLY)
 OPTIONS = {  # as a flag, and as a keyword
     "horizon": ("--evaluate-time-limit", "evaluate_time_limit="),
     "test_data": ("--evaluate-env-kwargs", "evaluate_env_kwargs="),
@@ -77,6 +79,7 @@ OPTIONS = {  # as a flag, and as a keyword
     "evaluate_every": ("--evaluate-every", "evaluate_every="),
     "ten_minutes": ("--time-budget 10m", "time_budget='10m'"),
     "time_budget": ("--time-budget", "time_budget="),
+    "robust": ("--robust", "robust=True"),
 }
 # The function of each command, and the run's Python objects that it takes.
 FUNCTIONS = {

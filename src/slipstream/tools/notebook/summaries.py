@@ -29,7 +29,7 @@ def summarize_value(value: Result | Verdict | Evaluation | EnvCheck | Export) ->
     if isinstance(value, Verdict):
         return summarize_verdict(value, "", MAX_COLUMNS)
     if not isinstance(value, Result):
-        return f"{value.file}: {value.bytes / 1024:,.0f} KiB, {value.format}\n{value.deployment}".strip()
+        return f"{value.describe_file()}\n{value.deployment}".strip()
     effort = f"{value.directory}: {value.steps:,} steps in {value.seconds:.0f} s"
     if value.verdict is None:
         return effort

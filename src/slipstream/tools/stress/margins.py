@@ -83,7 +83,7 @@ class Margins:
         cells = [["perturbation", "it still wins", "there it returns", "beyond that it"]]
         by_stress = {each.stress: each for each in self.results}
         for name, ends in self.ranges.items():
-            within = format_range(name, *ends) if ends[0] < ends[1] else "at no size"
+            within = format_range(name, *ends) if ends[0] < ends[1] else "only unchanged"
             last = [by_stress[Stress(name, end)] for end in ends if end != self.neutral[name]]
             edges = [_describe_edge(each) for each in self.edges if each.stress.name == name] or ["was not tried"]
             columns = [name.removeprefix(f"{ARGUMENTS}.")], [within], [each.describe_figures() for each in last], edges

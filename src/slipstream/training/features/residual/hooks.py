@@ -122,7 +122,7 @@ class Hooks(Feature):
             raise ConfigError(f"residual.limit: {run.residual.limit} is for continuous actions")
         if run.residual.limit and not describe(setup.env).action_space.high.any():  # type: ignore[attr-defined]
             raise ConfigError(f"residual.limit: {run.residual.limit} allows no correction of these whole numbers")
-        setup.messages.append(f"the network corrects the {form} of {name}, with noise {run.residual.noise:g}")
+        setup.messages.append(f"the learned policy corrects the {form} of {name}, with noise {run.residual.noise:g}")
         if form == "input":
             setup.warnings.append(SAFETY_NOTE)
         if not run.init:
