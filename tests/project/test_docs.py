@@ -293,6 +293,10 @@ def test_the_figures_of_the_readme_are_the_headlines() -> None:
     assert f"PPO makes {rows['PPO on Pendulum, steps/s'][-1]} times" in readme
     ours, theirs, _ = (cell.split()[0] for cell in rows["PPO on eight mock simulators: their utilization"])
     assert f"busy {ours} of the time, against {theirs}" in readme
+    plants = table("benchmarks/RESULTS.md", "Learning")
+    outcomes, stresses_won = ([seed for row in plants for seed in row[column].split(" · ")] for column in (2, 4))
+    assert f"{outcomes.count('won')} of {len(outcomes)} runs beat a tuned PID" in readme
+    assert f"{stresses_won.count('6')} of the winners still win under each of six stresses" in readme
 
 
 @pytest.mark.trains

@@ -1,6 +1,6 @@
 """A program written against an earlier version keeps working: names, arguments, attributes and flags are still there.
 
-tests/data/public-COMMIT.json lists what a released commit offered. A list of another version is written by
+tests/data/public-RELEASE.json lists what a release offered, by its commit or version. A list is written by
 `PYTHONPATH=ITS/src python tests/project/test_public.py > FILE`, and then moved there.
 """
 
@@ -52,6 +52,8 @@ DOCUMENTED = [
     "algos:tensor_loss",
     "algos.dqn:explore",
     "algos.dqn:target_update",
+    "store.shared_weights:SharedWeights",
+    "training.race.event_log:repeat_decisions",
     *(f"sb3:{name}" for name in sb3.__all__),
 ]
 COMMANDS = [
@@ -74,8 +76,10 @@ COMMANDS = [
     "federate",
     "check",
     "serve",
+    "judge",
+    "stress",
     *(f"train CartPole-v1 --algorithm {a}" for a in ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo")),
-    *(f"train Pendulum-v1 --algorithm {a}" for a in ("sac", "td3", "tqc", "xqc")),
+    *(f"train Pendulum-v1 --algorithm {a}" for a in ("sac", "td3", "tqc", "xqc", "cmaes", "lqr", "mbpg")),
 ]
 
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 import argparse
 import functools
 import itertools
+import json
 import tempfile
 from collections import deque
 from pathlib import Path
@@ -103,6 +104,12 @@ def play_stresses(name: str, player: Any) -> dict[str, list[float]]:
     return figures | {"travel": [float(np.abs(np.diff(each.actions, axis=0)).sum()) for each in unchanged]}
 
 
+@functools.cache
+def play_controller(name: str) -> dict[str, list[float]]:
+    """Return the same for the PID, which only a plant with a winner needs."""
+    return play_stresses(name, PID(name))
+
+
 def train_policy(name: str, seed: int, seconds: float, part: str, folder: str) -> dict[str, Any]:
     """Train in a new directory of the folder."""
     get_spec(name)  # a user's script has imported its packages before it trains
@@ -124,15 +131,15 @@ def train_policy(name: str, seed: int, seconds: float, part: str, folder: str) -
 
 def play_policies(name: str, trained: dict[str, list[dict[str, Any]]]) -> list[dict[str, Any]]:
     """Add to each run of a plant the score of what it delivers, and the outcomes against the PID under stress."""
-    controller = play_stresses(name, PID(name))
-    controller_travel = np.mean(controller.pop("travel"))
     runs = []
     for run in trained[name]:
         policy = ss.load(run["directory"], base=functools.partial(PID, name))
         figures = {"gain": measure_gain(name, policy), "travel": 1.0, "wins": [], "losses": []}
+        figures["steps"] = json.loads(Path(run["directory"], "summary.json").read_text(encoding="utf-8"))["steps"]
         if not run["delivers_base"]:
+            controller = play_controller(name)
             played = play_stresses(name, policy)
-            figures["travel"] = float(np.mean(played.pop("travel")) / controller_travel)
+            figures["travel"] = float(np.mean(played.pop("travel")) / np.mean(controller["travel"]))
             leads = {label: estimate_mean(np.subtract(played[label], controller[label]).tolist()) for label in played}
             figures["wins"] = [label for label, lead in leads.items() if lead.low > 0]
             figures["losses"] = [label for label, lead in leads.items() if lead.high < 0]
@@ -140,17 +147,25 @@ def play_policies(name: str, trained: dict[str, list[dict[str, Any]]]) -> list[d
     return runs
 
 
+def list_losses(run: dict[str, Any]) -> list[str]:
+    """Name each stress under which either test shows a loss, with what the run's ending says of it."""
+    here = [f"{label} ({run['ending'].get(label, 'not played')})" for label in run["losses"]]
+    own = [label for label, outcome in run["ending"].items() if outcome == "lost" and label not in run["losses"]]
+    return here + [f"{label} (only the ending)" for label in own]
+
+
 def format_row(name: str, run: dict[str, Any]) -> str:
-    """Give a run's figures, and what its ending says of each loss."""
-    losses = [f"{label} ({run['ending'].get(label, 'not played')})" for label in run["losses"]]
+    """Give a run's figures."""
+    losses = list_losses(run)
     cells = [name, *(f"{mean:.1f}" for mean in get_recorded_returns(name)), run["outcome"], f"{run['gain']:.2f}"]
-    cells += [f"{run['travel']:.1f}", str(len(run["wins"])), ", ".join(losses), run["policy"]]
+    cells += [f"{run['travel']:.1f}", str(len(run["wins"])), ", ".join(losses), run["policy"], f"{run['steps']:,}"]
     return f"| {' | '.join(cells)} |"
 
 
 def print_table(part: str, plants: dict[str, list[dict[str, Any]]]) -> None:
     """Print a row for each run, and count the wins."""
-    head = [part, "PID", "MPC", "outcome", "score", "travel", "stresses won", "loses with (the ending says)", "policy"]
+    head = [part, "PID", "MPC", "outcome", "score", "travel", "stresses won", "loses with (the ending says)"]
+    head += ["policy", "training steps"]
     print(f"\n| {' | '.join(head)} |\n{'| --- ' * len(head)}|")
     for name, runs in plants.items():
         print(*(format_row(name, run) for run in runs), sep="\n")
@@ -159,8 +174,8 @@ def print_table(part: str, plants: dict[str, list[dict[str, Any]]]) -> None:
     every = [run for runs in plants.values() for run in runs]
     won = [run for run in every if run["outcome"] == "won"]
     print(f"{len(won)} of {len(every)} runs won")
-    print(f"{sum(not run['losses'] for run in won)} of these lose under no stress")
-    print(f"{sum(len(run['wins']) == len(STRESSES) for run in won)} win under every stress", flush=True)
+    print(f"{sum(len(run['wins']) == len(STRESSES) for run in won)} of these win under every stress")
+    print(f"{sum(bool(list_losses(run)) for run in won)} lose under a stress, here or in their own test", flush=True)
 
 
 def main() -> None:
