@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from dataclasses import replace
 
 import numpy as np
@@ -19,6 +18,7 @@ from slipstream.envs.residual.noise import add_action_noise
 from slipstream.envs.sampled_steps import Samples
 from slipstream.evaluation.players import ControllerPlayer
 from slipstream.examination.tables.evidence import AMPLE_STEPS
+from slipstream.examination.timer import Timer
 from slipstream.nets.distributions import Head
 from slipstream.planning.time_limits import get_time_limit
 from slipstream.rollout import Array, Environment
@@ -41,7 +41,7 @@ def sample_controlled_steps(run: Run, base: Controller, env: Environment) -> Sam
     """Let the controller play with as much noise as training will have. An exclusive environment gets none."""
     rng = np.random.default_rng(derive_seeds(run, Role.CLONING, 3))
     controller = ControllerPlayer(base, env, rng)
-    deadline = time.monotonic() + min(MAX_SECONDS, TIME_FRACTION * get_time_limit(run))
+    timer = Timer(run, min(MAX_SECONDS, TIME_FRACTION * get_time_limit(run)))
     samples = Samples()
     corrections = _Corrections(run.residual, controller)
     obs, mask = env.reset()
@@ -58,7 +58,7 @@ def sample_controlled_steps(run: Run, base: Controller, env: Environment) -> Sam
             controller.reset()
         is_acting = step.starts | ~(step.terminated | step.truncated)
         obs, mask = step.obs, step.mask
-        if time.monotonic() > deadline:
+        if timer.has_expired():
             break
     return samples
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import astuple, dataclass, field, replace
 
 import numpy as np
@@ -25,9 +24,10 @@ from slipstream.envs.residual.noise import add_action_noise
 from slipstream.envs.seeding import set_episode_seeds
 from slipstream.envs.tables.layout import list_entries, name_tables
 from slipstream.errors import ConfigError
-from slipstream.evaluation.episodes import ENDLESS, play_episodes, stop_at
+from slipstream.evaluation.episodes import ENDLESS, play_episodes
 from slipstream.evaluation.player import Player
 from slipstream.evaluation.players import ControllerPlayer
+from slipstream.examination.timer import Timer
 from slipstream.planning.time_limits import get_time_limit
 from slipstream.policies.corrected import find_base
 from slipstream.rollout import Array, Environment
@@ -113,7 +113,7 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     steps = min(STEPS, run.total_steps // 20) if run.exclusive else ENDLESS
     controller = find_base(run, objects)
     parameters, of_tuning = examine_parameters(run, controller, env) if run.tune else ((), ())
-    deadline = time.monotonic() + seconds
+    timer = Timer(run, seconds)
     player = NoisyController(controller, env, np.random.default_rng(derive_seeds(run, Role.CLONING, 4)))
     recording = player.recording
     own = _play_controller(player, env, run, seconds, steps)
@@ -123,7 +123,7 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     warnings = facts.warnings + of_tuning
     if len(list_returns(own)) >= MIN_EPISODES and not (run.exclusive or run.residual.noise or described.decoder.parts):
         player.options = replace(run.residual, units=base.action_units)
-        noise, is_costly = _choose_noise(player, env, run, own, deadline, noise)
+        noise, is_costly = _choose_noise(player, env, run, own, timer, noise)
         warnings += (COSTLY_NOISE,) if is_costly else ()
     steps_played = list(zip(recording.situations, recording.actions, strict=True))
     first_episode = own[0].length if own else len(steps_played)
@@ -136,22 +136,24 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
 
 
 def _play_seed(
-    player: Player, env: Environment, run: Run, number: int, steps: int, deadline: float
+    player: Player, env: Environment, run: Run, number: int, steps: int, timer: Timer
 ) -> list[PlayedEpisode]:
     set_episode_seeds(env, derive_seeds(run, Role.CLONING, 5, number))
-    return list(play_episodes(player, env, np.ones(1, int), steps, should_stop=stop_at(deadline)))
+    return list(play_episodes(player, env, np.ones(1, int), steps, should_stop=timer.has_expired))
 
 
 def _play_controller(
     player: NoisyController, env: Environment, run: Run, seconds: float, most_steps: int
 ) -> list[PlayedEpisode]:
     """The first episode may take all the time, as its length is worth the most."""
-    begun = time.monotonic()
+    seconds = max(1.0, seconds)
+    first_timer = Timer(run, seconds)
+    later_timer = Timer(run, OWN_FRACTION * seconds)
     episodes: list[PlayedEpisode] = []
     while len(episodes) < EPISODES or sum(episode.length for episode in episodes) < STEPS:
         left = most_steps - len(player.recording.actions)
-        deadline = begun + max(1.0, seconds) * (OWN_FRACTION if episodes else 1)
-        ended = _play_seed(player, env, run, len(episodes), max(1, left), deadline)
+        timer = later_timer if episodes else first_timer
+        ended = _play_seed(player, env, run, len(episodes), max(1, left), timer)
         episodes += [episode for episode in ended if not episode.cut]
         if not ended or ended[0].cut or ended[0].error or left <= 1:
             break
@@ -159,7 +161,7 @@ def _play_controller(
 
 
 def _choose_noise(
-    player: NoisyController, env: Environment, run: Run, own: list[PlayedEpisode], deadline: float, guess: float
+    player: NoisyController, env: Environment, run: Run, own: list[PlayedEpisode], timer: Timer, guess: float
 ) -> tuple[float, bool]:
     """Raise the noise until it clearly costs too much, and return the largest level that has cost little.
 
@@ -172,7 +174,7 @@ def _choose_noise(
     chosen = NOISES[0]
     for noise in NOISES:
         player.options = replace(player.options, noise=noise)
-        losses = _measure_losses(player, env, run, own, deadline, luck)
+        losses = _measure_losses(player, env, run, own, timer, luck)
         if losses is None:
             return (max(chosen, guess) if guess >= noise else chosen), False
         if losses.mean() <= TOLERANCE * luck:
@@ -185,7 +187,7 @@ def _choose_noise(
 
 
 def _measure_losses(
-    player: NoisyController, env: Environment, run: Run, own: list[PlayedEpisode], deadline: float, luck: float
+    player: NoisyController, env: Environment, run: Run, own: list[PlayedEpisode], timer: Timer, luck: float
 ) -> Array | None:
     """Play the controller's seeds with noise, for as long as the outcome is open; None if the time ends first."""
     longest = 2 * max(episode.length for episode in own)
@@ -194,7 +196,7 @@ def _measure_losses(
         if episode.error:
             continue
         try:
-            ended = _play_seed(player, env, run, number, longest, deadline)
+            ended = _play_seed(player, env, run, number, longest, timer)
         except ConfigError:  # the controller has no answer where the noise has led
             return np.array([np.inf])
         if not ended:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import time
 from typing import Any
 
 import numpy as np
@@ -22,6 +21,7 @@ from slipstream.errors import ConfigError, abbreviate_value, nearest
 from slipstream.evaluation.episodes import play_episodes
 from slipstream.evaluation.player import Player
 from slipstream.evaluation.players import ControllerPlayer
+from slipstream.examination.timer import Timer
 from slipstream.rollout import Array, Environment
 
 FACTOR = 100  # between a value and the ends of its range, unless that is given
@@ -113,10 +113,10 @@ def examine_parameters(run: Run, controller: Any, env: Environment) -> tuple[tup
         ConfigError: a name is unknown, or its value cannot be tuned.
     """
     examiner = _Examiner(controller, env, run.tune)
-    deadline = time.monotonic() + SECONDS
+    timer = Timer(run, SECONDS)
 
     def is_over() -> bool:
-        return bool(examiner.found) and (not examiner.idle or time.monotonic() > deadline)
+        return bool(examiner.found) and (not examiner.idle or timer.has_expired())
 
     for number in range(EPISODES):
         if not is_over() and examiner.steps < STEPS:

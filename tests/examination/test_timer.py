@@ -1,0 +1,70 @@
+"""The load of the machine changes no measurement of a run without a limit of time."""
+
+from __future__ import annotations
+
+import runpy
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from slipstream.config.facts import Facts
+from slipstream.config.run import Run, UserObjects
+from slipstream.evaluation.controlled_play import sample_controlled_steps
+from slipstream.examination import probe
+from slipstream.examination.planning import find_access, make_request
+from slipstream.planning.resolver import draft_run
+from slipstream.rollout import Environment
+from slipstream.training.features.residual.calibration import calibrate
+
+TUTORIAL = runpy.run_path(str(Path(__file__).parents[2] / "examples/tutorial/tank.py"))
+CALIBRATED_NOISE = 0.01
+GUESSED_NOISE = 0.2
+
+
+@contextmanager
+def open_tank(own: float, queued: float, **options: Any) -> Iterator[tuple[Run, UserObjects, Environment]]:
+    """Only its steps advance the clocks: each computes for `own` seconds, and waits `queued` seconds for a core."""
+    steps = 0
+
+    class Tank(TUTORIAL["Tank"]):
+        def step(self, action: Any) -> Any:
+            nonlocal steps
+            steps += 1
+            return super().step(action)
+
+    request, objects = make_request(Tank, None, {"base": TUTORIAL["PI"], "residual.form": "none", **options})
+    run, env = probe.open_environment(draft_run(request, find_access(request, objects)), objects)
+    with closing(env), pytest.MonkeyPatch.context() as patch:
+        patch.setattr("slipstream.examination.timer.time", SimpleNamespace(monotonic=lambda: steps * (own + queued)))
+        patch.setattr("slipstream.examination.timer.read_own_clock", lambda: steps * own)
+        yield run, objects, env
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("own", "queued", "options", "noise"),
+    [
+        pytest.param(1e-4, 0.0, {}, CALIBRATED_NOISE, id="idle"),
+        pytest.param(1e-4, 1e-2, {}, CALIBRATED_NOISE, id="busy"),
+        pytest.param(1e-2, 0.0, {}, GUESSED_NOISE, id="slow simulator"),
+        pytest.param(1e-4, 1e-2, {"limits.max_seconds": 600}, GUESSED_NOISE, id="busy with a limit"),
+    ],
+)
+def test_the_noise_is_guessed_only_for_a_slow_simulator_or_a_limit_of_time(
+    own: float, queued: float, options: dict[str, Any], noise: float
+) -> None:
+    with open_tank(own, queued, algorithm="ppo", **options) as (run, objects, env):
+        assert calibrate(run, objects, env, Facts("gaussian")).base.noise == noise
+
+
+@pytest.mark.heavy
+def test_a_busy_machine_samples_as_many_steps_of_the_controller() -> None:
+    def count_steps(own: float, queued: float) -> int:
+        with open_tank(own, queued, algorithm="ppo") as (run, _, env):
+            return len(sample_controlled_steps(run, TUTORIAL["PI"], env).actions)
+
+    assert count_steps(1e-4, 0.0) == count_steps(1e-4, 0.1) > count_steps(0.1, 0.0)
