@@ -265,21 +265,31 @@ def test_the_tutorial_runs_and_prints_such_lines(
     monkeypatch.syspath_prepend(str(tmp_path))
     module, loop = blocks(page, "python")
     Path("tank.py").write_text(module)
-    for command in commands(page):  # time budgets have their own tests
-        assert cli.run(short(command.replace(" --time-budget 1m", ""), "thread")) == 0, command
+    shown = (ROOT / page).read_text()
+    texts_of_commands = [
+        (": no problems", "episode return "),
+        ("  wait ",),
+        ("Won: the policy beats the controller PI.",),
+        ("of optimum", "paired episodes"),
+        ("open it in a browser",),
+        (),  # so few steps need not find better gains
+        ("it still wins", "beyond that it"),
+        ("give the controller to ss.load as base=",),
+    ]
+    for command, texts in zip(commands(page), texts_of_commands, strict=True):
+        arguments = short(command, "thread")
+        if "--time-budget 1m" in command:
+            # Only a winner has margins. These options give a wide lead, and the same weights at any speed.
+            options = "--algo ppo --workers 2 --residual.noise 0.2 --total-steps 100_000"
+            arguments = shlex.split(command.replace("--time-budget 1m", options))[1:]
+        assert cli.run(arguments) == 0, command
+        printed = "".join(capsys.readouterr())
+        for text in texts:
+            assert text in printed, f"{command}\n{printed}"
+            assert text in shown
     exec(loop, {})
-    printed, shown = "".join(capsys.readouterr()), (ROOT / page).read_text()
-    for text in (
-        ": no problems",
-        "episode return ",
-        "  wait ",
-        "of optimum",
-        "it still wins",
-        "paired episodes",
-        "final temperature",
-    ):
-        assert text in printed
-        assert text in shown
+    assert "final temperature" in capsys.readouterr().out
+    assert "final temperature" in shown
 
 
 def test_the_tank_among_the_examples_is_the_tutorials() -> None:

@@ -116,6 +116,7 @@ def flags(command: str) -> list[str]:
         m.setenv("COLUMNS", "900")
         m.setenv("NO_COLOR", "1")
         m.setattr("os._exit", sys.exit)
+        m.setattr("signal.signal", lambda *_: None)  # its handlers would stay for all later tests
         m.setattr(sys, "argv", ["slipstream", *command.split(), "--help", *["all"] * command.startswith("train ")])
         runpy.run_module("slipstream", run_name="__main__")
     said.seek(0)
