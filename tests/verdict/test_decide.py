@@ -19,6 +19,7 @@ from records import (
 )
 
 from benchmarks.learning.false_wins import HORIZON, PID, make_episodes
+from slipstream.evaluation.ending import describe_cautions
 from slipstream.verdict.decide import decide
 from slipstream.verdict.decision import Decision, Delivery
 from slipstream.verdict.metrics import Yardstick
@@ -182,6 +183,16 @@ def test_a_hard_scenario_of_training_explains_only_its_own_returns(
     assert decide(record).outcome.word == "undecided"
     record = change_play(record, PID, training_episodes=make_episodes([*weeks, of_controller], 1))
     assert decide(record).outcome.word == word
+
+
+@pytest.mark.parametrize(("lead", "is_named"), [(3, True), (-3, False)])
+def test_a_catastrophe_that_costs_the_win_is_named(lead: float, is_named: bool) -> None:
+    training = [*range(100), -5_000, *range(100)]
+    record = change_play(make_record({FINAL: lead, PID: 0}), FINAL, earlier_returns=[training])
+    _, verdict = judge_case(Case(record))
+    assert (verdict.delivery, verdict.catastrophe, verdict.learned_catastrophe) == ("controller", None, -5_000)
+    for text in (str(verdict), describe_cautions(verdict)):
+        assert ("has returned -5" in text) == is_named
 
 
 def test_a_large_lead_in_a_hard_scenario_does_not_cost_the_win() -> None:

@@ -41,6 +41,7 @@ def describe_cautions(verdict: Verdict) -> str:
         own = [
             "The controller is delivered unchanged.",
             wording.describe_lost_proof(verdict),
+            wording.describe_doubted_lead(verdict),
             wording.describe_failures(verdict),
         ]
     else:

@@ -121,6 +121,7 @@ class Verdict:
             player, by the names of the actuators.
         matches: the result against each opponent, where agents compete; `mean` is then that of the first match.
         assumes_one_team: the agents were judged by the sum of their returns, as `teams` is not known.
+        learned_catastrophe: the `catastrophe` of the learned policy, if the controller is delivered.
     """
 
     mean: float | None = None
@@ -200,6 +201,7 @@ class Verdict:
     travel: dict[str, tuple[float, float]] = field(default_factory=dict, hash=False)
     matches: tuple[MatchResult, ...] = ()
     assumes_one_team: bool = False
+    learned_catastrophe: float | None = None
 
     _repr_pretty_ = show_briefly
 
@@ -398,10 +400,24 @@ def _describe_delivered_base(verdict: Verdict) -> str:
             second += f" That decides nothing, as {other.withheld}."
         others = replace(verdict, comparisons=tuple(each for each in verdict.comparisons if each is not other))
         compared = describe_comparisons(others, "The learned policy")
-        second = join_sentences(second, compared, describe_missing_players(verdict))
+        second = join_sentences(second, describe_doubted_lead(verdict), compared, describe_missing_players(verdict))
     third = join_sentences(describe_failures(verdict), describe_repeats(verdict), describe_gap_to_training(verdict))
     lines = [first, join_sentences(second, describe_clipping(verdict)), third, verdict.advice]
     return "\n".join(filter(None, lines))
+
+
+def describe_doubted_lead(verdict: Verdict) -> str:
+    """Name the catastrophe of a learned policy whose lead over the delivered controller is not significant."""
+    if verdict.learned_catastrophe is None:
+        return ""
+    other = get_base_comparison(verdict)
+    if other.difference <= 0 or other.outcome == "better" or other.withheld:
+        return ""
+    lowest = format_figure(verdict.learned_catastrophe)
+    return (
+        f"An episode of training or evaluation has returned {lowest}, and the test allows for such rare returns "
+        "unless the controller shares them."
+    )
 
 
 def _describe_defeat(verdict: Verdict) -> str:

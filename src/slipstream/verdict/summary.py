@@ -256,6 +256,7 @@ def _describe_base(assessment: Assessment, findings: Findings) -> Json:
     learned = assessment.estimates[findings.player]
     values |= {name: figure for name, figure in _describe_mean(base).items() if name != "episodes"}
     values["seeds"] = _list_seeds(record, learned) and _list_seeds(record, base)
+    values["learned_catastrophe"] = learned.catastrophe
     return values | {"base_mean": base.interval.mean, "learned_mean": learned.interval.mean}
 
 
