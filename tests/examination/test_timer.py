@@ -18,7 +18,7 @@ from slipstream.examination import probe
 from slipstream.examination.planning import find_access, make_request
 from slipstream.planning.resolver import draft_run
 from slipstream.rollout import Environment
-from slipstream.training.features.residual.calibration import calibrate
+from slipstream.training.features.residual.calibration import NO_TIME, calibrate
 
 TUTORIAL = runpy.run_path(str(Path(__file__).parents[2] / "examples/tutorial/tank.py"))
 CALIBRATED_NOISE = 0.01
@@ -50,6 +50,7 @@ def open_tank(own: float, queued: float, **options: Any) -> Iterator[tuple[Run, 
     [
         pytest.param(1e-4, 0.0, {}, CALIBRATED_NOISE, id="idle"),
         pytest.param(1e-4, 1e-2, {}, CALIBRATED_NOISE, id="busy"),
+        pytest.param(1.6e-3, 0.0, {}, GUESSED_NOISE, id="the time ends within a level"),
         pytest.param(1e-2, 0.0, {}, GUESSED_NOISE, id="slow simulator"),
         pytest.param(1e-4, 1e-2, {"limits.max_seconds": 600}, GUESSED_NOISE, id="busy with a limit"),
     ],
@@ -58,7 +59,9 @@ def test_the_noise_is_guessed_only_for_a_slow_simulator_or_a_limit_of_time(
     own: float, queued: float, options: dict[str, Any], noise: float
 ) -> None:
     with open_tank(own, queued, algorithm="ppo", **options) as (run, objects, env):
-        assert calibrate(run, objects, env, Facts("gaussian")).base.noise == noise
+        base = calibrate(run, objects, env, Facts("gaussian")).base
+    assert base.noise == noise
+    assert base.guess_reason == (NO_TIME if noise == GUESSED_NOISE else "")
 
 
 @pytest.mark.heavy

@@ -170,6 +170,19 @@ def test_the_noise_follows_a_small_dose_and_starts_small(capsys: pytest.CaptureF
     assert printed.index("can override an interlock") < printed.index("run runs/")
 
 
+class Subsidized(Valve):
+    def step(self, action: Any) -> Any:
+        obs, reward, *rest = super().step(action)
+        return obs, reward + 1e6, *rest
+
+
+@pytest.mark.trains
+@pytest.mark.parametrize("residual", [{}, {"noise": 0.05}])
+def test_a_guessed_noise_is_called_a_guess(residual: dict[str, float], capsys: pytest.CaptureFixture[str]) -> None:
+    ss.train(Subsidized, base=open_too_far, residual=residual, verdict=False, **SHORT | {"show": "plain"})
+    assert ("is a guess, as the controller's returns hardly differ" in capsys.readouterr().out) == (not residual)
+
+
 class Rig(DrawnValve):
     def step(self, action: Any) -> Any:
         Path("stepped").touch()

@@ -95,7 +95,7 @@ class Feature:
         """Return options that replace those of a preset or a derived configuration, but not the user's."""
         return {}
 
-    def announce(self, objects: UserObjects) -> str:
+    def announce(self, objects: UserObjects, facts: Facts | None) -> str:
         """Return a line that the user should read before training, as about slow work."""
         return ""
 

@@ -92,6 +92,7 @@ class BaseFacts:
         sample: the fields of its `ControllerSample`.
         parameters: `Residual.parameters`.
         has_real_actions: they are one Box of real numbers.
+        guess_reason: why `noise` is a guess; empty if it was calibrated, or the user has given it.
     """
 
     noise: float = 0.0
@@ -106,6 +107,7 @@ class BaseFacts:
     sample: tuple[str, ...] = field(default=(), repr=False)
     parameters: tuple[str, ...] = ()
     has_real_actions: bool = False
+    guess_reason: str = ""
 
 
 @dataclass(frozen=True)

@@ -181,7 +181,7 @@ def open_plan(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | No
         if options.constraints:
             print(UNSAFE_TRAINING, flush=True)
         for feature in list_features(options):
-            if line := feature.announce(objects):
+            if line := feature.announce(objects, plan.facts):
                 print(line, flush=True)
     if parse_duration(options.time_budget):
         return Pending(_open_budget(plan, objects, directory, segments), is_new)

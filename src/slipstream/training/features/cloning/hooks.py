@@ -63,7 +63,7 @@ class Hooks(Feature):
     def choose_options(self, facts: Facts | None, own_torso: bool) -> Json:
         return choose_cloning_options(self.run, facts, own_torso)
 
-    def announce(self, objects: UserObjects) -> str:
+    def announce(self, objects: UserObjects, facts: Facts | None) -> str:
         if objects.clone:
             return ""
         line = f"cloning {Path(self.run.init).name}"

@@ -44,10 +44,20 @@ MAX_SECONDS, TIME_FRACTION = 6.0, 0.03  # the latter of a limit of time
 OWN_FRACTION = 0.4  # of that time, for the controller alone
 USUAL_NOISES = (0.05, 0.3)  # where no level could be tried
 USUAL_PROBABILITY = 0.1
+NO_TIME = "the calibration had too little time"
 COSTLY_NOISE = (
     f"even the least noise that was tried ({NOISES[0]:g}) makes the controller's episodes far worse, as those of "
     "training will be; give a smaller residual.noise, or a residual.limit"
 )
+
+
+@dataclass(frozen=True)
+class ChosenNoise:
+    """A level, why it is only a guess if it is one, and whether even the least level has cost much."""
+
+    level: float
+    guess_reason: str = ""
+    is_costly: bool = False
 
 
 @dataclass
@@ -119,18 +129,22 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     own = _play_controller(player, env, run, seconds, steps)
     described = describe(env)
     base = _measure_units(described.observation_space, described.action_space, recording)
-    noise = _guess_noise(base, recording)
-    warnings = facts.warnings + of_tuning
-    if len(list_returns(own)) >= MIN_EPISODES and not (run.exclusive or run.residual.noise or described.decoder.parts):
+    guess = _guess_noise(base, recording)
+    if run.residual.noise:
+        noise = ChosenNoise(guess)
+    elif obstacle := _find_obstacle(run, env, own):
+        noise = ChosenNoise(guess, obstacle)
+    else:
         player.options = replace(run.residual, units=base.action_units)
-        noise, is_costly = _choose_noise(player, env, run, own, timer, noise)
-        warnings += (COSTLY_NOISE,) if is_costly else ()
+        noise = _choose_noise(player, env, run, own, timer, guess)
+    base = replace(base, noise=noise.level, guess_reason=noise.guess_reason)
+    warnings = facts.warnings + of_tuning + ((COSTLY_NOISE,) if noise.is_costly else ())
     steps_played = list(zip(recording.situations, recording.actions, strict=True))
     first_episode = own[0].length if own else len(steps_played)
     sample = take_sample(controller, described.decoder, steps_played, first_episode, facts.action_seconds)
     lengths = [episode.length for episode in own if not (episode.error or episode.cut)]
     lockstep = max(lengths, default=len(recording.actions)) if len(set(lengths)) < 2 else 0
-    base = replace(base, noise=noise, returns=tuple(list_returns(own)), sample=astuple(sample), parameters=parameters)
+    base = replace(base, returns=tuple(list_returns(own)), sample=astuple(sample), parameters=parameters)
     length = float(np.mean(lengths or 0))
     return replace(facts, base=base, length=length, lockstep=lockstep, masks=player.plain.has_masks, warnings=warnings)
 
@@ -160,30 +174,42 @@ def _play_controller(
     return episodes
 
 
+def _find_obstacle(run: Run, env: Environment, own: list[PlayedEpisode]) -> str:
+    """Say why no level can be tried; empty if they can."""
+    returns = list_returns(own)
+    if run.exclusive:
+        return "no level is tried on an exclusive environment"
+    if describe(env).decoder.parts:
+        return "the action has several parts"
+    if len(returns) < MIN_EPISODES:
+        return "an episode of the controller has failed" if any(episode.error for episode in own) else NO_TIME
+    if np.std(returns) <= MIN_LUCK * abs(np.mean(returns)):  # there is no luck to measure by
+        return "the controller's returns hardly differ"
+    return ""
+
+
 def _choose_noise(
     player: NoisyController, env: Environment, run: Run, own: list[PlayedEpisode], timer: Timer, guess: float
-) -> tuple[float, bool]:
+) -> ChosenNoise:
     """Raise the noise until it clearly costs too much, and return the largest level that has cost little.
 
-    The `guess` stands in for the levels that the time has not reached. The flag tells of a costly first level.
+    The `guess` stands in for the levels that the time has not reached.
     """
-    returns = list_returns(own)
-    luck = float(np.std(returns))
-    if luck <= MIN_LUCK * abs(np.mean(returns)):  # there is no luck to measure by
-        return guess, False
+    luck = float(np.std(list_returns(own)))
     chosen = NOISES[0]
     for noise in NOISES:
         player.options = replace(player.options, noise=noise)
         losses = _measure_losses(player, env, run, own, timer, luck)
         if losses is None:
-            return (max(chosen, guess) if guess >= noise else chosen), False
+            is_guessed = guess >= noise or noise == NOISES[0]
+            return ChosenNoise(max(chosen, guess), NO_TIME) if is_guessed else ChosenNoise(chosen)
         if losses.mean() <= TOLERANCE * luck:
             chosen = noise
         elif not np.isfinite(losses).all() or _is_clear_loss(losses, luck):
-            return chosen, noise == NOISES[0] and losses.mean() > 2 * luck
+            return ChosenNoise(chosen, is_costly=noise == NOISES[0] and losses.mean() > 2 * luck)
         if _fills_limit(player):
             break
-    return chosen, False
+    return ChosenNoise(chosen)
 
 
 def _measure_losses(

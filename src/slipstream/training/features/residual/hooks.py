@@ -132,7 +132,7 @@ class Hooks(Feature):
             options.check_inherited_noise(run, inherited["noise"])
             lower_inherited_noise(run, setup)
 
-    def announce(self, objects: UserObjects) -> str:
+    def announce(self, objects: UserObjects, facts: Facts | None) -> str:
         run = self.run
         lines = [describe_ranges(run)] if run.residual.parameters and not run.residual.values else []
         if run.residual.form == "output":
@@ -140,4 +140,7 @@ class Hooks(Feature):
                 f"note: the correction follows {name_controller(run.base)}, so it can override an interlock there, "
                 "also in training; enforce an interlock in a wrapper of the environment"
             )
+            base = facts.base if facts else None
+            if base and base.guess_reason and base.noise == run.residual.noise:
+                lines.append(f"note: residual.noise {base.noise:g} is a guess, as {base.guess_reason}")
         return "\n".join(lines)
