@@ -137,7 +137,9 @@ def test_a_budget_that_cannot_hold_a_test_says_so_first(tmp_path: Path, capsys: 
     """An episode takes 3 s, so that of the control experiment does not even end in its fifth of the budget."""
     options = {"env_kwargs": {"seconds": 0.3}, "time_budget": 10, "workers": 2, "algorithm": "ppo", "show": "plain"}
     verdict = ss.train(Shifted, base=open_too_far, run=tmp_path, **options).verdict
-    first_lines = " ".join(capsys.readouterr().out.splitlines()[:3])
+    lines = [line for line in capsys.readouterr().out.splitlines() if not line.startswith("note: ")]
+    first_lines = " ".join(lines[:2])
+    assert int(lines[0].removeprefix(f"run {tmp_path}: ").split()[0]) >= 0  # the seconds that are left
     assert "the time cannot hold a fair test" in first_lines
     assert "the controller will be delivered" in first_lines
     assert f"slipstream judge {tmp_path}" in first_lines

@@ -91,9 +91,8 @@ class TimeBudget:
             SlipstreamError: the first or every trial has failed.
         """
         state = self.state
-        state.view.say(
-            f"run {self.directory}: {self.ledger.seconds - self.ledger.used:,.0f} s of the time budget are left"
-        )
+        left = max(0.0, self.ledger.seconds - self.ledger.used)
+        state.view.say(f"run {self.directory}: {left:,.0f} s of the time budget are left")
         with hold_directory(self.directory), self._note_interruption():
             try:
                 with state.runner:
