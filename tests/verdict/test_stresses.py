@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import replace
 
 import pytest
@@ -42,6 +43,22 @@ def test_a_loss_under_stress_is_named_and_leaves_the_outcome() -> None:
     assert f"{loss}; it still wins under 1 of 2" in str(verdict)
     assert "`slipstream stress run` finds its margins; a new run with --robust trains" in str(verdict)
     assert Verdict.from_dict(json.loads(json.dumps(verdict.to_dict()))) == verdict
+
+
+@pytest.mark.parametrize(
+    ("under_delay", "under_noise", "episodes"),
+    [
+        (lead(-20), lead(4, count=8), "12"),
+        (lead(-20), lead(0.1, count=8), "8 to 12"),
+        (lead(4), None, None),
+    ],
+)
+def test_returns_under_stress_come_with_their_number_of_episodes(
+    under_delay: TestRecord, under_noise: TestRecord | None, episodes: str | None
+) -> None:
+    _, verdict = judge_case(Case(add_stresses(lead(5), {DELAY: under_delay, NOISE: under_noise})))
+    counts = re.findall("each return is a mean of (.*?) episodes", str(verdict))
+    assert counts == ([episodes] if episodes else [])
 
 
 def test_only_a_loss_under_stress_suggests_robust_training() -> None:

@@ -42,7 +42,17 @@ def describe_stresses(results: Sequence[StressResult], other: str) -> str:
         clauses.append(f"nothing changes {' or '.join(str(each.stress) for each in unaffected)}")
     if unplayed:
         clauses.append(f"{len(unplayed)} had no time")
+    if counts := {each.episodes for each in lost + undecided if each.mean is not None}:
+        clauses.append(_describe_episodes(counts))
     return "; ".join(clauses)
+
+
+def _describe_episodes(counts: set[int]) -> str:
+    """A few episodes may be easier or harder than all those of the verdict."""
+    if counts == {1}:
+        return "each return is of one episode"
+    span = " to ".join(map(str, sorted({min(counts), max(counts)})))
+    return f"each return is a mean of {span} episodes"
 
 
 def _name_stresses(results: Sequence[StressResult]) -> str:
