@@ -94,6 +94,7 @@ def test_a_c_header_beside_the_controller_acts_as_the_policy(corrected: ss.Resul
         "the action of open_too_far, clipped to the bounds of the actions; the observation is followed by u"
         in exported.deployment
     )
+    assert f"the bounds of the actions are those of {Valve().action_space}" in exported.deployment
     (tmp_path / "main.c").write_text(DEPLOYMENT)
     subprocess.run(["cc", "-o", "main", "main.c", "-lm"], cwd=tmp_path, check=True)
     observations = np.random.default_rng(0).uniform(-1, 1, (20, 2)).astype(np.float32)

@@ -9,6 +9,7 @@ from slipstream.config.options import Residual
 from slipstream.envs.core.spaces import is_integer_box
 from slipstream.envs.description import Description
 from slipstream.envs.residual.forms import compute_limits, make_form
+from slipstream.errors import format_one_line
 
 MAX_NAMED_SHIFTS = 8
 
@@ -24,6 +25,8 @@ def explain_deployment(name: str, options: Residual, env: Description) -> str:
         steps = _explain_choice(options, env, plant, name)
     else:
         steps = _explain_sum(options, env, plant, name)
+    if not plant.head.choices:  # the export's own `action` has the bounds of the correction
+        steps.append(f"the bounds of the actions are those of {format_one_line(plant.action_space)}")
     return "; ".join([*steps, f"reset {name} when an episode starts"])
 
 
