@@ -26,7 +26,9 @@ GUESSED_NOISE = 0.2
 
 
 @contextmanager
-def open_tank(own: float, queued: float, **options: Any) -> Iterator[tuple[Run, UserObjects, Environment]]:
+def open_tank(
+    own: float, queued: float, ignores_actions: bool = False, **options: Any
+) -> Iterator[tuple[Run, UserObjects, Environment]]:
     """Only its steps advance the clocks: each computes for `own` seconds, and waits `queued` seconds for a core."""
     steps = 0
 
@@ -34,7 +36,7 @@ def open_tank(own: float, queued: float, **options: Any) -> Iterator[tuple[Run, 
         def step(self, action: Any) -> Any:
             nonlocal steps
             steps += 1
-            return super().step(action)
+            return super().step([3.0] if ignores_actions else action)
 
     request, objects = make_request(Tank, None, {"base": TUTORIAL["PI"], "residual.form": "none", **options})
     run, env = probe.open_environment(draft_run(request, find_access(request, objects)), objects)
@@ -62,6 +64,14 @@ def test_the_noise_is_guessed_only_for_a_slow_simulator_or_a_limit_of_time(
         base = calibrate(run, objects, env, Facts("gaussian")).base
     assert base.noise == noise
     assert base.guess_reason == (NO_TIME if noise == GUESSED_NOISE else "")
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(("own", "noise", "reason"), [(1e-4, 1.0, ""), (4e-3, 0.3, NO_TIME)])
+def test_a_level_is_a_guess_if_the_time_ends_before_a_higher_one(own: float, noise: float, reason: str) -> None:
+    with open_tank(own, 0.0, ignores_actions=True, algorithm="ppo") as (run, objects, env):
+        base = calibrate(run, objects, env, Facts("gaussian")).base
+    assert (base.noise, base.guess_reason) == (noise, reason)
 
 
 @pytest.mark.heavy

@@ -130,9 +130,9 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     described = describe(env)
     base = _measure_units(described.observation_space, described.action_space, recording)
     guess = _guess_noise(base, recording)
-    if run.residual.noise:
+    if run.residual.noise or described.decoder.parts:  # the form `output` refuses parts
         noise = ChosenNoise(guess)
-    elif obstacle := _find_obstacle(run, env, own):
+    elif obstacle := _find_obstacle(run, own):
         noise = ChosenNoise(guess, obstacle)
     else:
         player.options = replace(run.residual, units=base.action_units)
@@ -174,13 +174,11 @@ def _play_controller(
     return episodes
 
 
-def _find_obstacle(run: Run, env: Environment, own: list[PlayedEpisode]) -> str:
+def _find_obstacle(run: Run, own: list[PlayedEpisode]) -> str:
     """Say why no level can be tried; empty if they can."""
     returns = list_returns(own)
     if run.exclusive:
         return "no level is tried on an exclusive environment"
-    if describe(env).decoder.parts:
-        return "the action has several parts"
     if len(returns) < MIN_EPISODES:
         return "an episode of the controller has failed" if any(episode.error for episode in own) else NO_TIME
     if np.std(returns) <= MIN_LUCK * abs(np.mean(returns)):  # there is no luck to measure by
@@ -201,8 +199,7 @@ def _choose_noise(
         player.options = replace(player.options, noise=noise)
         losses = _measure_losses(player, env, run, own, timer, luck)
         if losses is None:
-            is_guessed = guess >= noise or noise == NOISES[0]
-            return ChosenNoise(max(chosen, guess), NO_TIME) if is_guessed else ChosenNoise(chosen)
+            return ChosenNoise(guess if guess >= noise else chosen, NO_TIME)
         if losses.mean() <= TOLERANCE * luck:
             chosen = noise
         elif not np.isfinite(losses).all() or _is_clear_loss(losses, luck):
