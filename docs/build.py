@@ -32,7 +32,7 @@ from slipstream.planning.plan import list_values
 from slipstream.planning.resolver import resolve
 from slipstream.training.race import reserve
 from slipstream.training.race.scheduling import proposals, timetable
-from slipstream.training.session import conclusion
+from slipstream.training.answer import conclusion
 from slipstream.verdict.statistics import claims
 
 DOCS = Path(__file__).parent

@@ -17,7 +17,7 @@ import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.evaluation.trend import find_trend
 from slipstream.store import checkpoint
-from slipstream.training.session import conclusion
+from slipstream.training.answer import conclusion
 
 UNTRAINED = {"total_steps": 1_000, "algo": {"learning_rate": 1e-12}, "net": {"core": "none"}, "explore": "none"}
 

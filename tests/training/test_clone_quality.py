@@ -15,7 +15,7 @@ from slipstream.nets.distributions import Head
 from slipstream.store import checkpoint
 from slipstream.training.features.cloning.fidelity import list_missed_actions
 from slipstream.training.features.cloning.whitening import compute_whitening
-from slipstream.training.session import conclusion
+from slipstream.training.answer import conclusion
 
 
 class Tracker(Valve):

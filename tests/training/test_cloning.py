@@ -11,7 +11,7 @@ from plants import Logged, Masked, Match, Panel, Valve, name_sign, open_valve, o
 
 import slipstream as ss
 from slipstream.cli import main as cli
-from slipstream.training.session import conclusion
+from slipstream.training.answer import conclusion
 
 pytestmark = pytest.mark.trains
 

@@ -111,17 +111,13 @@ class Feature:
         """List the subclasses of `session.context.Service` that the parent polls."""
         return ()
 
-    def get_least_verdict_seconds(self) -> float:
-        """Return the time that the verdict needs for the comparisons that the feature adds."""
-        return 0.0
-
     # -- setting up, in a worker process
 
     def make_probe_actor(self, objects: UserObjects, env: Environment) -> Act | None:
         """Make the function that chooses the actions with which the environment is examined."""
         return None
 
-    def sample_steps(self, objects: UserObjects, env: Environment) -> Samples | None:
+    def sample_steps(self, objects: UserObjects, env: Environment, facts: Facts) -> Samples | None:
         """Collect the steps from which tables are recognized, where there is no random play."""
         return None
 

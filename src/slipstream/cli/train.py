@@ -78,7 +78,7 @@ def resume_command(arguments: list[str], launcher: Launcher | None) -> int:
 
 def print_result(result: Any, as_json: bool, verdict_shown: bool = True, in_terminal: bool = False) -> int:
     """Print the end of a run, and return the exit code."""
-    from slipstream.training.session.conclusion import format_ending
+    from slipstream.training.answer.conclusion import format_ending
 
     s = result.summary
     code = int(not s["steps"] and s["steps_asked"] > 0)  # the time ran out before the first step

@@ -163,6 +163,7 @@ class Facts:
         differs_in_workers: the same seed and actions give other steps there than in the user's process.
         teams: `Run.teams`; with `has_doubtful_teams` the rewards of random play have not shown them.
         has_board: a board game's observation suits the torso `board`.
+        stopped: the phases of the examination that a deadline has stopped.
     """
 
     actions: str
@@ -219,6 +220,7 @@ class Facts:
     teams: str = ""
     has_doubtful_teams: bool = False
     has_board: bool = False
+    stopped: tuple[str, ...] = ()
 
     @staticmethod
     def from_dict(values: dict[str, Any]) -> Facts:

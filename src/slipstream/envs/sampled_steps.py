@@ -16,6 +16,7 @@ class Samples:
     Attributes:
         terminated: the observation `after` such a step may be a placeholder.
         masks: None where a step had none.
+        is_stopped: a deadline has come before the last step.
     """
 
     before: list[Array] = field(default_factory=list)
@@ -24,6 +25,7 @@ class Samples:
     rewards: list[float] = field(default_factory=list)
     terminated: list[bool] = field(default_factory=list)
     masks: list[Array | None] = field(default_factory=list)
+    is_stopped: bool = False
 
     def add_step(self, obs: Array, mask: Array | None, action: Array, step: Step, following: Array) -> None:
         """Keep a step, unless it is a reset or there are enough."""

@@ -8,6 +8,7 @@ from dataclasses import replace
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.config.facts import Facts
 from slipstream.config.options import Residual
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, derive_seeds
@@ -17,13 +18,13 @@ from slipstream.envs.residual.forms import measure_action_units
 from slipstream.envs.residual.noise import add_action_noise
 from slipstream.envs.sampled_steps import Samples
 from slipstream.evaluation.players import ControllerPlayer
+from slipstream.examination.countdown import Countdown
 from slipstream.examination.tables.evidence import AMPLE_STEPS
-from slipstream.examination.timer import Timer
 from slipstream.nets.distributions import Head
-from slipstream.planning.time_limits import get_time_limit
+from slipstream.planning.costs import Phase
+from slipstream.planning.timeline import allot_preparations
 from slipstream.rollout import Array, Environment
 
-MAX_SECONDS, TIME_FRACTION = 5.0, 0.05  # the latter of a limit of time
 NOISE, RANDOM_PROBABILITY = math.exp(-1.5), 0.1
 BASE_NOISE = 0.05  # in the units of a correction, as it comes before the calibration
 
@@ -37,11 +38,11 @@ def ask_controller(player: ControllerPlayer, env: Environment, obs: Array, mask:
     return raw
 
 
-def sample_controlled_steps(run: Run, base: Controller, env: Environment) -> Samples:
+def sample_controlled_steps(run: Run, base: Controller, env: Environment, facts: Facts) -> Samples:
     """Let the controller play with as much noise as training will have. An exclusive environment gets none."""
     rng = np.random.default_rng(derive_seeds(run, Role.CLONING, 3))
     controller = ControllerPlayer(base, env, rng)
-    timer = Timer(run, min(MAX_SECONDS, TIME_FRACTION * get_time_limit(run)))
+    countdown = Countdown(allot_preparations(run, facts)[Phase.SAMPLING])
     samples = Samples()
     corrections = _Corrections(run.residual, controller)
     obs, mask = env.reset()
@@ -58,8 +59,9 @@ def sample_controlled_steps(run: Run, base: Controller, env: Environment) -> Sam
             controller.reset()
         is_acting = step.starts | ~(step.terminated | step.truncated)
         obs, mask = step.obs, step.mask
-        if timer.has_expired():
+        if countdown.count_step():
             break
+    samples.is_stopped = countdown.is_late
     return samples
 
 

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from slipstream.config.values import Json
 from slipstream.digits import format_figure
 from slipstream.verdict import result as wording
 from slipstream.verdict.result import UNCHANGED, Verdict, join_sentences
 from slipstream.watch.python_advice import translate_advice
-from slipstream.watch.terminal import is_in_notebook
+from slipstream.watch.terminal import format_duration, is_in_notebook
 from slipstream.watch.wrapping import wrap_words
 
 LABEL_COLUMNS, MIN_COLUMNS, MAX_COLUMNS = 10, 30, 100
+MAX_DECIMAL_SECONDS, MAX_SHOWN_SECONDS = 100, 600  # beyond these, whole seconds and then a clock time
 
 
-def summarize_verdict(verdict: Verdict, policy: str, columns: int, directory: str = "") -> str:
+def summarize_verdict(verdict: Verdict, policy: str, columns: int, directory: str = "", time: str = "") -> str:
     """Give the outcome with its cautions, and then the kind of policy, its return, the comparison and the next step."""
     columns = min(max(columns, MIN_COLUMNS), MAX_COLUMNS)
     place = f"The run is in {directory}." if directory else ""
@@ -25,9 +27,27 @@ def summarize_verdict(verdict: Verdict, policy: str, columns: int, directory: st
         rows += [("return", _summarize_return(verdict)), ("compared", _summarize_comparisons(verdict))]
     rows += [("metric", f"{name}: {result}") for name, result in wording.label_metrics(verdict).items()]
     rows += wording.list_plant_rows(verdict) + wording.list_tuning_rows(verdict)
-    for label, text in [*rows, ("next", verdict.next_step)]:
+    for label, text in [*rows, ("time", time), ("next", verdict.next_step)]:
         lines += _wrap_text(text, columns, label.ljust(LABEL_COLUMNS))
     return "\n".join(lines)
+
+
+def describe_time(time: Json | None) -> str:
+    """Say where the limit of time of a `Timeline.to_dict` has gone; empty for a call without one."""
+    if not time or time["limit"] is None:
+        return ""
+    parts = [f"{title} {_format_seconds(seconds)}" for title, seconds in time["taken"].items() if seconds >= 0.05]
+    total = _format_seconds(sum(time["taken"].values()))
+    text = f"{total} of {_format_seconds(time['limit'])}: {', '.join(parts)}"
+    if time["stopped"]:
+        text += f"; the limit stopped the {' and the '.join(time['stopped'])} early"
+    return text
+
+
+def _format_seconds(seconds: float) -> str:
+    if seconds >= MAX_SHOWN_SECONDS:
+        return format_duration(seconds)
+    return f"{seconds:.1f} s" if seconds < MAX_DECIMAL_SECONDS and seconds % 1 else f"{seconds:.0f} s"
 
 
 def _wrap_text(text: str, columns: int, label: str = "") -> list[str]:

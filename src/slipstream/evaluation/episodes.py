@@ -14,13 +14,13 @@ import numpy as np
 
 from slipstream.config.scenario_lists import choose_scenario
 from slipstream.config.values import Json
-from slipstream.envs.core.failures import EnvFailures
+from slipstream.envs.core.failures import HEARTBEAT, EnvFailures
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.envs.seeding import get_global_generators
 from slipstream.errors import RunFailed, format_one_line
 from slipstream.evaluation.player import Player
 from slipstream.rollout import Array, Environment, Step
-from slipstream.system.clock import read_callers_clock
+from slipstream.system.clock import read_clock
 from slipstream.verdict.episode import NOT_FINITE, PlayedEpisode, list_completed
 from slipstream.verdict.metrics import METRIC_ERRORS_KEY
 
@@ -228,13 +228,15 @@ def play_episodes(
     """Yield `quota[c]` episodes of each copy c as they end, or those that end before `should_stop`."""
     loop = EpisodeLoop(player, env, quota, max_steps, observers)
     yield from loop.begin()
+    beat = HEARTBEAT.get()  # not every kind of batch calls it
     while loop.open and not should_stop():
+        beat()
         yield from loop.advance(loop.choose())
 
 
 def stop_at(deadline: float) -> Callable[[], bool]:
-    """Return the `should_stop` of a time of `read_callers_clock`."""
-    return lambda: read_callers_clock() > deadline
+    """Return the `should_stop` of a time of `read_clock`."""
+    return lambda: read_clock() > deadline
 
 
 def divide_episodes(episodes: int, copies: int) -> Array:

@@ -50,7 +50,7 @@ from slipstream.errors import ConfigError, SlipstreamError, abbreviate_value
 from slipstream.evaluation import players, traces, traffic_baselines, yardstick
 from slipstream.evaluation.episodes import require_completed
 from slipstream.evaluation.last_test import read_horizon, read_scenarios
-from slipstream.evaluation.layout import BASELINE_LENGTH_FACTOR, MANY_EPISODES, MIN_BASELINE_STEPS, get_step_limit
+from slipstream.evaluation.layout import BASELINE_LENGTH_FACTOR, MIN_BASELINE_STEPS, get_step_limit
 from slipstream.evaluation.matches.evaluate import add_fixed_matches, enter_match_opponent, evaluate_match
 from slipstream.evaluation.matches.games import is_competitive
 from slipstream.evaluation.observers import Details
@@ -62,6 +62,7 @@ from slipstream.evaluation.result import Evaluation, list_caveats, summarize_epi
 from slipstream.evaluation.result_findings import add_findings, find_test_number, record_evaluation
 from slipstream.evaluation.scenario_check import check_scenarios
 from slipstream.examination.given_players import adopt_controller
+from slipstream.planning.allotment import MANY_EPISODES
 from slipstream.policies.corrected import find_base
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, announce_steps, exists_once

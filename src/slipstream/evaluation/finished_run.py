@@ -47,6 +47,7 @@ class FinishedRun:
         self.directory = directory
         self.objects = objects
         self.summary = summary
+        self.facts = facts
         self.random_returns = facts.returns if facts else ()
         self.base_returns = facts.base.returns if facts and facts.base else ()
         self.loaded = checkpoint.load_newest(directory)

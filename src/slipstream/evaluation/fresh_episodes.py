@@ -1,17 +1,17 @@
 """Chooses the players of a verdict, and lets them play by the protocol.
 
 All players first play a few scenarios. Then the delivered policy and the user's own players go on alone, if more
-scenarios are worth their time.
+scenarios are worth it. The episodes are counted again whenever a cost has been measured.
 """
 
 from __future__ import annotations
 
 import math
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
+from statistics import fmean
 
 import numpy as np
 
@@ -21,22 +21,27 @@ from slipstream.config.scenario_lists import Split, count_listed_episodes, selec
 from slipstream.config.step_cost import CostClass, classify_step_cost
 from slipstream.errors import ConfigError, SlipstreamError
 from slipstream.evaluation import players
+from slipstream.evaluation.costs import Episode, classify_steps, describe_test, estimate_start_seconds, is_trial
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.last_test import read_scenarios
 from slipstream.evaluation.layout import (
     BASELINE_LENGTH_FACTOR,
     COMPARED,
-    MANY_EPISODES,
     MIN_BASELINE_STEPS,
     PLOTTED,
-    POLICY_EPISODES,
     get_step_limit,
     lay_out_test,
 )
+from slipstream.evaluation.progress import Progress
 from slipstream.evaluation.protocol.control import Control, join_controls, mend_leak, run_control
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
+from slipstream.planning import allotment
+from slipstream.planning.allotment import POLICY_EPISODES, allot_control_seconds, count_asked_test, count_test
+from slipstream.planning.costs import Costs, Phase, TestCosts, classify_player_steps
+from slipstream.planning.timeline import Timeline
 from slipstream.store.checkpoint import SavedPolicy
+from slipstream.system.clock import read_clock
 from slipstream.system.processes import START_SECONDS
 from slipstream.verdict.episode import PlayedEpisode
 from slipstream.verdict.record import Role
@@ -48,15 +53,10 @@ SAMPLED = Role.SAMPLED.value
 CLONE = Role.CLONE.value
 PEAK = Role.PEAK.value
 PROVEN = Role.PROOF.value
-BASELINE_EPISODES = 32  # random play and constant actions are far from a useful policy
-MIN_SAMPLED_EPISODES, MIN_BASELINE_EPISODES = 8, 24  # of a process, below which those players are left out
-MOST_PLAYERS = 12  # with some reserve; the baselines must not keep the policy from the end of a list
-MIN_SECONDS = 0.3  # less would not even start the workers
 ASSURED_SECONDS = 1.0  # of the first rounds, which a slow start of the workers does not shorten
-CONTROL_FRACTION = 0.5  # of the time, for the episode of a control experiment
-RECHECK_FRACTION = 0.03  # of the time, in which lent copies repeat the control experiment
 MIN_RECHECKED_STEPS = 8
 LONG_EPISODE_FACTOR = 2  # times the longest known episode
+UNPLANNED_FACTOR = 2  # times a test's steps, after which a player with long episodes begins no further round
 
 
 @dataclass(frozen=True)
@@ -64,37 +64,36 @@ class VerdictLimits:
     """The resources that a verdict may use.
 
     Attributes:
-        seconds: the limit of wall time.
+        timeline: that of the call, with its limit of time if it has one.
+        steps: that the call has trained.
         refusal: why no fresh episode is to be played at all.
         parallel_runs: like this one, whose environments were open at the same time.
-        reserved: the time is set aside anyway, so the policy plays `MANY_EPISODES`.
         has_own_start: `init` is a policy that the same call has trained from random play.
         control: the control experiment before training, if there was one.
         seed: the user's, where the run is the winner of several.
         validated_episodes: the most that a validation has played.
-        episodes: the user asks for a test of so many scenarios; 0: the time decides.
-        overtime: the further seconds that a test may take if `seconds` have held too few episodes for any claim.
+        episodes: the user asks for a test of so many scenarios; 0: they are allotted.
         split: the scenarios that are played.
         chosen: the run's own player that a validation has chosen; empty: the test chooses.
         horizon: the `evaluate_time_limit` that the user has given for this test.
-        stress_seconds: the further time of a stress test.
+        stresses: of the stress test that may follow.
     """
 
-    seconds: float
+    timeline: Timeline = field(default_factory=Timeline)
+    steps: int = 0
     refusal: str = ""
     parallel_runs: int = 1
-    reserved: bool = False
     should_stop: Callable[[], bool] = lambda: False
     has_own_start: bool = False
     control: Control | None = None
     seed: int | None = None
     validated_episodes: int = 0
     episodes: int = 0
-    overtime: float = 0.0
     split: Split = "test"
     chosen: str = ""
     horizon: int | None = None
-    stress_seconds: float = 0.0
+    stresses: int = 0
+    progress: Progress = field(default_factory=Progress)
 
 
 def list_own_players(finished: FinishedRun) -> dict[str, players.StoredPolicy]:
@@ -111,9 +110,8 @@ def _make_player(finished: FinishedRun, saved: SavedPolicy) -> players.StoredPol
     return players.StoredPolicy(finished.run, finished.objects, saved, deterministic=True)
 
 
-def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota]:
+def list_players(finished: FinishedRun, limits: VerdictLimits) -> dict[str, players.MakePlayer]:
     """List the players of the first rounds, the most important first."""
-    run = finished.run
     own = list_own_players(finished)
     if limits.chosen:
         own = {name: make for name, make in own.items() if name in (DETERMINISTIC, limits.chosen)}
@@ -125,30 +123,19 @@ def list_quotas(finished: FinishedRun, limits: VerdictLimits) -> dict[str, Quota
     makers |= own
     if not limits.chosen:
         makers |= {name: _make_player(finished, saved) for name, saved in finished.kept_policies.items()}
+    return makers
+
+
+def list_baselines(finished: FinishedRun, limits: VerdictLimits) -> dict[str, players.MakePlayer]:
+    """List random play and the constant actions. Those may harm what is being fine-tuned."""
     assert finished.env is not None
-    listed = count_listed_episodes(run, finished.objects, limits.split)
-    wanted = listed or limits.episodes or POLICY_EPISODES
-    quotas = {name: Quota(make, wanted, COMPARED if finished.rules else PLOTTED) for name, make in makers.items()}
-    episodes = _count_affordable_episodes(finished, limits)
-    if episodes < MIN_SAMPLED_EPISODES and not limits.chosen:
-        quotas = {name: quota for name, quota in quotas.items() if name not in (SAMPLED, *finished.kept_policies)}
-    # Random actions may harm what is being fine-tuned, and scarce episodes say more of the policy and of the rules.
-    is_free = not (limits.episodes and finished.rules) and limits.split == "test" and episodes >= MOST_PLAYERS * listed
-    is_free = is_free and listed <= POLICY_EPISODES  # a part of a list decides nothing
-    if (limits.has_own_start or not run.has_start) and episodes >= MIN_BASELINE_EPISODES and is_free:
-        few = listed or min(wanted, BASELINE_EPISODES)
-        quotas[players.RANDOM_PLAY] = Quota(players.Player, few)
-        for name, action in players.list_constant_actions(finished.env).items():
-            quotas[name] = Quota(partial(players.ConstantPlayer, action), few)
-    return quotas
-
-
-def _count_affordable_episodes(finished: FinishedRun, limits: VerdictLimits) -> float:
-    """Count the episodes of all players that one process can play; negligible steps have no limit."""
-    step_seconds = finished.summary.get("step_seconds", 0.0)
-    if classify_step_cost(step_seconds) is CostClass.NEGLIGIBLE or not finished.state["lengths"]:
-        return math.inf
-    return float(limits.seconds / step_seconds / np.mean(finished.state["lengths"]))
+    is_wanted = limits.split == "test" and not (limits.episodes and finished.rules)
+    if not is_wanted or (finished.run.has_start and not limits.has_own_start):
+        return {}
+    constants = players.list_constant_actions(finished.env)
+    return {players.RANDOM_PLAY: players.Player} | {
+        name: partial(players.ConstantPlayer, action) for name, action in constants.items()
+    }
 
 
 def choose_scenarios(finished: FinishedRun, limits: VerdictLimits) -> Scenarios:
@@ -162,8 +149,11 @@ class FreshEpisodes:
     """The test of a finished run.
 
     Attributes:
+        counts: the episodes that are allotted, by the costs so far.
+        quotas: those of the first rounds.
         horizon: the steps after which an episode counts as whole.
         played: the episodes so far.
+        planned: the scenarios of the tested players' last rounds, if the deadline has stopped those; else 0.
         of_training: those in the scenarios of training; `lacks_training_episodes`: the time allowed only some.
     """
 
@@ -171,39 +161,123 @@ class FreshEpisodes:
         assert finished.env is not None
         self.finished = finished
         self.limits = limits
-        self.quotas = list_quotas(finished, limits)
+        self.phase = Phase.TEST if limits.split == "test" else Phase.CHOICE
+        self.makers = list_players(finished, limits)
+        self.baselines = list_baselines(finished, limits)
+        self.further = [name for name in self.makers if name in (SAMPLED, *finished.kept_policies)]
+        if limits.chosen:
+            self.further = []
         self.step_seconds = max(1e-6, finished.summary.get("step_seconds", 0.0) * finished.env.agents)
-        self.usual_length = float(np.mean(finished.state["lengths"] or 0))
+        self.usual_length = round(fmean(finished.state["lengths"] or [0]))
         self.longest = max(finished.state["lengths"], default=1)
         self.horizon = get_step_limit(finished.run)
         self.control = Control()
         self.played = PlayedEpisodes()
+        self.planned = 0
         self.of_training: dict[str, list[PlayedEpisode]] = {}
         self.lacks_training_episodes = False
         widest = lay_out_test(
             finished.run, finished.objects, finished.rules, finished.directory, limits.parallel_runs, limits.split
         )
+        scenarios = choose_scenarios(finished, limits)
+        self.scheduler = replace(widest, scenarios=scenarios, should_stop=limits.should_stop, is_test=True)
+        self.most_copies = widest.copies
+        self.is_trial = not (limits.episodes or limits.timeline.is_budget) and is_trial(finished, limits.steps)
+        self.cost_class = self._classify_steps()
+        self.costs = self._describe_costs(self._get_earlier_control())
+        seconds = limits.timeline.allot(self.phase, limits.steps, self.costs)[self.phase].seconds
         self.scheduler = replace(
-            widest,
-            scenarios=choose_scenarios(finished, limits),
-            deadline=time.monotonic() + limits.seconds + START_SECONDS * (widest.run.backend == "process"),
-            should_stop=limits.should_stop,
-            least_seconds=min(limits.seconds, ASSURED_SECONDS),
+            self.scheduler,
+            deadline=read_clock() + seconds + START_SECONDS * (widest.run.backend == "process"),
+            least_seconds=min(seconds, ASSURED_SECONDS),
         )
+        self._count_episodes(seconds)
+
+    def _classify_steps(self) -> CostClass:
+        """A budget counts by measured times alone, and no step is measured for a trial of the set-up."""
+        if self.limits.timeline.is_budget or self.is_trial:
+            return classify_player_steps(self.finished.run, self.finished.facts)
+        return classify_steps(self.finished, self.scheduler, self.makers[DETERMINISTIC])
+
+    def _get_earlier_control(self) -> Control | None:
+        control = self.limits.control
+        return control if control is not None and control.holds_for(self.scheduler.run) else None
+
+    def _describe_costs(self, control: Control | None) -> Costs:
+        finished = self.finished
+        limits = self.limits
+        policy = Episode(self.usual_length, self.usual_length * self.step_seconds)
+        test = describe_test(finished.run, finished.objects, control, policy, self.scheduler.processes, limits.split)
+        tested = len(self.makers) - len(self.further)
+        test = replace(
+            test,
+            player_seconds=(test.player_seconds + test.player_seconds[:1] * tested)[:tested],
+            is_trial=self.is_trial,
+            own_players=len(self.further),
+            baselines=len(self.baselines),
+            has_choice=self.phase is Phase.CHOICE,
+            stresses=limits.stresses,
+        )
+        if self.phase is Phase.CHOICE:  # a part of its list may choose
+            test = replace(test, least=1, decisive=1, is_fixed=False, most=min(test.most, POLICY_EPISODES))
+        actions = control.action_seconds.values() if control is not None else ()
+        cost_class = max([self.cost_class, *map(classify_step_cost, actions)])
+        return Costs(cost_class, self.step_seconds, test=test)
+
+    def _count_episodes(self, seconds: float) -> None:
+        """Count the episodes for so much time, and make the quotas of the first rounds."""
+        limits = self.limits
+        self.counts = count_test(seconds, limits.timeline.is_budget, limits.steps, self.costs)
+        first = min(self.counts.episodes, self.finished.listed_episodes or POLICY_EPISODES)
+        if limits.episodes:
+            first = count_listed_episodes(self.finished.run, self.finished.objects, limits.split) or limits.episodes
+            self.counts = count_asked_test(first, self.counts.steps, bool(self.finished.listed_episodes))
+        episodes = dict.fromkeys(self.makers, first) | dict.fromkeys(self.further, self.counts.own_episodes)
+        details = COMPARED if self.finished.rules else PLOTTED
+        self.quotas = {name: Quota(make, episodes[name], details) for name, make in self.makers.items()}
+        self.quotas |= {name: Quota(make, self.counts.baseline_episodes) for name, make in self.baselines.items()}
+        self.quotas = {name: quota for name, quota in self.quotas.items() if quota.episodes}
+        self.scheduler = replace(self.scheduler, copies=self._count_copies(first))
+
+    def _count_copies(self, episodes: int) -> int:
+        """A copy without a scenario would only slow the others down."""
+        return int(np.clip(math.ceil(episodes / self.scheduler.processes), 1, self.most_copies))
 
     @property
-    def has_time(self) -> bool:
-        """Whether the time allows one episode."""
-        return self.limits.seconds >= max(MIN_SECONDS, self.usual_length * self.step_seconds)
+    def left(self) -> float:
+        """The time until the deadline."""
+        return self.scheduler.deadline - read_clock()
 
     def play_first_rounds(self) -> None:
         """Make sure of the control experiment, and play every player's quota; raises as `stage`."""
         self.stage()
+        if self.has_no_end:
+            return
         known = {
-            name: [each for each in episodes if not each.cut or each.length == self.quotas[name].max_steps]
+            name: [each for each in episodes if not each.cut or each.length >= self.quotas[name].max_steps]
             for name, episodes in self.control.episodes.items()
         }
-        self.played = self.scheduler.play(self.quotas, known)
+        self.played = self._play(self.scheduler, self.quotas, known)
+
+    @property
+    def has_no_end(self) -> bool:
+        """Whether nothing suggests that an episode would end, and the user has asked nothing of the test."""
+        has_ended = self.finished.state["lengths"] or self.horizon <= self.control.episode_steps
+        is_asked = self.limits.episodes or self.test_costs.has_question
+        return self.control.has_no_end and not (has_ended or is_asked)
+
+    @property
+    def test_costs(self) -> TestCosts:
+        """The costs of its players."""
+        assert self.costs.test is not None
+        return self.costs.test
+
+    def _play(
+        self, scheduler: Scheduler, quotas: Mapping[str, Quota], known: Mapping[str, Sequence[PlayedEpisode]]
+    ) -> PlayedEpisodes:
+        played = scheduler.play(quotas, known, partial(self.limits.progress.note_episodes, self.phase.title))
+        self.planned = max(quota.episodes for quota in quotas.values()) if played.is_stopped else 0
+        return played
 
     def stage(self) -> None:
         """Make the scheduler and the quotas follow the control experiment.
@@ -211,38 +285,47 @@ class FreshEpisodes:
         Raises:
             SlipstreamError: the environment or the policy has failed.
         """
-        self.scheduler = replace(self.scheduler, copies=self._count_copies())
+        run = self.finished.run
         self.control = control = self._complete_control()
-        self.horizon = control.find_horizon(self.finished.run)
+        self.horizon = control.find_horizon(run)
+        if control.has_no_end and run.time_limit and not (run.evaluate_time_limit or self.test_costs.has_question):
+            self.horizon = run.time_limit
         self.longest = max(self.longest, 0 if control.has_no_end else control.episode_steps)
+        self.costs = self._describe_costs(control)
+        self._count_episodes(max(self.left, self.scheduler.least_seconds, self.test_costs.player_seconds[0]))
+        self.most_copies = replace(self.scheduler, copies=self.most_copies).follow(control.staging).copies
         self.scheduler = self._follow_control()
-        self.quotas = {
-            name: replace(quota, max_steps=self._limit_steps(name), closing_check=control.closing_checks.get(name))
-            for name, quota in self.quotas.items()
-        }
+        self.quotas = {name: self._limit_quota(name, quota) for name, quota in self.quotas.items()}
 
-    def _count_copies(self) -> int:
-        steps_of_player = self.limits.seconds / self.step_seconds / len(self.quotas) / 2
-        wanted = steps_of_player / self.usual_length if self.usual_length else 4 / self.scheduler.processes
-        return int(np.clip(wanted, 1, self.scheduler.copies))
+    def _limit_quota(self, name: str, quota: Quota) -> Quota:
+        test = self.test_costs
+        quota = replace(quota, max_steps=self._limit_steps(name), closing_check=self.control.closing_checks.get(name))
+        if self.limits.episodes or self.limits.timeline.is_budget or test.is_fixed:
+            return quota
+        return replace(quota, steps=UNPLANNED_FACTOR * self.counts.steps, least=test.decisive)
 
     def _limit_steps(self, name: str) -> int:
-        """A player that may never reach the end must leave the others their time. Its cut episodes prove nothing."""
+        """A player that may never reach the end must leave the others their steps. Its cut episodes prove nothing."""
         run = self.finished.run
-        needs_whole = run.base or run.scenarios or run.constraints or run.evaluate_time_limit
-        is_tested = name in self.finished.rules or (name in (DETERMINISTIC, PROVEN, self.limits.chosen) and needs_whole)
-        if is_tested and (self.limits.episodes or not self.control.has_no_end):
+        is_limited = self.limits.timeline.is_limited
+        is_policy = name in (DETERMINISTIC, PROVEN, self.limits.chosen)
+        is_tested = name in self.finished.rules or (is_policy and self.test_costs.has_question)
+        if (is_tested or is_policy) and run.evaluate_time_limit:
             return self.horizon
-        affordable = self.limits.seconds / self.step_seconds / len(self.quotas) / 2 / self.scheduler.copies
-        if self.limits.episodes:  # there is no limit of time
-            affordable = max(MIN_BASELINE_STEPS, BASELINE_LENGTH_FACTOR * self.longest)
-        return int(min(self.horizon, max(LONG_EPISODE_FACTOR * self.longest, affordable)))
+        # A deadline ends an episode that is unexpectedly long. Without one, an endless episode counts to the horizon.
+        plays_to_horizon = not self.control.has_no_end if is_limited else self.control.has_no_end
+        if is_tested and (plays_to_horizon or self.limits.episodes):
+            return self.horizon
+        if self.limits.episodes or (is_tested and not is_limited):
+            return min(self.horizon, max(MIN_BASELINE_STEPS, BASELINE_LENGTH_FACTOR * self.longest))
+        affordable = self.counts.steps // (self.scheduler.processes * self.scheduler.copies)
+        if not is_policy or self.finished.rules:
+            affordable //= len(self.quotas)
+        return min(self.horizon, max(LONG_EPISODE_FACTOR * self.longest, affordable))
 
     def _complete_control(self) -> Control:
         """Take the control experiment from before training if it still holds, or let a rule or the policy play it."""
-        control = self.limits.control
-        if control is not None and not control.holds_for(self.scheduler.run):
-            control = None
+        control = self._get_earlier_control()
         first_rule = next(iter(self.finished.rules), None)
         if control is None and first_rule is not None:
             try:
@@ -257,39 +340,69 @@ class FreshEpisodes:
 
     def _run_control(self, name: str) -> Control:
         rules = self.finished.rules
-        seconds = CONTROL_FRACTION * self.limits.seconds
+        seconds = allot_control_seconds(max(self.left, self.scheduler.least_seconds))
+        self.limits.progress.note_control(name if name in rules else "the policy")
         if name in rules:
             is_controller = rules[name].controller is not None
             return run_control(self.scheduler, name, self.quotas[name], rules.controllers, seconds, is_controller)
-        quota = replace(self.quotas[name], max_steps=self._limit_steps(name))
+        steps = max(LONG_EPISODE_FACTOR * self.longest, self.counts.control_steps)
+        if self.test_costs.has_question or self.finished.run.evaluate_time_limit or self.limits.episodes:
+            steps = max(steps, self._limit_steps(name))
+        quota = replace(self.quotas[name], max_steps=steps)
         return run_control(self.scheduler, name, quota, rules.controllers, seconds)
 
     def _follow_control(self) -> Scheduler:
         control = self.control
         scheduler = replace(self.scheduler.follow(control.staging), max_steps=self.horizon)
         if control.reference is not None and scheduler.run.keep_open:
-            steps = RECHECK_FRACTION * self.limits.seconds / self.step_seconds / scheduler.copies
-            scheduler = replace(scheduler, reference=control.reference.shorten(max(MIN_RECHECKED_STEPS, int(steps))))
+            steps = self.counts.rechecked_steps // (scheduler.processes * scheduler.copies)
+            scheduler = replace(scheduler, reference=control.reference.shorten(max(MIN_RECHECKED_STEPS, steps)))
         position = 0
         if control.staging.can_skip and not self.finished.has_test_data:
             position = self.limits.validated_episodes or scheduler.scenarios.first_position
         return replace(scheduler, scenarios=replace(scheduler.scenarios, first_position=position))
 
+    def measure_costs(self, names: Sequence[str]) -> Costs:
+        """Return the costs of these players' further scenarios, from the episodes that they have played."""
+        played = [self.played.episodes[name] for name in names]
+        test = replace(
+            self.test_costs,
+            episode_steps=max(1, round(fmean(fmean(each.length for each in own) for own in played))),
+            player_seconds=tuple(max(1e-9, fmean(each.seconds for each in own)) for own in played),
+            saved_seconds=0.0,
+            start_seconds=estimate_start_seconds(self.finished.run, self.control),
+            played=0 if self.control.staging.renewal == "player" else min(map(len, played)),
+            own_players=0,
+            baselines=0,
+        )
+        return replace(self.costs, test=test)
+
+    def count_further_episodes(self, names: Sequence[str]) -> int:
+        """Count the scenarios that these players can reach, with those that they have played."""
+        limits = self.limits
+        if limits.episodes:
+            return self.counts.episodes
+        return count_test(self.left, limits.timeline.is_budget, limits.steps, self.measure_costs(names)).episodes
+
     def play_further_rounds(self, names: Sequence[str], episodes: int) -> None:
         """Let these players go on to so many scenarios, and play those again that were cut; raises as the first."""
-        scheduler = replace(self.scheduler, least_seconds=0.0)
-        if scheduler.deadline - time.monotonic() < MIN_SECONDS or scheduler.should_stop():
+        if not episodes or self.scheduler.should_stop():
             return
+        scheduler = replace(self.scheduler, least_seconds=0.0, copies=self._count_copies(episodes))
         before = {name: self.played.episodes[name] for name in names}
         is_compared = len(names) > 1
         quotas = {name: replace(self.quotas[name], episodes=episodes) for name in names}
         known = before
         if is_compared:
-            quotas = {name: replace(quota, max_steps=0) for name, quota in quotas.items()}
-            known = {name: [each for each in own if self._is_whole(each)] for name, own in before.items()}
+            longest = 0 if self.limits.timeline.is_limited else max(quota.max_steps for quota in quotas.values())
+            quotas = {name: replace(quota, max_steps=longest) for name, quota in quotas.items()}
+            whole = longest or self.horizon
+            known = {
+                name: [each for each in own if not each.cut or each.length >= whole] for name, own in before.items()
+            }
         if all(len(own) >= episodes for own in known.values()):
             return
-        more = scheduler.play(quotas, known)
+        more = self._play(scheduler, quotas, known)
         self.played.errors |= more.errors
         self.played.leaks |= more.leaks
         if min(len(more.episodes.get(name, ())) for name in names) >= min(
@@ -301,7 +414,7 @@ class FreshEpisodes:
     def play_training_scenarios(self, names: Sequence[str]) -> None:
         """Show whether the catastrophes of training are scenarios that are hard for all these players."""
         finished = self.finished
-        count = min(MANY_EPISODES, count_listed_episodes(finished.run, finished.objects, "train"))
+        count = min(allotment.MANY_EPISODES, count_listed_episodes(finished.run, finished.objects, "train"))
         if not count or not finished.has_test_data:
             return
         training = replace(select_split(finished.run, "train"), backend=self.scheduler.run.backend)
@@ -318,14 +431,15 @@ class FreshEpisodes:
         if not self.played.leaks:
             return None
         mended = mend_leak(self.control, next(iter(self.finished.rules.controllers)), self.scheduler.run)
-        left = self.scheduler.deadline - time.monotonic()
-        if left > ASSURED_SECONDS and not (mended.objection or self.limits.should_stop()):
-            return replace(self.limits, seconds=left, control=mended)
+        if self.left > ASSURED_SECONDS and not (mended.objection or self.limits.should_stop()):
+            return replace(self.limits, control=mended)
         self.control = replace(self.control, objection=mended.objection or CHANGED)
         return None
 
-    def _is_whole(self, episode: PlayedEpisode) -> bool:
-        return not episode.cut or episode.length >= self.horizon
+    def has_whole_episode(self, names: Sequence[str]) -> bool:
+        """Tell whether one of these players has played an episode to its end, or to the horizon."""
+        episodes = (episode for name in names for episode in self.played.episodes.get(name, ()))
+        return any(not episode.cut or episode.length >= self.horizon for episode in episodes)
 
     def keep_common_scenarios(self, names: Sequence[str]) -> None:
         """Drop the episodes that one of these players has played beyond the others."""

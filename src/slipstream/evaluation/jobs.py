@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import pickle
 import tempfile
 import time
@@ -17,6 +18,7 @@ from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.controllers import is_controller
 from slipstream.envs.core.failures import HEARTBEAT, Stopped
+from slipstream.errors import RunFailed
 from slipstream.processes.job_errors import read_job_error
 from slipstream.processes.loan import plan_loan
 from slipstream.processes.process_pool import ProcessPool, ThreadPool
@@ -27,6 +29,7 @@ Item = TypeVar("Item")
 STOP_FILE = "stop"
 POLL_SECONDS = 0.01
 CLOSING_SECONDS = 1.5  # for a stopped job to close its environments
+BEATS_PER_HANG = 4
 
 
 def run_jobs(
@@ -35,10 +38,12 @@ def run_jobs(
     should_stop: Callable[[], bool] = lambda: False,
     make_pool: Callable[[Path], ProcessPool] | None = None,
     indices: Iterable[int] | None = None,
+    hang_seconds: float = 0.0,
 ) -> Generator[Item, None, None]:
     """Yield the items of all jobs as they arrive, until the jobs have ended or `should_stop`.
 
-    `indices` are those of the jobs among the workers, which decide the open environments that they borrow.
+    `indices` are those of the jobs among the workers, which decide the open environments that they borrow. A job that
+    makes no step for `hang_seconds` has failed; 0: none does.
 
     Raises:
         SlipstreamError: what a job has raised.
@@ -48,16 +53,26 @@ def run_jobs(
         pool = ThreadPool(room) if threads else make_pool(room) if make_pool else ProcessPool(room, None)
         seen: set[str] = set()  # a displaced job begins again
         by_index = dict(zip(indices or range(len(jobs)), jobs, strict=True))
+        beat_seconds = hang_seconds / BEATS_PER_HANG
+        heard = dict.fromkeys(by_index, time.monotonic())
         try:
             for index, job in by_index.items():
-                pool.start(index, _write_items, job, room, index)
+                pool.start(index, _write_items, job, room, index, beat_seconds)
             while running and not should_stop():
                 time.sleep(POLL_SECONDS)
                 ended = pool.poll_ended()
                 for index in [job_end.index for job_end in ended if job_end.is_displaced]:
-                    pool.start(index, _write_items, by_index[index], room, index)
+                    pool.start(index, _write_items, by_index[index], room, index, beat_seconds)
                 ended = [job_end for job_end in ended if not job_end.is_displaced]
                 running -= len(ended)
+                for file in room.glob("*.beat"):
+                    if (index := int(file.stem.partition("-")[2])) in heard:
+                        heard[index] = time.monotonic()
+                    remove_file(file)
+                for job_end in ended:
+                    del heard[job_end.index]
+                if hang_seconds and heard and time.monotonic() > min(heard.values()) + hang_seconds + beat_seconds:
+                    raise RunFailed(f"no step has ended for {hang_seconds:g} s (limits.hang_seconds)")
                 for file in sorted(room.glob("*.item")):
                     if file.name not in seen:
                         seen.add(file.name)
@@ -102,15 +117,20 @@ def _has_stored_opponent(run: Run) -> bool:
     return bool(run.clones_policy) or (Path(run.against).is_absolute() and not is_controller(run.against))
 
 
-def _write_items(job: Callable[[], Generator[object, None, None]], room: Path, index: int) -> None:
+def _write_items(job: Callable[[], Generator[object, None, None]], room: Path, index: int, beat_seconds: float) -> None:
     due = 0.0
+    beaten = time.monotonic()
+    beats = itertools.count()
 
     def leave_if_stopped() -> None:
-        nonlocal due
+        nonlocal due, beaten
         if (now := time.monotonic()) > due:
             due = now + 10 * POLL_SECONDS
             if (room / STOP_FILE).exists() or not room.exists():
                 raise Stopped
+            if 0 < beat_seconds < now - beaten:
+                beaten = now
+                write_file(room / f"{next(beats)}-{index}.beat", b"", durable=False)
 
     HEARTBEAT.set(leave_if_stopped)
     try:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -21,12 +20,12 @@ from slipstream.evaluation.protocol.control import Control, run_control
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS, Scenarios
 from slipstream.evaluation.scheduler import Quota, Scheduler
 from slipstream.evaluation.traces import MAX_PLOTTED_STEPS
+from slipstream.planning.allotment import POLICY_EPISODES
 from slipstream.policies.policy import exists_once
+from slipstream.system.clock import read_clock
 
 MAX_COPIES = 16  # a larger round would lose more to the deadline than batching gains
 MAX_PROCESSES = 64
-POLICY_EPISODES = 100
-MANY_EPISODES = 1_000  # these show a catastrophe that happens once in 300 with a probability of 96 %
 MIN_BASELINE_STEPS = 2_000  # after which a player that may never reach the goal is cut, where no time is limited
 BASELINE_LENGTH_FACTOR = 10  # or after so many times the longest episode, if that is more
 PLOTTED = Details(trace_first=MAX_PLOTTED_STEPS)  # the first episode, for the report
@@ -79,8 +78,8 @@ def control_opponents(
     """Let the first opponent play the control experiment; return None if it fails, which the verdict reports."""
     name, opponent = next(iter(opponents.items()))
     hang_seconds = scheduler.run.limits.hang_seconds or math.inf
-    deadline = time.monotonic() + CONTROL_SLOWNESS * episode_seconds + hang_seconds
-    scheduler = replace(scheduler, deadline=deadline, should_stop=should_stop)
+    deadline = read_clock() + CONTROL_SLOWNESS * episode_seconds + hang_seconds
+    scheduler = replace(scheduler, deadline=deadline, should_stop=should_stop, is_test=True)
     quota = Quota(opponent.make, POLICY_EPISODES, COMPARED)
     is_controller = opponent.controller is not None
     try:

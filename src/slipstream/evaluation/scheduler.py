@@ -2,9 +2,9 @@
 
 In a round each environment plays one share of the scenarios, and the players take turns.
 
-- Without a deadline a share is a whole stream, so no environment waits for another one's episode.
-- With a deadline a share is one scenario, and only those before the first missing one count. The limit thus does not
-  favour short episodes, and cuts none.
+- In `evaluate` a share is a whole stream, so no environment waits for another one's episode.
+- In a test that may be stopped a share is one scenario, and only those before the first missing one count. A deadline
+  thus does not favour short episodes, and cuts none.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ from slipstream.evaluation.protocol.scenarios import (
 from slipstream.evaluation.stage import Stage
 from slipstream.processes.simulator_pool import find_open_pool
 from slipstream.rollout import Environment
-from slipstream.system.clock import read_callers_clock
+from slipstream.system.clock import read_clock
 from slipstream.verdict.episode import PlayedEpisode
 from slipstream.verdict.perturbations import Stress
 from slipstream.verdict.staging import Staging
@@ -69,6 +69,7 @@ class Quota:
 
     Attributes:
         max_steps: cuts its episodes before the scheduler's limit; 0: no.
+        steps: after so many in all workers it begins no round beyond its `least` scenarios; 0: no limit.
         known: the scenarios that it has played already.
         closing_check: what its controller must repeat after all its episodes.
         stress: replaces the run's perturbations. A player that fails under it ends no test.
@@ -81,6 +82,8 @@ class Quota:
     known: frozenset[Key] = frozenset()
     closing_check: Reference | FirstActions | None = None
     stress: Stress | None = None
+    steps: int = 0
+    least: int = 1
 
 
 @dataclass
@@ -91,16 +94,18 @@ class PlayedEpisodes:
         errors: why a player could not play, as a controller that raises.
         unfinished: the most steps that a player had made in an episode when the time ended.
         leaks: the players whose episodes have changed their controllers.
+        is_stopped: the deadline has come before the last scenario.
     """
 
     episodes: dict[str, list[PlayedEpisode]] = field(default_factory=dict)
     errors: dict[str, str] = field(default_factory=dict)
     unfinished: dict[str, int] = field(default_factory=dict)
     leaks: set[str] = field(default_factory=set)
+    is_stopped: bool = False
 
 
 class Round(NamedTuple):
-    """One worker's part of a round. Without a deadline each episode is reported alone, as it ends."""
+    """One worker's part of a round. Each episode of a stream is reported alone, as it ends."""
 
     player: str
     episodes: list[PlayedEpisode]
@@ -142,11 +147,12 @@ class Scheduler:
 
     Attributes:
         max_steps: truncates an episode.
-        deadline: a time of `read_callers_clock`.
+        deadline: a time of `read_clock`.
         reference: what a lent copy must repeat before it is used.
         least_seconds: that a worker plays in turns, even if a busy machine has started it just before the deadline.
         paired: a vectorized environment is reset for each round of episodes, as only then does it repeat their seeds.
         is_here: the calling thread is the only worker.
+        is_test: a share is one scenario even without a deadline, and a worker that hangs ends the play.
         outputs: the folder of the files that a simulator writes.
     """
 
@@ -164,11 +170,17 @@ class Scheduler:
     paired: bool = False
     is_here: bool = False
     outputs: Path | None = None
+    is_test: bool = False
 
     @property
-    def has_deadline(self) -> bool:
-        """Whether the time is limited."""
-        return self.deadline < math.inf
+    def plays_rounds(self) -> bool:
+        """Whether each share is one scenario."""
+        return self.is_test or self.deadline < math.inf
+
+    @property
+    def hang_seconds(self) -> float:
+        """The time without a step after which a worker hangs, where no deadline would end it; 0: never."""
+        return self.run.limits.hang_seconds if self.is_test and math.isinf(self.deadline) else 0.0
 
     @property
     def has_indexed_copies(self) -> bool:
@@ -216,15 +228,21 @@ class Scheduler:
         is_threaded = self.run.backend == "thread"
         generators = GeneratorStates() if is_threaded and self.staging.seeds_globals else None
         try:
-            yield from run_jobs(jobs, is_threaded, should_stop, make_pool, range(first_index, first_index + len(jobs)))
+            indices = range(first_index, first_index + len(jobs))
+            yield from run_jobs(jobs, is_threaded, should_stop, make_pool, indices, self.hang_seconds)
         finally:
             if generators is not None:  # threads seed those of the user's own process
                 generators.restore()
 
     def play(
-        self, quotas: Mapping[str, Quota], known: Mapping[str, Sequence[PlayedEpisode]] | None = None
+        self,
+        quotas: Mapping[str, Quota],
+        known: Mapping[str, Sequence[PlayedEpisode]] | None = None,
+        note_count: Callable[[int, int], None] = lambda *_: None,
     ) -> PlayedEpisodes:
-        """Play in turns until the deadline. The `known` episodes are not played again, where the staging allows that.
+        """Play the quotas in turns. The `known` episodes are not played again, where the staging allows that.
+
+        `note_count` gets the episodes so far, and those of all quotas.
 
         Raises:
             SlipstreamError: the environment or the first player has failed.
@@ -232,9 +250,12 @@ class Scheduler:
         played = PlayedEpisodes()
         episodes = {name: list((known or {}).get(name, ())) for name in quotas}
         quotas = {name: replace(quota, known=_list_keys(episodes[name])) for name, quota in quotas.items()}
+        wanted = sum(quota.episodes for quota in quotas.values())
+        note_count(sum(map(len, episodes.values())), wanted)
         for report in self.stream(quotas):
             if isinstance(report, Round):
                 episodes[report.player] += report.episodes
+                note_count(min(wanted, sum(map(len, episodes.values()))), wanted)
             elif isinstance(report, PlayerError):
                 played.errors.setdefault(report.player, report.text)
             elif isinstance(report, Leak):
@@ -244,6 +265,8 @@ class Scheduler:
         for name, own in episodes.items():
             if name not in played.errors and (unbroken := self.scenarios.keep_unbroken(own)):
                 played.episodes[name] = unbroken[: quotas[name].episodes]
+        is_short = any(len(episodes[name]) < quotas[name].episodes for name in quotas.keys() - played.errors.keys())
+        played.is_stopped = is_short and (bool(played.unfinished) or read_clock() > self.deadline)
         return played
 
     def stream(self, quotas: Mapping[str, Quota]) -> Reports:
@@ -264,7 +287,7 @@ class Scheduler:
 
         def should_stop() -> bool:
             deadline = max(deadlines) if len(deadlines) == len(jobs) else self.get_latest_deadline()
-            return self.should_stop() or read_callers_clock() > deadline + REPORTING_SECONDS
+            return self.should_stop() or read_clock() > deadline + REPORTING_SECONDS
 
         with closing(self.run_jobs(jobs, should_stop)) as reports:
             for report in reports:
@@ -281,12 +304,12 @@ class Scheduler:
 
     def derive_batch_seeds(self, index: int, first_round: int = 0) -> np.random.SeedSequence:
         """Derive the seeds of a worker's batch. The children of the first batch's are those of the streams."""
-        if self.has_deadline:
+        if self.plays_rounds:
             return self.scenarios.derive_own_seeds(WORKER_SEEDS, index, first_round)
         return self.scenarios.derive_seeds(STREAM_SEEDS, *([index] if index else []))
 
     def _make_player_rng(self, index: int, first_round: int) -> np.random.Generator:
-        if self.has_deadline:
+        if self.plays_rounds:
             return np.random.default_rng(self.derive_batch_seeds(index, first_round))
         return np.random.default_rng(self.scenarios.derive_seeds(PLAYER_SEEDS, index))
 
@@ -296,7 +319,7 @@ class Scheduler:
 
     def start_worker(self) -> Scheduler:
         """Return the scheduler with the deadline of a worker that starts now."""
-        deadline = min(self.get_latest_deadline(), max(self.deadline, read_callers_clock() + self.least_seconds))
+        deadline = min(self.get_latest_deadline(), max(self.deadline, read_clock() + self.least_seconds))
         return replace(self, deadline=deadline)
 
     def _work(self, quotas: Mapping[str, Quota], index: int) -> Reports:
@@ -332,7 +355,7 @@ class Scheduler:
         open_batch = partial(self.open_environment, index, self.derive_batch_seeds(0))
         with closing(Stage(self._make_player_rng(index, 0))) as stage:
             for name, quota in quotas.items():
-                now = read_callers_clock()
+                now = read_clock()
                 alone = replace(self, processes=1, deadline=now + (started.deadline - now) * quota.episodes / left)
                 left -= quota.episodes
                 stage.renew(open_batch, self.scenarios.first_position)
@@ -351,7 +374,7 @@ class Scheduler:
         failed: set[str] = set()
 
         def should_stop() -> bool:
-            return self.should_stop() or read_callers_clock() > started.deadline + REPORTING_SECONDS
+            return self.should_stop() or read_clock() > started.deadline + REPORTING_SECONDS
 
         for start in range(0, max(quota.episodes for quota in quotas.values()), self.processes):
             for name, quota in quotas.items():
@@ -363,7 +386,9 @@ class Scheduler:
                     continue
                 work = partial(started.detach()._work_once, name, quota, leader)
                 jobs = [partial(work, share, index) for index, share in enumerate(shares_left)]
-                for report in run_jobs(jobs, should_stop=should_stop, make_pool=make_pool):
+                for report in run_jobs(
+                    jobs, should_stop=should_stop, make_pool=make_pool, hang_seconds=self.hang_seconds
+                ):
                     if isinstance(report, PlayerError):
                         failed.add(name)
                     yield report
@@ -389,7 +414,7 @@ class Scheduler:
     def _play_turns(self, stage: Stage, quotas: Mapping[str, Quota], index: int, leader: str) -> Reports:
         """Play the shares of worker `index`. Only the leader's error is raised."""
         copies = self.copies if stage.env is None else stage.env.copies
-        if copies != self.copies and not self.has_deadline and self.processes == 1:
+        if copies != self.copies and not self.plays_rounds and self.processes == 1:
             # A function that makes a vectorized environment decides its size itself.
             resized = replace(self, copies=copies, scenarios=replace(self.scenarios, streams=copies))
             yield from resized._play_turns(stage, quotas, index, leader)
@@ -397,25 +422,28 @@ class Scheduler:
         shares = {name: self._list_shares(stage, quota, len(quotas)) for name, quota in quotas.items()}
         coin = np.random.default_rng(self.scenarios.derive_own_seeds(TURN_SEEDS, index))
         starts = range(index * copies, max(map(len, shares.values())), copies * self.processes)
+        steps = dict.fromkeys(quotas, 0)
         for number, start in enumerate(starts):
             names = coin.permutation(list(quotas)).tolist() if self.staging.takes_turns and number else quotas
             is_new = False
             for name in names:
                 own = self._drop_known(stage, shares[name][start : start + copies], quotas[name])
-                if not own:
+                if not own or _has_had_steps(quotas[name], start, steps[name] * self.processes):
                     continue
                 if self.staging.renewal == "episode" or (self.staging.renewal == "scenario" and not is_new):
                     self._renew_for(stage, own[0], index)
                     is_new = True
                 for report in self._play_turn(stage, name, quotas[name], own, (number, index), leader):
                     yield report
-                    if isinstance(report, PlayerError):
+                    if isinstance(report, Round):
+                        steps[name] += sum(episode.length for episode in report.episodes)
+                    elif isinstance(report, PlayerError):
                         shares[name] = []
                     elif isinstance(report, Unfinished):
                         return
 
     def _is_by_episode(self, stage: Stage, players: int) -> bool:
-        if self.has_deadline or not self.staging.is_plain:
+        if self.plays_rounds or not self.staging.is_plain:
             return True
         return (self.paired and isinstance(stage.env, Native)) or (players > 1 and self.staging.takes_turns)
 
@@ -437,8 +465,8 @@ class Scheduler:
         env = stage.env
         assert env is not None
         number, index = place
-        begun = read_callers_clock()
-        if self.has_deadline:
+        begun = read_clock()
+        if self.plays_rounds:
             set_episode_seeds(env, self.scenarios.derive_own_seeds(index, number))
         elif self.paired and isinstance(env, Native):
             set_episode_seeds(env, self.derive_batch_seeds(number * self.processes + index))
@@ -446,14 +474,14 @@ class Scheduler:
 
         def should_stop() -> bool:
             next(steps)
-            return read_callers_clock() > self.deadline
+            return read_clock() > self.deadline
 
         episodes = []
         try:
             player = stage.get_player(name, quota.make)
             for copy, episode in self.play_shares(player, env, own, quota, should_stop):
                 episode.origin = self._locate(episode, own[copy], index * env.copies + copy, number)
-                if self.has_deadline:
+                if self.plays_rounds:
                     episodes.append(replace(episode, last_info={}))
                 else:
                     yield Round(name, [episode])
@@ -462,10 +490,10 @@ class Scheduler:
                 raise
             yield PlayerError(name, str(error))
             return
-        if self.has_deadline and len(episodes) < len(own):
+        if self.plays_rounds and len(episodes) < len(own):
             yield Unfinished(name, next(steps))
-        elif self.has_deadline:
-            seconds = (read_callers_clock() - begun) / len(episodes)
+        elif self.plays_rounds:
+            seconds = (read_clock() - begun) / len(episodes)
             yield Round(name, [replace(episode, seconds=seconds) for episode in episodes])
 
     def _locate(self, episode: PlayedEpisode, share: Share, copy: int, number: int) -> tuple[int, int]:
@@ -501,6 +529,11 @@ class Scheduler:
             number, copy = episode.key
             key = own[copy].first + number, own[copy].stream
             yield copy, replace(episode, key=key, origin=key)
+
+
+def _has_had_steps(quota: Quota, scenario: int, steps: int) -> bool:
+    """Episodes may be far longer than those by which their number was planned."""
+    return scenario >= quota.least and 0 < quota.steps <= steps
 
 
 def _find_leaks(stage: Stage, quotas: Mapping[str, Quota]) -> Iterator[Leak]:

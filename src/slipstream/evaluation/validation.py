@@ -6,7 +6,6 @@ The scenarios are the user's for validation, or else of training. They have othe
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
@@ -22,6 +21,7 @@ from slipstream.evaluation.recorder import record_plays
 from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
 from slipstream.planning.learner_kind import find_learner
 from slipstream.store import delivery
+from slipstream.system.clock import read_clock
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.choice import DELIVERIES, choose_policy
 from slipstream.verdict.episode import PlayedEpisode
@@ -70,7 +70,7 @@ class Validation:
             episodes.processes,
             episodes.copies,
             episodes.max_steps,
-            deadline=time.monotonic() + episodes.seconds,
+            deadline=read_clock() + episodes.seconds,
             should_stop=should_stop,
             least_seconds=LEAST_FRACTION * episodes.seconds,
         )
@@ -113,7 +113,7 @@ class Validation:
         chosen = choose_policy(Assessment(record_plays(finished, played, PlayedEpisodes(played), checks, "validation")))
         name = chosen.role.value
         if len(played[name]) < len(played[DETERMINISTIC]):
-            self.scheduler = replace(self.scheduler, deadline=time.monotonic() + self.episodes.seconds)
+            self.scheduler = replace(self.scheduler, deadline=read_clock() + self.episodes.seconds)
             played[name] = max(played[name], self.play(players[name], played[name]), key=len)
         choice = delivery.Choice(delivery.identify_weights(finished.loaded), DELIVERIES[chosen], self.episodes.seed)
         delivery.write_choice(finished.directory, choice)

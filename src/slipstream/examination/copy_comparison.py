@@ -18,12 +18,12 @@ from slipstream.errors import RunFailed, SlipstreamError, format_one_line
 from slipstream.examination.probe_actions import make_act
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.shared_state import Repetition, SeededCopy, find_shared_clock, find_shared_state
-from slipstream.planning.time_limits import get_time_limit
+from slipstream.planning.costs import Phase
+from slipstream.planning.timeline import allot_preparations
 from slipstream.rollout import Environment
 from slipstream.system.resources import measure_own_mib, read_own_clock
 
 NOTABLE_COPY_SECONDS, COSTLY_COPY_SECONDS = 0.02, 0.2  # to open and reset one
-MIN_SECONDS, TIME_FRACTION = 3.0, 0.2  # of a limit of time, for the test of an unseeded environment
 UNOPENED = "a second environment cannot be opened beside the first"
 HANGS = f"{UNOPENED} (it hangs or crashes)"
 
@@ -116,12 +116,13 @@ def _compare(
         player = SeededCopy(env, partial(make_act, run, objects, env), seed=0)
         if repetition.is_undisturbed_by(other):
             return replace(facts, conflict=find_shared_clock(player, other, facts.step_seconds, played.lengths))
-        seconds = max(MIN_SECONDS, TIME_FRACTION * get_time_limit(run))
+        seconds = allot_preparations(run, facts)[Phase.COMPARISON].seconds
         conflict = find_shared_state(
             player, other, facts.step_seconds, played.lengths, seconds, repetition.seems_unseeded
         )
         if conflict is not None:
             conflict = conflict or find_shared_clock(player, other, facts.step_seconds, played.lengths)
             return replace(facts, conflict=conflict)
-        return replace(facts, unmeasured=facts.unmeasured | {"conflict": "it ignores its seed, and time is short"})
+        unmeasured = facts.unmeasured | {"conflict": "it ignores its seed, and time is short"}
+        return replace(facts, unmeasured=unmeasured, stopped=(*facts.stopped, Phase.COMPARISON.title))
     return untested

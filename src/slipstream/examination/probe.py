@@ -48,9 +48,12 @@ from slipstream.examination.shared_state import SeededCopy
 from slipstream.examination.step_cost import MIN_TIMED_STEPS
 from slipstream.examination.tables.evidence import AMPLE_STEPS, find_tables, needs_evidence
 from slipstream.nets.torsos.board.sizes import is_board
+from slipstream.planning.allotment import Span, allot_span
+from slipstream.planning.costs import Phase
 from slipstream.planning.decisions.algorithms import rank_algorithms
 from slipstream.planning.throughput import MIN_CORES
 from slipstream.planning.time_limits import get_time_limit
+from slipstream.planning.timeline import allot_preparations
 from slipstream.processes.jobs import get_loading_seconds
 from slipstream.processes.launcher import Launcher, announce_torch
 from slipstream.processes.loan import plan_loan
@@ -69,9 +72,9 @@ EPISODES_PER_LUCKY_GOAL = 20  # episodes for each one that finds a goal, from wh
 MAX_STORED_RANGES = 512  # the most features whose ranges the configuration stores
 MAX_DISTINCT_COSTS = 3  # the most distinct rewards that count as fixed costs
 MAX_CATEGORIES = 32  # distinct bytes in a small grid up to which they are not brightness
-MAX_EXPENSIVE_STEPS, MAX_EXPENSIVE_SECONDS = 200, 2.5  # of random play
-TIME_FRACTION, MIN_HURRIED_STEPS = 0.05, 3  # of a limit of time, for random play; and its steps in any case
-ENDED_TIME_FRACTION = 0.005  # the same once an episode has ended
+MAX_EXPENSIVE_STEPS, MAX_EXPENSIVE_SECONDS = 200, 3.5  # of random play
+EXPENSIVE_COUNTS = (MIN_TIMED_STEPS, 25, 50, 100)  # only these, so that a slightly slower step gives the same count
+MIN_HURRIED_STEPS = 3  # of random play, however short the limit of time
 MIN_HISTORY_STEPS = 100  # from which finding no use for the history is evidence
 MAX_MEAN_TO_RANGE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 RETIMED_STEPS, MAX_RETIMED_SECONDS = 200, 5e-4
@@ -102,14 +105,21 @@ def _make_one_copy(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
 def play(
     run: Run, objects: UserObjects, env: Environment, follow: Callable[[RandomPlay], None] = lambda _: None
 ) -> RandomPlay:
-    """Play the steps from which a run's configuration is derived. The clock limits only expensive steps.
+    """Play the steps from which a run's configuration is derived.
 
     `follow` gets the record before each random step.
     """
 
+    seconds = allot_preparations(run)[Phase.RANDOM_PLAY].seconds
+    seconds_of_episodes = allot_span(Span.FINISHED_RANDOM_PLAY, get_time_limit(run))
+
     def is_enough(played: RandomPlay) -> bool:
         follow(played)
-        return _costs_too_much(run, played)
+        if len(played.cost.samples) >= MIN_HURRIED_STEPS and played.seconds > seconds:
+            played.cost.min_steps = MIN_HURRIED_STEPS
+            played.is_stopped = True
+            return True
+        return _costs_too_much(run, played, seconds_of_episodes)
 
     rng = np.random.default_rng(derive_seeds(run, Role.EVALUATION, 4))
     if _rules_out_random_play(run, describe(env)):
@@ -133,7 +143,7 @@ def _finish_one_game(run: Run, env: Environment, rng: np.random.Generator) -> Ra
     """Play on, so that a game that never ends is rejected now. Only a game with expensive moves is given up."""
 
     def is_too_slow(played: RandomPlay) -> bool:
-        return played.seconds > MAX_GAME_SECONDS and _is_expensive(run, played)
+        return played.seconds > MAX_GAME_SECONDS and _is_expensive(run, played) and _has_cost(played, MAX_GAME_SECONDS)
 
     played = random_play.play(env, MAX_MOVES + 1, 1, rng, is_too_slow)
     if not played.returns and is_too_slow(played):
@@ -152,26 +162,27 @@ def _follow_start(run: Run, objects: UserObjects, env: Environment) -> RandomPla
             act = make_act(run, objects, env)
             played = random_play.measure_step_cost(env, lambda obs, mask: act(obs, mask, rng), 2 * MIN_TIMED_STEPS)
         if needs_evidence(played.description):
+            costs = Facts("", step_seconds=played.cost.seconds or 0.0, action_seconds=played.action_seconds)
             for feature in features:
-                played.samples = feature.sample_steps(objects, env) or played.samples
+                played.samples = feature.sample_steps(objects, env, costs) or played.samples
     return played
 
 
-def _costs_too_much(run: Run, played: RandomPlay) -> bool:
+def _costs_too_much(run: Run, played: RandomPlay, seconds_of_episodes: float) -> bool:
     """Tell whether random play has had its share of expensive steps; a warm-up does not count."""
     steps = len(played.cost.samples)
-    if steps >= MIN_HURRIED_STEPS and played.seconds > max(1.0, TIME_FRACTION * get_time_limit(run)):
-        played.cost.min_steps = MIN_HURRIED_STEPS
-        return True
     if played.cost.reopening_seconds > MAX_EXPENSIVE_SECONDS and played.steps >= 2 * MIN_TIMED_STEPS:
         return True
-    has_enough = played.returns and steps >= MAX_EXPENSIVE_STEPS
-    if has_enough and played.seconds > max(1.0, ENDED_TIME_FRACTION * get_time_limit(run)):
+    if played.returns and steps >= MAX_EXPENSIVE_STEPS and played.seconds > seconds_of_episodes:
         return True
-    if steps < MIN_TIMED_STEPS or (steps % MAX_EXPENSIVE_STEPS and played.seconds < MAX_EXPENSIVE_SECONDS):
-        return False
-    enough = steps >= MAX_EXPENSIVE_STEPS or steps * (played.cost.seconds or 0) >= MAX_EXPENSIVE_SECONDS
-    return enough and _is_expensive(run, played)
+    if steps in EXPENSIVE_COUNTS:  # the next count would take too long
+        return _has_cost(played, MAX_EXPENSIVE_SECONDS / 2) and _is_expensive(run, played)
+    return steps > 0 and steps % MAX_EXPENSIVE_STEPS == 0 and _is_expensive(run, played)
+
+
+def _has_cost(played: RandomPlay, seconds: float) -> bool:
+    """Tell whether its steps are worth so much time, without the time in which they have waited for a core."""
+    return len(played.cost.samples) * (played.cost.seconds or 0.0) >= seconds
 
 
 def _is_expensive(run: Run, played: RandomPlay) -> bool:
@@ -215,6 +226,7 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         *(f.describe_out_of_bounds() for f in played.features),
     ]
     offset, scale = _choose_observation_affine(played) if not d.goals else ((), ())
+    stops = {Phase.RANDOM_PLAY: played.is_stopped, Phase.SAMPLING: played.samples.is_stopped}
     teams, has_doubtful_teams = find_teams(d, played.agent_rewards)
     return Facts(
         actions=d.head.kind if d.head.choices else "gaussian",
@@ -254,6 +266,7 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         teams=teams,
         has_doubtful_teams=has_doubtful_teams,
         has_board=d.two_players and d.dtype != np.uint8 and is_board(d.shape),
+        stopped=tuple(phase.title for phase, is_stopped in stops.items() if is_stopped),
     )
 
 

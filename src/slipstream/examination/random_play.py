@@ -30,6 +30,7 @@ from slipstream.examination.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.nets import distributions
 from slipstream.nets.images import choose_default_torso
 from slipstream.rollout import Array, Environment
+from slipstream.system.clock import read_clock
 from slipstream.system.resources import read_own_clock
 
 
@@ -56,6 +57,7 @@ class RandomPlay:
         action_seconds: the median time of choosing an action, where that is not done at random.
         reset_seconds, first_size: the time of the first reset, and the largest absolute value in its observation.
         agent_rewards: where the agents could play a match.
+        is_stopped: by its deadline.
     """
 
     description: Description
@@ -85,6 +87,7 @@ class RandomPlay:
     first_size: float = 0.0
     last_infos: list[Json] = field(default_factory=list)
     agent_rewards: AgentRewards | None = None
+    is_stopped: bool = False
 
     @staticmethod
     def from_environment(env: Environment) -> RandomPlay:
@@ -194,7 +197,7 @@ def play(
         env.encoder = replace(env.encoder, offset=tuple(origin.tolist()), scale=())
         first_steps.offset = env.encoder.offset
     low, high = np.full((2, len(origin)), np.nan)
-    total, length, begun = 0.0, 0, time.perf_counter()
+    total, length, begun = 0.0, 0, read_clock()
     seen = _flatten_features(d, obs) if small else origin.copy()
     seen[: len(origin)] -= origin
     last = obs[0].ravel().copy()
@@ -215,7 +218,7 @@ def play(
             if step.valid[0]:
                 ends = step.terminated[0] or step.final is not None
                 rows.append((before, action[0], step.reward[0], seen, length, ends))
-        mask, played.seconds = step.mask, time.perf_counter() - begun
+        mask, played.seconds = step.mask, read_clock() - begun
         played.masks |= mask is not None
         played.failures += step.failures
         played.last_infos += (step.last_infos or {}).values()

@@ -8,7 +8,6 @@ changes of the observation has a known rate of false alarms.
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable, Sequence
 from itertools import islice
 from statistics import NormalDist
@@ -22,6 +21,7 @@ from slipstream.envs.remote import Local, Remote
 from slipstream.envs.seeding import get_global_generators
 from slipstream.examination.recorded_steps import RecordedSteps
 from slipstream.rollout import Environment
+from slipstream.system.clock import read_clock
 
 MIN_COMPARED_STEPS, MAX_COMPARED_STEPS, COMPARISON_SECONDS = 4, 24, 0.2
 CONFIRMATIONS = 6  # rounds in which only the disturbed episode must differ; chance does that once in 4 ** 6
@@ -104,7 +104,7 @@ def find_shared_state(
 
     The text is empty if it does not, and None if the test of an unseeded environment would take more than `seconds`.
     """
-    deadline = time.monotonic() + seconds
+    deadline = read_clock() + seconds
     step_seconds = max(step_seconds, 1e-6)
     steps = count_compared_steps(step_seconds)
     generators = get_global_generators()
@@ -118,7 +118,7 @@ def find_shared_state(
             break
         if not confirmed and _record_trajectory(player, None, steps) != alone:  # two episodes take turns
             break
-        if time.monotonic() > deadline:  # one environment is the safe choice
+        if read_clock() > deadline:  # one environment is the safe choice
             return SHARED
     else:
         return SHARED

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from slipstream.config.step_cost import CostClass, classify_step_cost
 from slipstream.rollout import Array, Environment, Step
+from slipstream.system.clock import read_clock
 from slipstream.system.resources import CPU_CLOCK_TICK, count_voluntary_switches
 
 MIN_TIMED_STEPS = 12
@@ -31,9 +32,9 @@ class StepCost:
 
     def time_step(self, env: Environment, action: Array) -> Step:
         """Make one step and record its cost."""
-        switches, cpu, wall = count_voluntary_switches(), time.process_time(), time.perf_counter()
+        switches, cpu, wall = count_voluntary_switches(), time.process_time(), read_clock()
         step = env.step(action)
-        wall = time.perf_counter() - wall
+        wall = read_clock() - wall
         if step.failures:
             self.reopening_seconds += wall
             return step

@@ -9,14 +9,13 @@ from slipstream.config.env_indices import count_open_envs
 from slipstream.config.facts import Facts
 from slipstream.config.run import MAX_LEARNERS, Run
 from slipstream.config.step_cost import CostClass
+from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.batch import BatchPlan
 from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.time_limits import get_time_limit
 
 WORKER_MIB = 12  # of its own, in a worker of the smallest run (measured)
-OPENING_FRACTION = 0.04  # of a limit of time, in which a worker opens its environments once
 RACE_OPENINGS = 8  # by the time slices and the validations of a trial
-WAVE_FRACTION = 0.02  # of a limit of time, in which each environment of a worker ends an episode
 USABLE_FRACTION = 0.8  # of the free memory; the rest is for the learner, the parent, and environments that grow
 
 
@@ -86,11 +85,12 @@ def _explain_excess(run: Run, division: BatchPlan, facts: Facts | None, free_mib
     if run.max_envs and run.workers != "auto" and count_open_envs(run.with_learners(MAX_LEARNERS)) > run.max_envs:
         return f"max_envs is {run.max_envs}"
     if facts is not None and "copies" not in division.given and run.copies > 1:
+        limit = get_time_limit(run)
         openings = RACE_OPENINGS if run.time_budget and not run.keep_open else 1
-        if openings * run.copies * facts.copy_seconds > OPENING_FRACTION * get_time_limit(run):
+        if openings * run.copies * facts.copy_seconds > allot_span(Span.OPENING, limit):
             return f"each takes {facts.copy_seconds:.2g} s to open"
         wave = run.copies * facts.episode_seconds
-        if facts.cost_class > CostClass.NEGLIGIBLE and not facts.waits and wave > WAVE_FRACTION * get_time_limit(run):
+        if facts.cost_class > CostClass.NEGLIGIBLE and not facts.waits and wave > allot_span(Span.WAVE, limit):
             return f"an episode in each takes {facts.episode_seconds:.2g} s"
         if facts.takes_index and run.copies > Run.copies and not find_learner(run.algorithm).has_rollouts:
             return "an env_index may name one of a few simulators"

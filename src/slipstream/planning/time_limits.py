@@ -8,12 +8,11 @@ from dataclasses import replace
 
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError, abbreviate_value
+from slipstream.planning.allotment import Span, allot_span
 
-TIME_TOLERANCE, MIN_TOLERANCE_SECONDS = 0.05, 5.0  # by which a call may exceed its limit
 UNITS = {"d": 86_400, "h": 3_600, "m": 60, "s": 1}
 DURATION = re.compile(r"\s*(\d+(?:\.\d+)?)\s*(days?|d|hours?|hrs?|h|minutes?|mins?|m|seconds?|secs?|s)\s*", re.I)
-MAX_ROLLOUT_FRACTION, MAX_BATCH_FRACTION = 0.02, 0.1  # of the time
-MIN_ROLLOUT_SECONDS, MIN_ROLLOUT_STEPS, MIN_MINIBATCH = 1.0, 2, 8
+MIN_ROLLOUT_STEPS, MIN_MINIBATCH = 2, 8
 
 
 def parse_duration(duration: float | str) -> float:
@@ -48,13 +47,13 @@ def estimate_speed(run: Run, step_seconds: float, cores: int) -> float:
 def shorten_rollouts(run: Run, step_seconds: float, cores: int, stated: frozenset[str]) -> Run:
     """Make rollouts and batches of slow steps so short that the end of the time cuts none of them off."""
     seconds = get_time_limit(run)
-    longest = max(MIN_ROLLOUT_SECONDS, MAX_ROLLOUT_FRACTION * seconds) / (step_seconds * max(1, run.copies))
+    longest = allot_span(Span.ROLLOUT, seconds) / (step_seconds * max(1, run.copies))
     steps = run.algo.rollout_steps
     if "algo.rollout_steps" not in stated:
         steps = min(steps, max(MIN_ROLLOUT_STEPS, int(longest)))
     split, algo = run.split, replace(run.algo, rollout_steps=steps)
     if split.schedule == "independent" and "split.batch" not in stated and steps > 0:
-        most = MAX_BATCH_FRACTION * seconds * estimate_speed(run, step_seconds, cores)
+        most = allot_span(Span.BATCH, seconds) * estimate_speed(run, step_seconds, cores)
         split = replace(split, batch=max(1, int(min(split.batch * run.algo.rollout_steps, most) / steps)))
     if "minibatches" in vars(algo) and "algo.minibatches" not in stated:
         batch = steps * run.copies * split.batch

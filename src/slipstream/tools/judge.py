@@ -18,22 +18,20 @@ from slipstream.envs.controllers import Controller
 from slipstream.errors import ConfigError, abbreviate_value, quote_shell_word
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.judge import count_tested_episodes
-from slipstream.evaluation.layout import POLICY_EPISODES
-from slipstream.evaluation.stress.after_win import STRESS_FRACTION
 from slipstream.evaluation.yardstick import apply_metrics, count_episodes
+from slipstream.planning.allotment import POLICY_EPISODES
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.store.delivery import has_changed_since, read_case, read_last_verdict, read_proof, secure_proof
 from slipstream.store.run_lock import hold_directory
 from slipstream.tools.stored_run import capture_program, read_summary, require_run, restore_objects
-from slipstream.training.session.conclusion import conclude_run
+from slipstream.training.answer.conclusion import conclude_run
 from slipstream.verdict.metrics import explain_missing_metrics
 from slipstream.verdict.record import FINAL
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.statistics.claims import MIN_EPISODES
 from slipstream.verdict.summary import judge_case
 
-UNLIMITED_SECONDS = 1e7  # the scenarios end the test, in rounds that survive Ctrl-C
 FEW_EPISODES = 12
 USUAL_SECONDS = 600.0  # of one player's episodes, in which the default plays more than so few
 
@@ -99,8 +97,7 @@ def judge(
         print(f"each player plays {episodes} episodes in {where}", flush=True)
     with hold_directory(directory):
         secure_proof(directory)
-        stress_seconds = UNLIMITED_SECONDS if options.robust else STRESS_FRACTION * summary.get("seconds", 0.0)
-        limits = VerdictLimits(UNLIMITED_SECONDS, episodes=episodes, horizon=horizon, stress_seconds=stress_seconds)
+        limits = VerdictLimits(steps=loaded.state["steps"], episodes=episodes, horizon=horizon)
         return Verdict.from_dict(conclude_run(directory, objects, summary, limits, show)["verdict"])
 
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import statistics
-import time
 import warnings
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
@@ -20,6 +21,7 @@ from slipstream.config.arguments import External, separate_arguments
 from slipstream.config.env_indices import count_open_envs
 from slipstream.config.facts import Facts
 from slipstream.config.files import load_config, run_from_dict
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.request import Request
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import KWARGS, Json
@@ -28,12 +30,15 @@ from slipstream.envs.controllers import name_controller
 from slipstream.envs.core import instances
 from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, TooManyCopies, explain_read_errors, quote_shell_word
+from slipstream.evaluation.costs import Episode, describe_test
+from slipstream.evaluation.finished_run import find_refusal
 from slipstream.examination import probe
 from slipstream.examination.given_players import name_anchors, name_base, name_opponent
 from slipstream.examination.planning import describe_machine, find_access, make_request, plan_run
 from slipstream.examination.precision import decide_precision
 from slipstream.planning.checks import check_resumed
 from slipstream.planning.completion import complete_run
+from slipstream.planning.costs import Costs, Phase
 from slipstream.planning.decisions import procedures
 from slipstream.planning.plan import Plan, list_values
 from slipstream.planning.resolver import resolve, resolve_again
@@ -45,6 +50,16 @@ from slipstream.store import checkpoint
 from slipstream.store.delivery import secure_proof
 from slipstream.store.run_lock import hold_directory
 from slipstream.training import requeue
+from slipstream.training.answer.conclusion import format_ending, store_allotment
+from slipstream.training.answer.first_control import (
+    allot_single_run,
+    check_match_options,
+    control_before_training,
+    describe_single_test,
+    refuse_unfair_test,
+)
+from slipstream.training.answer.perturbations import prepare_perturbations
+from slipstream.training.answer.yardstick import UNSAFE_TRAINING, prepare_yardstick
 from slipstream.training.cluster.pool import open_cluster_pool
 from slipstream.training.population import Population
 from slipstream.training.race.budget import TimeBudget
@@ -57,17 +72,8 @@ from slipstream.training.race.ledger_file import (
 )
 from slipstream.training.race.scheduling.ledger import Ledger
 from slipstream.training.segments import Segments, apply_overrides, choose_fastest_workers, join_cluster
-from slipstream.training.session.conclusion import TIME_FRACTION, format_ending
-from slipstream.training.session.first_control import (
-    check_match_options,
-    control_before_training,
-    describe_single_test,
-    refuse_unfair_test,
-)
-from slipstream.training.session.perturbations import prepare_perturbations
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory, store_inputs
-from slipstream.training.session.yardstick import UNSAFE_TRAINING, prepare_yardstick
 from slipstream.watch.reader import read_metrics
 from slipstream.watch.terminal import is_interactive
 
@@ -168,16 +174,19 @@ def finalize_plan(plan: Plan, objects: UserObjects, launcher: Launcher | None) -
 def open_plan(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | None, segments: Segments) -> Pending:
     """Give a final plan its run directory and its first segment."""
     _open_cluster(plan.run, objects, segments)
-    plan = prepare_yardstick(prepare_perturbations(plan, objects), objects)
+    timeline = segments.timeline
+    timeline.end_examination(plan.run, plan.facts)
+    plan = prepare_yardstick(prepare_perturbations(plan, objects, timeline), objects, timeline)
+    is_shown = segments.show in ("auto", "plain")
     options = plan.run
     is_new = not (run and Path(run).exists())
     check_match_options(options, objects, "teams" in plan.request.stated, plan.facts)
     if not parse_duration(options.time_budget):  # a budget makes its own, whose time it counts
-        segments.control = control_before_training(plan, objects, None)
+        segments.control = control_before_training(plan, objects, None, timeline, is_shown=is_shown)
         refuse_unfair_test(segments.control)
     directory = make_directory(options, run)
     store_inputs(directory, options, objects)
-    if segments.show in ("auto", "plain"):
+    if is_shown:
         if options.constraints:
             print(UNSAFE_TRAINING, flush=True)
         for feature in list_features(options):
@@ -185,8 +194,10 @@ def open_plan(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | No
                 print(line, flush=True)
     if parse_duration(options.time_budget):
         return Pending(_open_budget(plan, objects, directory, segments), is_new)
-    if segments.show in ("auto", "plain") and segments.control is not None:
-        for line in describe_single_test(plan, objects, directory, segments.control):
+    allotment = allot_single_run(plan, objects, segments.control, timeline)
+    store_allotment(directory, timeline)
+    if is_shown and segments.control is not None:
+        for line in describe_single_test(plan, objects, directory, segments.control, allotment):
             print(line, flush=True)
     if options.population > 1:
         population = Population(options, objects, directory, segments.show, segments.callbacks)
@@ -202,9 +213,9 @@ def _open_budget(plan: Plan, objects: UserObjects, directory: Path, segments: Se
     common = resolve_again(plan)
     for feature in list_features(plan.run):
         common = feature.share_among_trials(common)
-    ledger = replace(begin_ledger(common, seconds), used=time.monotonic() - segments.begun)
+    ledger = replace(begin_ledger(common, seconds), used=segments.timeline.now)
     ledger.add_work("examination", ledger.used)
-    return TimeBudget(common, objects, directory, ledger, segments.show, segments.callbacks)
+    return TimeBudget(common, objects, directory, ledger, segments.show, segments.callbacks, segments.timeline)
 
 
 def repeat_request(
@@ -266,7 +277,7 @@ def reopen_run(
     if not (directory / "population.json").exists():
         checkpoint.load_newest(directory)  # else there is nothing to continue from, whatever the options
     old = load_config(directory / "config.yaml")
-    _convert_time_budget(directory, settings, segments)
+    budget = parse_duration(settings.pop("time_budget", 0))
     objects = _load_objects(run, env, torso, old, settings)
     if "against" in settings or given.against.value is not None:
         objects = replace(objects, against=given.against)
@@ -275,6 +286,9 @@ def reopen_run(
     _check_stored_base(directory, objects)
     _merge_unstored_arguments(old, settings)
     _check_changed_matches(directory, old, objects, settings)
+    if budget:
+        against = settings.get("against", old.against)
+        _convert_time_budget(directory, replace(old, against=against), objects, budget, settings, segments)
     if old.population > 1:
         return Pending(_reopen_population(directory, old, objects, settings, segments))
     segments.resume(directory, objects, settings)
@@ -361,12 +375,23 @@ def _require_run_directory(path: Path) -> None:
     raise ConfigError(f"{path} is one policy or checkpoint, not a run; {advice}")
 
 
-def _convert_time_budget(directory: Path, settings: Json, segments: Segments) -> None:
+def _convert_time_budget(
+    directory: Path, run: Run, objects: UserObjects, seconds: float, settings: Json, segments: Segments
+) -> None:
     """A single run continues for a `time_budget`: replace that by steps and a deadline."""
-    seconds = parse_duration(settings.pop("time_budget", 0))
-    if seconds:
-        settings.setdefault("total_steps", _estimate_total_steps(directory, seconds))
-        segments.deadline = segments.begun + (1 - TIME_FRACTION) * seconds
+    summary: Json = {}
+    with suppress(OSError, ValueError):  # a run that was killed has none
+        summary = json.loads((directory / "summary.json").read_bytes())
+    steps = round(summary.get("mean_length", 0))
+    policy = Episode(steps, steps * summary.get("step_seconds", 0.0))
+    processes = run.worker_count if run.waits else count_usable_cores()
+    test = None if find_refusal(run, objects) else describe_test(run, objects, None, policy, processes)
+    timeline = segments.timeline
+    timeline.take_budget(seconds)
+    end = timeline.allot(Phase.TRAINING, run.total_steps, Costs(test=test)).end_of_training
+    if "total_steps" not in settings:
+        settings["total_steps"] = _estimate_total_steps(directory, end)
+    segments.deadline = timeline.begun + end
 
 
 def _load_objects(
@@ -441,4 +466,4 @@ def _estimate_total_steps(directory: Path, seconds: float) -> int:
     """Estimate a stored run's total steps after `seconds` more, from its latest speed."""
     with explain_read_errors(f"time_budget: {directory} has no record of its speed; give total_steps too"):
         speed = statistics.fmean(line["steps_per_second"] for line in read_metrics(directory)[-100:-1])
-    return int(checkpoint.load_newest(directory).state["steps"] + max(1, (1 - TIME_FRACTION) * seconds * speed))
+    return int(checkpoint.load_newest(directory).state["steps"] + max(1, seconds * speed))

@@ -32,13 +32,13 @@ from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.matches.games import is_competitive
 from slipstream.evaluation.matches.strength import measure_strength
 from slipstream.evaluation.protocol.control import Control
-from slipstream.evaluation.stress.after_win import STRESS_FRACTION
 from slipstream.planning.search_ranges import get_changeable_ranges
+from slipstream.planning.timeline import Timeline
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.system.files import copy_tree, replace_path
+from slipstream.training.answer.conclusion import add_verdict, count_trained_steps
 from slipstream.training.callbacks import Callbacks
-from slipstream.training.session.conclusion import add_verdict, allot_seconds
 from slipstream.training.session.result import Result, from_summary
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
@@ -76,6 +76,7 @@ class Population:
         self.jobs = min(run.population, count_usable_cores())
         self.show = show
         self.control: Control | None = None  # of the verdict's test, before training
+        self.timeline = Timeline()
         self.runner = TrialRunner(
             self.jobs, lambda name, warning: self.view.warn(f"{name}, {warning.text}"), self._save_all
         )
@@ -164,12 +165,8 @@ class Population:
                 self._write()
         self._write()
         result = dataclasses.replace(self._build_result(ranked[0]), given=self.objects)
-        limits = VerdictLimits(
-            allot_seconds(result, self.control),
-            control=self.control,
-            seed=self.template.seed,
-            stress_seconds=STRESS_FRACTION * result.seconds,
-        )
+        steps = self.template.population * count_trained_steps(result)
+        limits = VerdictLimits(self.timeline, steps, control=self.control, seed=self.template.seed)
         return add_verdict(result, limits, self.show)
 
     def _save_all(self) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import math
-import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -21,20 +20,20 @@ from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.protocol.control import Control
-from slipstream.evaluation.stress.after_win import STRESS_FRACTION
 from slipstream.planning.batch import raise_limits_for_workers
 from slipstream.planning.checks import check_resumed, check_run
 from slipstream.planning.completion import complete_run
 from slipstream.planning.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.planning.plan import Plan
-from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE, get_time_limit
+from slipstream.planning.time_limits import get_time_limit
+from slipstream.planning.timeline import Timeline
 from slipstream.processes.launcher import Launcher
 from slipstream.processes.simulator_pool import close_pool, find_open_pool, find_other_nodes, open_pool
 from slipstream.store import checkpoint
+from slipstream.training.answer.conclusion import add_verdict, count_trained_steps
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.autoscaler import explain_shortage, grow_cluster
 from slipstream.training.cluster.connection import connect, count_node_cores, count_required_gpus
-from slipstream.training.session.conclusion import add_verdict, allot_overtime, allot_seconds
 from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result
 from slipstream.training.session.resumption import Resumption
@@ -57,7 +56,8 @@ class Segments:
         local_actor: Callable[[Job], None] | None = None,
         deadline: float = math.inf,
     ) -> None:
-        self.local_actor, self.deadline, self.begun = local_actor, deadline, time.monotonic()
+        self.local_actor, self.deadline = local_actor, deadline
+        self.timeline = Timeline()
         self.show, self.launcher, self.callbacks = show, launcher, callbacks
         self.control: Control | None = None  # of the verdict's test, before training
 
@@ -115,7 +115,7 @@ class Segments:
             session, self.launcher = self.session, None
             session.context.local_actor = self.local_actor
             limit = session.context.run.limits.max_seconds or math.inf
-            session.context.deadline = min(self.deadline, self.begun + limit + START_SECONDS)
+            session.context.deadline = min(self.deadline, self.timeline.begun + limit + START_SECONDS)
             result, context = session.run(), session.context
             if context.next_options is None or self.callbacks.progress.ending:
                 return result
@@ -123,19 +123,12 @@ class Segments:
             self.session.notebook = session.notebook
 
     def run_with_verdict(self) -> Result:
-        """Run all segments, and then judge the policy in the time that `limits.max_seconds` leaves."""
+        """Run all segments, and then judge the policy."""
         facts = self.session.context.facts
-        result, limit = self.run(), self.session.context.run.limits.max_seconds or math.inf
-        end = self.begun + limit + max(MIN_TOLERANCE_SECONDS, TIME_TOLERANCE * limit) - START_SECONDS
-        seconds = min(allot_seconds(result, self.control), end - time.monotonic())
+        result = self.run()
+        self.timeline.take_limit(self.session.context.run)
         refusal = "the run was asked to stop" if self.callbacks.progress.ending else ""
-        limits = VerdictLimits(
-            seconds,
-            refusal,
-            control=self.control,
-            overtime=allot_overtime(result, self.control),
-            stress_seconds=min(STRESS_FRACTION * result.seconds, end - time.monotonic() - seconds),
-        )
+        limits = VerdictLimits(self.timeline, count_trained_steps(result), refusal, control=self.control)
         return add_verdict(result, limits, self.show, facts)
 
 

@@ -199,6 +199,7 @@ class Labels:
     reads_environment: bool = False
     has_mixed_strategy: bool = False
     assumes_one_team: bool = False
+    planned: int = 0
 
 
 @dataclass(frozen=True)

@@ -122,6 +122,7 @@ class Verdict:
         matches: the result against each opponent, where agents compete; `mean` is then that of the first match.
         assumes_one_team: the agents were judged by the sum of their returns, as `teams` is not known.
         learned_catastrophe: the `catastrophe` of the learned policy, if the controller is delivered.
+        planned: the scenarios that the test was to play, if the limit of time has stopped it before them; else 0.
     """
 
     mean: float | None = None
@@ -202,6 +203,7 @@ class Verdict:
     matches: tuple[MatchResult, ...] = ()
     assumes_one_team: bool = False
     learned_catastrophe: float | None = None
+    planned: int = 0
 
     _repr_pretty_ = show_briefly
 
@@ -344,6 +346,8 @@ def describe_infeasibility(verdict: Verdict) -> str:
 def describe_yardstick(verdict: Verdict) -> str:
     """Say how the evidence was counted, which lists were missing, and what a limit does not promise."""
     sentences = [ONE_TEAM_ASSUMED] if verdict.assumes_one_team else []
+    if verdict.planned:
+        sentences.append(f"The limit of time stopped the test after {verdict.played} of {verdict.planned} scenarios.")
     if verdict.horizon and not verdict.declared_horizon:
         sentences.append("Episodes have not ended, and their later steps are untested; see evaluate_time_limit.")
     if verdict.test_number > 1:

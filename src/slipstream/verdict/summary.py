@@ -207,6 +207,7 @@ def _describe_test(assessment: Assessment, findings: Findings) -> Json:
     unproven = [player for player in findings.excused if player not in findings.infeasible]
     return {
         "order": record.checks.order,
+        "planned": record.labels.planned,
         "remedy": record.checks.staging.remedy if record.checks.staging else "",
         "env_kwargs": record.labels.env_kwargs,
         "test_number": findings.test_number,

@@ -13,6 +13,7 @@ from slipstream.policies.policy import Policy
 from slipstream.verdict.record import PlayerId, Role
 
 MatchOpponents = dict[PlayerId, PlayerSource]
+SEARCH_INDEX = -1  # of its player among the anchors
 SEARCHES = {50: "mcts:100", 250: "mcts:20"}  # by the longest game, as a match costs the square of that
 
 
@@ -43,7 +44,7 @@ def add_baselines(opponents: MatchOpponents, game: MatchGame) -> MatchOpponents:
     """Add those that the opponents lack."""
     baselines = {PlayerId(Role.RANDOM, "random"): "random"}
     if search := _choose_search(game):
-        baselines[PlayerId(Role.ANCHOR, search, -1)] = search
+        baselines[PlayerId(Role.ANCHOR, search, SEARCH_INDEX)] = search
     names = {player.name for player in opponents}
     return opponents | {player: source for player, source in baselines.items() if player.name not in names}
 

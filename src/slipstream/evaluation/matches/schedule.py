@@ -12,21 +12,22 @@ import numpy as np
 
 from slipstream.assembly.user_objects import find_unsendable
 from slipstream.config.run import Run, UserObjects
+from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.core.generators import GeneratorStates
 from slipstream.errors import USER_ERRORS, ConfigError, format_one_line
 from slipstream.evaluation.jobs import borrow_simulators, run_jobs
 from slipstream.evaluation.layout import get_step_limit
 from slipstream.evaluation.matches.games import MatchGame, open_game
-from slipstream.evaluation.matches.opponents import MatchOpponents, add_baselines
+from slipstream.evaluation.matches.opponents import SEARCH_INDEX, MatchOpponents, add_baselines
 from slipstream.evaluation.matches.pairs import OutOfTime, Referee, do_games_repeat
 from slipstream.evaluation.matches.players import PlayerSource, make_match_player
 from slipstream.evaluation.protocol.scenarios import PLAYER_SEEDS, STREAM_SEEDS, Scenarios
 from slipstream.policies.policy import exists_once
+from slipstream.system.clock import read_clock
 from slipstream.verdict.record import AGAINST, PlayerId
 from slipstream.verdict.statistics.matches import GamePair, Match
 
 LONGEST_OPENING = 4
-ASSURED_PAIRS = 50  # against the user's player, for which overtime is taken
 BASELINE_PAIRS = 50
 USERS_TIME_FACTOR = 4  # times that of another opponent
 REPORT_SECONDS = 0.5
@@ -39,7 +40,8 @@ class MatchSchedule:
 
     Attributes:
         pairs: of games against the first opponent; the others get at most `BASELINE_PAIRS`.
-        seconds: the limit of time from the first game on; `overtime`: a further one until `ASSURED_PAIRS`.
+        seconds: the limit of time from the first game on.
+        search_pairs: the most against the tree search among the baselines.
         is_validation: the games choose among policies, so they have other seeds than a test.
         has_baselines: random play and a tree search join the opponents.
     """
@@ -51,7 +53,7 @@ class MatchSchedule:
     seed: int
     pairs: int
     seconds: float = math.inf
-    overtime: float = 0.0
+    search_pairs: int = BASELINE_PAIRS
     is_validation: bool = False
     has_baselines: bool = True
 
@@ -59,17 +61,21 @@ class MatchSchedule:
         """Play in the calling thread; raises SlipstreamError if the game cannot be opened or the policy not play."""
         return _get_last(self._stream())
 
-    def play_in_worker(self, should_stop: Callable[[], bool] = bool) -> Matches:
-        """Return the games until the end or until `should_stop`; raises as `play_here`."""
+    def play_in_worker(
+        self, should_stop: Callable[[], bool] = bool, note_pairs: Callable[[int], object] = int
+    ) -> Matches:
+        """Return the games until the end or until `should_stop`; raises as `play_here`.
+
+        `note_pairs` gets the pairs of the first match so far.
+        """
         run = self.run
         has_threads = run.backend == "thread" or bool(find_unsendable(self.objects, opponents=self.opponents))
         if has_threads and exists_once(run, self.objects):
             return self.play_here()
         make_pool = borrow_simulators(run, self.objects, 1, 1, uses_files=True)
-        hangs_at = time.monotonic() + self.seconds + self.overtime + (run.limits.hang_seconds or math.inf)
-        reports = run_jobs([self._stream], has_threads, lambda: should_stop() or time.monotonic() > hangs_at, make_pool)
+        reports = run_jobs([self._stream], has_threads, should_stop, make_pool, hang_seconds=run.limits.hang_seconds)
         with closing(reports):
-            return _get_last(reports)
+            return _get_last(reports, note_pairs)
 
     def _stream(self) -> Generator[Matches, None, None]:
         generators = GeneratorStates()
@@ -83,11 +89,12 @@ class MatchSchedule:
         opponents = add_baselines(self.opponents, game) if self.has_baselines else self.opponents
         matches = {player: Match() for player in opponents}
         open_matches = self._open_matches(game, opponents, matches)
-        reported = begun = time.monotonic()
+        deadline = read_clock() + self.seconds
+        reported = time.monotonic()
 
         def should_stop() -> bool:
-            is_short = any(each.player == AGAINST and each.dealt < ASSURED_PAIRS for each in open_matches)
-            return time.monotonic() > begun + self.seconds + (self.overtime if is_short else 0.0)
+            HEARTBEAT.get()()
+            return read_clock() > deadline
 
         with suppress(OutOfTime):
             while open_matches := [each for each in open_matches if not each.is_over]:
@@ -111,6 +118,8 @@ class MatchSchedule:
                 continue
             referee = Referee(game, ours, theirs, get_step_limit(self.run))
             pairs = min(self.pairs, BASELINE_PAIRS) if number and not self.is_validation else self.pairs
+            if player.index == SEARCH_INDEX and not self.is_validation:
+                pairs = min(pairs, self.search_pairs)
             seeds = np.random.default_rng(scenarios.derive_own_seeds(STREAM_SEEDS))
             opened.append(_OpenMatch(player, matches[player], referee, seeds, pairs))
         return opened
@@ -152,8 +161,9 @@ class _OpenMatch:
         return pair
 
 
-def _get_last(reports: Iterable[Matches]) -> Matches:
+def _get_last(reports: Iterable[Matches], note_pairs: Callable[[int], object] = int) -> Matches:
     matches: Matches = {}
     for report in reports:
         matches = report
+        note_pairs(len(next(iter(matches.values()), Match()).pairs))
     return matches

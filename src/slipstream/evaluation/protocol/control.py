@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import math
-import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
@@ -26,6 +25,7 @@ from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.scheduler import MAX_SKIPPED_EPISODES, Quota, Scheduler
 from slipstream.policies.policy import exists_once
 from slipstream.processes.simulator_pool import find_other_nodes
+from slipstream.system.clock import read_clock
 from slipstream.system.processes import START_SECONDS
 from slipstream.verdict.episode import PlayedEpisode
 from slipstream.verdict.staging import AS_IT_IS, Staging
@@ -63,6 +63,7 @@ class Control:
         action_seconds: of each controller.
         opening_seconds: until a worker with lent copies plays; `first_opening_seconds`: one without.
         renewal_seconds: that the staging adds to each episode.
+        is_stopped: a deadline has ended the episode.
         conditions: the options of the environment for which it holds.
         seconds: of the whole experiment.
     """
@@ -81,6 +82,7 @@ class Control:
     opening_seconds: float = 0.0
     first_opening_seconds: float = 0.0
     renewal_seconds: float = 0.0
+    is_stopped: bool = False
     conditions: str = ""
     seconds: float = 0.0
 
@@ -160,15 +162,15 @@ def run_control(
     Raises:
         SlipstreamError: the environment or the player has failed.
     """
-    begun = time.monotonic()
+    begun = read_clock()
     replay_seconds = min(MAX_REPLAY_SECONDS, REPLAY_FRACTION * episode_seconds)
     experiments = Experiments(quota, controllers, episode_seconds, replay_seconds)
     try:
         control = _Investigation(scheduler, player, experiments, is_deterministic).conclude()
     except _TimeIsOver:
-        control = Control(objection=NO_CONTROL)
+        control = Control(objection=NO_CONTROL, is_stopped=True)
     conditions = _describe_conditions(scheduler.run)
-    return replace(control, player=player, conditions=conditions, seconds=time.monotonic() - begun)
+    return replace(control, player=player, conditions=conditions, seconds=read_clock() - begun)
 
 
 class _TimeIsOver(Exception):
@@ -225,6 +227,7 @@ class _Investigation:
             objection=objection,
             is_vectorized=first.is_vectorized,
             has_no_end=first.steps > 0 and not (is_declared or has_ended),
+            is_stopped=first.steps > 0 and not first.episodes,
             episode_steps=first.steps,
             episode_seconds=min(
                 max(first.seconds, first.steps * self.staged_step_seconds), MAX_SLOWDOWN * first.seconds
@@ -239,7 +242,7 @@ class _Investigation:
         self, jobs: Sequence[Callable[[], Generator[Item, None, None]]], scheduler: Scheduler, first_index: int = 0
     ) -> list[Item]:
         def should_stop() -> bool:
-            return scheduler.should_stop() or time.monotonic() > scheduler.get_latest_deadline()
+            return scheduler.should_stop() or read_clock() > scheduler.get_latest_deadline()
 
         with closing(scheduler.run_jobs(jobs, should_stop, first_index)) as items:
             found = list(items)

@@ -19,6 +19,7 @@ from slipstream.envs.controllers import Controller, Situation
 from slipstream.envs.core.spaces import Actions
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
+from slipstream.system.resources import read_own_clock
 
 CLOCKS = (time.time, time.monotonic, time.perf_counter, time.time_ns, time.monotonic_ns, time.perf_counter_ns)
 SHORT_PAUSES_SECONDS = 0.1  # between the observations of one replay, in all
@@ -92,9 +93,9 @@ def check_controller_on(controller: Controller, decoder: Actions, situations: Se
     with suppress(ConfigError):
         replays = _Replays(controller, decoder, situations)
         first = replays.replay()  # it may import and compile
-        begun = time.perf_counter()
+        begun = read_own_clock()
         second = replays.replay()
-        seconds = (time.perf_counter() - begun) / len(situations)
+        seconds = (read_own_clock() - begun) / len(situations)
         with _watch_clocks() as calls:
             third = replays.replay()
         follows_clock = bool(calls) and replays.follows_clock([first, second, third])

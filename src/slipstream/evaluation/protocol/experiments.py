@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Generator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
@@ -34,7 +35,8 @@ from slipstream.evaluation.scheduler import Quota, Scheduler
 from slipstream.policies.policy import exists_once
 from slipstream.processes.jobs import get_loading_seconds
 from slipstream.rollout import Environment
-from slipstream.system.clock import read_callers_clock
+from slipstream.system.clock import read_clock
+from slipstream.system.resources import read_own_clock
 from slipstream.verdict.episode import PlayedEpisode
 
 Timed = TypeVar("Timed")
@@ -122,12 +124,16 @@ class Experiments:
         """The time of each search for what a few replays would miss."""
         return min(MAX_PROBE_SECONDS, self.replay_seconds)
 
+    def read_time(self) -> float:
+        """Without a limit of time, a busy machine must not shorten a replay or a search."""
+        return read_own_clock() if math.isinf(self.episode_seconds) else read_clock()
+
     def play_alone(self, scheduler: Scheduler, index: int) -> Generator[FirstPlay, None, None]:
         """Play one scenario as in the user's own loop, and then replay its actions and its observations."""
-        begun = read_callers_clock()
+        begun = self.read_time()
         with KEPT.construct_new_ones():
             env = scheduler.open_environment(index, scheduler.scenarios.derive_own_seeds(CONTROL_SEEDS, ALONE))
-        found = FirstPlay(opening_seconds=read_callers_clock() - begun + get_loading_seconds())
+        found = FirstPlay(opening_seconds=self.read_time() - begun + get_loading_seconds())
         found.is_vectorized = not has_own_generators(env)
         with closing(env):
             if self.controllers or not found.is_vectorized:
@@ -144,14 +150,14 @@ class Experiments:
 
     def _record_episode(self, scheduler: Scheduler, env: Environment, found: FirstPlay) -> Recorder:
         player = self.quota.make(env, np.random.default_rng(scheduler.scenarios.derive_own_seeds(CONTROL_SEEDS)))
-        deadline = min(scheduler.start_worker().deadline, read_callers_clock() + self.episode_seconds)
+        deadline = min(scheduler.start_worker().deadline, read_clock() + self.episode_seconds)
         for index in range(min(MAX_TRIED_SCENARIOS, self.quota.episodes)):
             share = scheduler.scenarios.get_share(index)
             recorder = Recorder(player, env, Reference(scheduler.scenarios, share))
-            begun = read_callers_clock()
+            begun = self.read_time()
             played = scheduler.play_shares(recorder.player, env, [share], self.quota, stop_at(deadline), [recorder])
             ended = [episode for _, episode in played]
-            found.seconds = read_callers_clock() - begun
+            found.seconds = self.read_time() - begun
             found.step_seconds = float(np.median(recorder.step_seconds or [0.0]))
             found.seconds -= max(0.0, sum(recorder.step_seconds[:1]) - found.step_seconds)  # it may have compiled
             found.episodes += [replace(episode, seconds=found.seconds) for episode in ended]
@@ -179,9 +185,9 @@ class Experiments:
         """Tell whether other scenarios begin as the reference does."""
         beginning = reference.shorten(PROBED_STEPS)
         others = (reference.scenarios.get_share(index) for index in range(1, PROBED_SEEDS + 1))
-        end = read_callers_clock() + 2 * self.replay_seconds
+        end = self.read_time() + 2 * self.replay_seconds
         for share in others:
-            if read_callers_clock() > end or replay_in_all_copies(env, replace(beginning, share=share)) is not None:
+            if self.read_time() > end or replay_in_all_copies(env, replace(beginning, share=share)) is not None:
                 return False
         return True
 
@@ -192,10 +198,10 @@ class Experiments:
                 return divergence
         if found.step_seconds * PROBED_STEPS > self.probe_seconds:
             reference = reference.shorten(MIN_REPLAYED_STEPS)
-        end = read_callers_clock() + self.probe_seconds
+        end = self.read_time() + self.probe_seconds
         for resets in PROBED_RESETS:
             for _ in range(resets):
-                if read_callers_clock() > end:
+                if self.read_time() > end:
                     return replay_in_all_copies(env, reference.shorten(PROBED_STEPS))
                 env.reset()
             if (divergence := replay_in_all_copies(env, reference.shorten(PROBED_STEPS))) is not None:
@@ -204,13 +210,13 @@ class Experiments:
 
     def _probe_constructor(self, scheduler: Scheduler, index: int, reference: Reference) -> Divergence | None:
         """A constructor may draw one of a few values, which a few new environments have in common by chance."""
-        end = read_callers_clock() + self.probe_seconds
+        end = self.read_time() + self.probe_seconds
         for number in range(PROBED_CONSTRUCTIONS):
             seeds = scheduler.scenarios.derive_own_seeds(CONTROL_SEEDS, PROBED, number)
             with closing(scheduler.open_environment(index, seeds)) as env:
                 if (divergence := replay_in_all_copies(env, reference)) is not None:
                     return divergence
-            if read_callers_clock() > end:
+            if self.read_time() > end:
                 break
         return None
 
@@ -233,15 +239,15 @@ class Experiments:
         self, scheduler: Scheduler, reference: Reference, compares_player: bool, index: int
     ) -> Generator[Replay, None, None]:
         """Replay the reference in the first copy of a worker's batch, while the player acts in the others."""
-        begun = read_callers_clock()
+        begun = read_clock()
         seeds = scheduler.scenarios.derive_own_seeds(CONTROL_SEEDS, BESIDE, index)
         try:
             with closing(self._open(scheduler, index, seeds)) as env:
-                opening = read_callers_clock() - begun
+                opening = read_clock() - begun
                 player = self.quota.make(env, np.random.default_rng(0))
-                end = read_callers_clock() + OVERLAP_SECONDS
+                end = read_clock() + OVERLAP_SECONDS
                 divergence, seconds = _time_call(lambda: replay_beside_player(env, reference, player, compares_player))
-                while divergence is None and read_callers_clock() < end:
+                while divergence is None and read_clock() < end:
                     divergence = replay_beside_player(env, reference, player, compares_player)
         except RunFailed:  # so many copies cannot be open, or cannot play
             yield Replay(Divergence())
@@ -275,5 +281,5 @@ class Experiments:
 
 
 def _time_call(function: Callable[[], Timed]) -> tuple[Timed, float]:
-    begun = read_callers_clock()
-    return function(), read_callers_clock() - begun
+    begun = read_clock()
+    return function(), read_clock() - begun

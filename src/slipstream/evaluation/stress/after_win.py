@@ -2,29 +2,26 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
-from statistics import fmean
 
+from slipstream.config.facts import Facts
 from slipstream.config.run import Run
 from slipstream.envs.plant_scales import count_actuators, list_measured_paths
 from slipstream.errors import SlipstreamError
 from slipstream.evaluation.finished_run import FinishedRun
-from slipstream.evaluation.fresh_episodes import MIN_SECONDS, FreshEpisodes
+from slipstream.evaluation.fresh_episodes import FreshEpisodes
+from slipstream.evaluation.protocol.control import Control
 from slipstream.evaluation.stress.play import StressedTest
+from slipstream.planning.allotment import count_stresses
+from slipstream.planning.costs import Phase
 from slipstream.policies.policy import exists_once
+from slipstream.system.clock import read_clock
 from slipstream.verdict.assessment import Assessment, count_least_scenarios
 from slipstream.verdict.decide import decide_outcome
 from slipstream.verdict.perturbations import UNCHANGED, USUAL_RANGES, Stress, list_ends
 from slipstream.verdict.record import PROOF, TUNED, PlayerId, TestRecord
-
-STRESS_FRACTION = 0.1  # of a run's time
-SHORT_RUN_SECONDS = 6.0  # that it may take after a run without a limit of time
-MAX_SCENARIOS = 24  # under each stress
-SCALES_FRACTION = 0.1  # of the time of the stress test
-SAFETY = 1.2  # times the seconds of an episode in the verdict, whose batches are larger
 
 
 def list_run_stresses(run: Run) -> list[Stress]:
@@ -32,6 +29,14 @@ def list_run_stresses(run: Run) -> list[Stress]:
     if run.robust:
         return [UNCHANGED, *list_ends(run.robust)]
     return list_ends(USUAL_RANGES) if run.stress else []
+
+
+def count_run_stresses(run: Run, facts: Facts | None, control: Control | None) -> int:
+    """Count the stresses for which time is set aside. `plan_stresses` knows more."""
+    if control is None or control.has_no_end:
+        return 0
+    has_actuators = facts is not None and facts.actions == "gaussian" and facts.has_plain_actions
+    return len(list_run_stresses(run)) if run.robust or (has_actuators and control.action_seconds) else 0
 
 
 def plan_stresses(finished: FinishedRun, record: TestRecord) -> tuple[Stress, ...]:
@@ -49,7 +54,7 @@ def plan_stresses(finished: FinishedRun, record: TestRecord) -> tuple[Stress, ..
 
 
 def add_stress_test(test: FreshEpisodes, record: TestRecord, names: Mapping[PlayerId, str]) -> TestRecord:
-    """Play the stresses, as far as the time allows. `names` are those of the players in the scheduler."""
+    """Play the stresses, as far as they are allotted. `names` are those of the players in the scheduler."""
     stresses = plan_stresses(test.finished, record)
     winners = _list_winners(record) if stresses else []
     record = replace(record, stresses=stresses)
@@ -58,7 +63,7 @@ def add_stress_test(test: FreshEpisodes, record: TestRecord, names: Mapping[Play
     players = [record.opponents[0], *winners]
     plays = dict(record.plays)
     with suppress(SlipstreamError):  # the stresses are then not played
-        if stressed := _play_in_time(test, record, [names[player] for player in players]):
+        if stressed := _play_allotted(test, record, [names[player] for player in players]):
             plays |= {player: replace(plays[player], stressed=stressed.plays[names[player]]) for player in players}
     return replace(record, plays=plays)
 
@@ -76,25 +81,19 @@ def _list_winners(record: TestRecord) -> list[PlayerId]:
     return [each.player for each in sorted(won, key=lambda each: -each.comparisons[first].difference)[:1]]
 
 
-def _play_in_time(test: FreshEpisodes, record: TestRecord, names: list[str]) -> StressedTest | None:
-    """Leave out the last stresses rather than play all of them too seldom. Overtime is only for the least scenarios."""
+def _play_allotted(test: FreshEpisodes, record: TestRecord, names: list[str]) -> StressedTest | None:
     limits = test.limits
-    begun = time.monotonic()
-    longest = max(limits.stress_seconds, min(limits.overtime, SHORT_RUN_SECONDS))
-    if record.robust:
-        longest = limits.stress_seconds + limits.overtime
     least = count_least_scenarios(record.checks)
-    episode_seconds = sum(fmean(episode.seconds for episode in test.played.episodes[name]) for name in names)
-    seconds = SAFETY * least * episode_seconds / test.scheduler.processes  # of one stress
-    stresses = record.stresses[: max(0, int((longest - MIN_SECONDS) / max(seconds, 1e-6)))]
-    if not stresses or limits.should_stop():
+    costs = test.measure_costs(names)
+    assert costs.test is not None
+    most = record.checks.listed or max(least, len(test.played.episodes[names[0]]))
+    costs = replace(costs, test=replace(costs.test, stresses=len(record.stresses), decisive=least, most=most))
+    seconds = limits.timeline.allot(Phase.STRESS, limits.steps, costs)[Phase.STRESS].seconds
+    counts = count_stresses(seconds, limits.timeline.is_budget, limits.steps, costs)
+    if not counts.stresses or limits.should_stop():
         return None
-    stresses = record.stresses if record.robust else stresses
-    stressed = StressedTest(test, names, SCALES_FRACTION * longest / test.step_seconds)
-    if len(stresses) * seconds < limits.stress_seconds:
-        most = record.checks.listed or max(least, min(MAX_SCENARIOS, len(test.played.episodes[names[0]])))
-        stressed.play(stresses, most, least, begun + limits.stress_seconds)
-    missing = [stress for stress in record.stresses if not stressed.has_played(stress, least)]
-    if missing and begun + longest - time.monotonic() > MIN_SECONDS and not limits.should_stop():
-        stressed.play(missing, least, least, begun + longest)
+    deadline = read_clock() + seconds
+    stressed = StressedTest(test, names, counts.scale_steps)
+    is_stopped = stressed.play(record.stresses[: counts.stresses], counts.scenarios, least, deadline)
+    limits.timeline.end_phase(Phase.STRESS.title, is_stopped)
     return stressed

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 
 from slipstream.config.scenario_lists import list_scenarios, number_units
 from slipstream.evaluation.fresh_episodes import FreshEpisodes
@@ -12,6 +13,7 @@ from slipstream.evaluation.layout import BASELINE_LENGTH_FACTOR, MIN_BASELINE_ST
 from slipstream.evaluation.recorder import record_episodes
 from slipstream.evaluation.scheduler import Quota
 from slipstream.evaluation.stress.scales import measure_plant
+from slipstream.planning.costs import Phase
 from slipstream.verdict.perturbations import Stress
 from slipstream.verdict.record import Play
 
@@ -31,17 +33,20 @@ class StressedTest:
         scheduler = test.scheduler
         scales = scheduler.run.plant_scales
         if scales is None:
-            scales, _, _ = measure_plant(scheduler, test.quotas[names[0]].make, affordable_steps)
+            scales, _, _ = measure_plant(scheduler, test.makers[names[0]], affordable_steps)
         run = replace(scheduler.run, robust={}, plant_scales=scales)
         self.scheduler = replace(scheduler, run=run, reference=None, least_seconds=0.0)
-        self.makers = {name: test.quotas[name].make for name in names}
+        self.makers = {name: test.makers[name] for name in names}
         self.units = number_units(list_scenarios(finished.run, finished.objects, "test"))
         # A perturbed player may never reach the goal that ends an episode.
         self.max_steps = max(MIN_BASELINE_STEPS, BASELINE_LENGTH_FACTOR * test.longest)
+        self.note_count = partial(test.limits.progress.note_episodes, Phase.STRESS.title)
         self.plays: Plays = {name: {} for name in names}
 
-    def play(self, stresses: Sequence[Stress], episodes: int, in_a_round: int, deadline: float) -> None:
+    def play(self, stresses: Sequence[Stress], episodes: int, in_a_round: int, deadline: float) -> bool:
         """Play up to so many scenarios under each stress, in the order of the stresses within each round.
+
+        Returns whether the deadline has come first.
 
         Raises:
             SlipstreamError: the environment cannot be made.
@@ -53,15 +58,8 @@ class StressedTest:
         }
         known = {key: self.plays[name].get(stress, Play()).episodes for key, (name, stress) in keys.items()}
         copies = min(self.scheduler.copies, math.ceil(in_a_round / self.scheduler.processes))
-        played = replace(self.scheduler, copies=copies, deadline=deadline).play(quotas, known)
+        played = replace(self.scheduler, copies=copies, deadline=deadline).play(quotas, known, self.note_count)
         for key, (name, stress) in keys.items():
             recorded = record_episodes(played.episodes.get(key, []), self.units)
             self.plays[name][stress] = Play(recorded, played.errors.get(key, ""))
-
-    def has_played(self, stress: Stress, episodes: int) -> bool:
-        """Tell whether each player has so many episodes under a stress, or has failed."""
-        return all(_is_complete(own, stress, episodes) for own in self.plays.values())
-
-
-def _is_complete(plays: Mapping[Stress, Play], stress: Stress, episodes: int) -> bool:
-    return stress in plays and (len(plays[stress].episodes) >= episodes or bool(plays[stress].error))
+        return played.is_stopped

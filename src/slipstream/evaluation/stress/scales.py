@@ -39,6 +39,7 @@ def measure_plant(scheduler: Scheduler, make: MakePlayer, affordable_steps: floa
         copies=1,
         max_steps=int(min(scheduler.max_steps, np.clip(affordable_steps / EPISODES, MIN_STEPS, MAX_STEPS))),
         deadline=math.inf,
+        is_test=False,
         staging=Staging(seeds_globals=scheduler.staging.seeds_globals),
     )
     with closing(alone.run_jobs([partial(_play_and_measure, alone.detach(), make)], scheduler.should_stop)) as found:

@@ -26,7 +26,6 @@ from slipstream.examination.given_players import name_opponent
 from slipstream.policies.policy import announce_steps
 from slipstream.processes.simulator_pool import close_pool, open_pool
 from slipstream.store import checkpoint, delivery
-from slipstream.tools.judge import UNLIMITED_SECONDS
 from slipstream.tools.stored_run import capture_program, read_summary, require_run, restore_objects
 from slipstream.tools.stress.ladders import USUAL_LADDERS, Ladder, make_ladders
 from slipstream.tools.stress.margins import Margins, write_margins
@@ -168,7 +167,7 @@ class _Search:
         self.should_stop = should_stop
         self.player, self.is_delivered = _name_delivered_player(finished)
         chosen = self.player if self.player not in (TUNED_NAME, PROVEN) else DETERMINISTIC
-        limits = VerdictLimits(UNLIMITED_SECONDS, should_stop=should_stop, episodes=episodes, chosen=chosen)
+        limits = VerdictLimits(should_stop=should_stop, episodes=episodes, chosen=chosen)
         self.test = FreshEpisodes(finished, limits)
         self.results: dict[Stress, StressResult] = {}
 

@@ -13,23 +13,23 @@ import time
 from contextlib import closing
 from typing import Any, NamedTuple
 
+from slipstream.planning.allotment import Span, allot_span
 from slipstream.training.cluster import connection
 from slipstream.training.cluster.placement import HERE
 
 POLL_SECONDS = 0.5
-MAX_WAIT_SECONDS = 600.0  # a cloud takes minutes for a node
 RELEASE_SECONDS = 5.0
 
 
 class Patience(NamedTuple):
-    """A wait ends after this fraction of the call's time limit, or when no node has been starting for so long."""
+    """A wait ends after this span of the call's time limit, or when no node has been starting for so long."""
 
-    fraction: float
+    span: Span
     idle_seconds: float
 
 
-FOR_ANY = Patience(0.5, 60.0)
-FOR_MORE = Patience(0.25, 15.0)  # an autoscaler decides every 5 s
+FOR_ANY = Patience(Span.ANY_NODE, 60.0)
+FOR_MORE = Patience(Span.MORE_NODES, 15.0)  # an autoscaler decides every 5 s
 
 
 class Autoscaler(NamedTuple):
@@ -126,7 +126,7 @@ def grow_cluster(workers: int, gpus: int, time_limit: float) -> None:
             if read_autoscaler().is_adding_nodes:
                 active_at = now
             patience = FOR_MORE if free or met else FOR_ANY
-            is_late = now - begun > min(MAX_WAIT_SECONDS, patience.fraction * time_limit)
+            is_late = now - begun > allot_span(patience.span, time_limit)
             if is_late or now - active_at > patience.idle_seconds:
                 return
             time.sleep(POLL_SECONDS)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from slipstream.config.files import write_file
 
-PATTERNS = ("log.jsonl", "workers/[!.]*", "bad/[!.]*", "*.item", "*.steps")
+PATTERNS = ("log.jsonl", "workers/[!.]*", "bad/[!.]*", "*.item", "*.beat", "*.steps")
 GROWING = (".txt", ".jsonl", ".steps")  # of these only the new part travels
 Files = dict[str, bytes]  # by their paths in the folder
 
@@ -39,7 +39,7 @@ class FileReader:
             data = data[: data.rfind(b"\n") + 1]
         if file.suffix in GROWING:
             self.offsets[file] = start + len(data)
-        elif file.suffix == ".item":
+        elif file.suffix in (".item", ".beat"):
             file.unlink()
         return data
 

@@ -162,7 +162,7 @@ class Link(threading.Thread):
             news = {number: jobs.source.collect_news() for number, jobs in self.jobs.items() if jobs.source}
             gathered = list(self.shipment.gathered)
             needs_torch = self.shipment.needs_torch()
-            request = Request(time.monotonic(), self.commands, news, gathered, self.closes_idle_hosts, needs_torch)
+            request = Request(time.perf_counter(), self.commands, news, gathered, self.closes_idle_hosts, needs_torch)
             self.commands = []
             self.closes_idle_hosts = False
             self.sent += 1
@@ -199,7 +199,7 @@ class Link(threading.Thread):
             write_files(jobs.directory, progress.files)
             if jobs.source is not None and number in request.news:
                 jobs.nbytes += request.news[number].nbytes + progress.nbytes
-                jobs.source.merge(progress.changes, time.monotonic() - request.clock - HOLD_SECONDS)
+                jobs.source.merge(progress.changes, time.perf_counter() - request.clock - HOLD_SECONDS)
                 for worker, up in progress.workers.items():
                     jobs.source.take(worker, up)
                 for ended in progress.ended:

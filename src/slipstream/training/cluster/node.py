@@ -31,7 +31,7 @@ class Request:
     """A message to a node. Numbers are those of the runs and evaluations that have jobs there.
 
     Attributes:
-        clock: the sender's `time.monotonic`.
+        clock: the sender's `time.perf_counter`.
         gathered: folders of the user's machine into which all jobs may write.
     """
 
@@ -89,7 +89,7 @@ class ClusterNode:
         """Carry out a request, and reply as soon as a job needs that."""
         setting = self.setting
         # The fastest message gives the best estimate.
-        setting.clock_offset = max(setting.clock_offset, request.clock - time.monotonic())
+        setting.clock_offset = max(setting.clock_offset, request.clock - time.perf_counter())
         for folder in request.gathered:
             self._add_gathered_folder(folder)
         if request.needs_torch:

@@ -11,6 +11,7 @@ from typing import Any
 
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
+from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.time_limits import get_time_limit
 from slipstream.processes.simulator_pool import CLOSING_SECONDS
 from slipstream.training.cluster.autoscaler import Demand, may_grow
@@ -20,7 +21,6 @@ from slipstream.training.cluster.placement import HERE, assign_workers_to_nodes
 
 POLL_SECONDS, SURVEY_SECONDS = 0.05, 2.0
 RETRY_SECONDS = 20.0  # after which a node that was lost is tried again; it doubles
-MAX_START_SECONDS, START_FRACTION = 30.0, 0.25  # of a limit of time; a later node joins as a new one does
 RELEASE_SECONDS = 2.0
 
 
@@ -59,7 +59,7 @@ class Reservation:
         try:
             self._reserve_cores()
             self.planned = max(self.planned, self._count_held_cores())
-            self._await_nodes(min(MAX_START_SECONDS, START_FRACTION * get_time_limit(run)))
+            self._await_nodes(allot_span(Span.NODE_START, get_time_limit(run)))  # a later node joins as a new one does
         except BaseException:
             self.close()
             raise

@@ -21,24 +21,22 @@ from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, Interrupted, RunFailed, TooManyCopies, quote_shell_word
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import VerdictLimits
+from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.plan import Plan
 from slipstream.planning.portfolio import DEFAULT, list_candidates
+from slipstream.planning.timeline import Timeline
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
+from slipstream.training.answer.conclusion import add_verdict, store_allotment
+from slipstream.training.answer.first_control import control_before_training, explain_lack_of_time, refuse_unfair_test
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.race import pilot, refinement, tuning
 from slipstream.training.race.delivery import LOGS, format_command
 from slipstream.training.race.keeper import Keeper
 from slipstream.training.race.ledger_file import can_use_more_time
 from slipstream.training.race.reach import describe_reach
-from slipstream.training.race.reserve import (
-    allot_verdict_seconds,
-    can_hold_test,
-    reserve_stress_seconds,
-    reserve_verdict_seconds,
-)
 from slipstream.training.race.runner import RaceRunner
 from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
 from slipstream.training.race.scheduling.messages import TimeSlice, Train
@@ -48,24 +46,28 @@ from slipstream.training.race.setting import describe_setting, name_candidate
 from slipstream.training.race.sharing import remove_step_log
 from slipstream.training.race.state import BudgetState, count_slots, resolve_trial
 from slipstream.training.race.trainer import Trainer
-from slipstream.training.session.conclusion import add_verdict
-from slipstream.training.session.first_control import control_before_training, explain_lack_of_time, refuse_unfair_test
 from slipstream.training.session.result import Result, StopCause, from_summary, get_stop_cause
-
-MIN_REST_SECONDS, MIN_REST_FRACTION = 5.0, 0.15  # of a budget, for which a single trial is continued
 
 
 class TimeBudget:
     """The trials of one directory, which always holds the best policy so far as an ordinary run."""
 
     def __init__(
-        self, plan: Plan, objects: UserObjects, directory: Path, ledger: Ledger, show: str, callbacks: Callbacks
+        self,
+        plan: Plan,
+        objects: UserObjects,
+        directory: Path,
+        ledger: Ledger,
+        show: str,
+        callbacks: Callbacks,
+        timeline: Timeline | None = None,
     ) -> None:
         self.directory = directory
         self.ledger = ledger
         self.show = show
-        self.state = BudgetState(plan, objects, directory, ledger, show)
-        self._reserve_verdict()
+        self.state = BudgetState(plan, objects, directory, ledger, show, timeline)
+        self.holds_test = True
+        self.state.end_of_training = self.state.allot().end_of_training
         self.keeper = Keeper(self.state)
         self.trainer = Trainer(self.state, callbacks, self.keeper.deliver_unvalidated)
         self.actions = plan.facts.actions if plan.facts else ""
@@ -159,9 +161,8 @@ class TimeBudget:
         state = self.state
         plan = self.plan
         state.save()
-        seconds = self.ledger.seconds * (pilot.CONTROL_SLOWNESS if is_beside_pilot else 1)
         control = control_before_training(
-            plan, self.objects, self.directory, seconds, should_stop=state.runner.stopping.is_set
+            plan, self.objects, self.directory, state.timeline, state.runner.stopping.is_set, False, is_beside_pilot
         )
         if control is None:
             return
@@ -169,10 +170,11 @@ class TimeBudget:
         if not (self.ledger.best or self.ledger.is_race):
             refuse_unfair_test(control)
         self.ledger.add_work("control", control.seconds * (1 if is_beside_pilot else plan.machine.cores))
+        state.prepared_at = state.now
         self._reserve_verdict()
         if control.staging.remedy:
             state.view.say(control.staging.remedy)
-        if not can_hold_test(state) or control.lacks_whole_episodes(plan.run):
+        if not self.holds_test or control.lacks_whole_episodes(plan.run):
             state.view.say(explain_lack_of_time(plan, self.objects, self.directory, control))
 
     def _make_trials(self) -> None:
@@ -201,7 +203,12 @@ class TimeBudget:
             state.objects = feature.prepare_trials(self.objects, self.directory, state.runner.stopping.is_set)
 
     def _reserve_verdict(self) -> None:
-        self.state.end_of_training = self.ledger.seconds - self.state.is_judged * reserve_verdict_seconds(self.state)
+        state = self.state
+        allotment = state.allot()
+        state.end_of_training = allotment.end_of_training
+        self.holds_test = allotment.holds_test
+        state.timeline.allotted |= allotment.portions
+        store_allotment(self.directory, state.timeline)
 
     def _decide_on_race(self) -> None:
         """Plan by the costs of random play where steps are not negligible, and else by those of the first trial."""
@@ -359,7 +366,7 @@ class TimeBudget:
             self.keeper.keep(trial, result.summary)
             self._reserve_verdict()
             is_corrected = get_stop_cause(result.summary) is StopCause.SPEED_IS_KNOWN
-            least = 0.0 if is_corrected else max(MIN_REST_SECONDS, MIN_REST_FRACTION * ledger.seconds)
+            least = 0.0 if is_corrected else allot_span(Span.CONTINUED_TRIAL, ledger.seconds)
 
     def _conclude(self) -> Result:
         """Judge the best checkpoint on other episodes than those that have chosen it."""
@@ -387,19 +394,18 @@ class TimeBudget:
         if parent is not None:
             summary["start_command"] = self._format_command(parent, state.locate(parent.number), parent.steps)
             state.view.say(f"This trains its start again:\n  {summary['start_command']}")
-        seconds = allot_verdict_seconds(state)
+        result = from_summary(summary, self.objects)
         limits = VerdictLimits(
-            seconds,
-            "" if can_hold_test(state) else "the time budget could not hold a fair test",
+            state.timeline,
+            result.steps,
+            "" if self.holds_test else "the time budget could not hold a fair test",
             parallel_runs=ledger.slots,
-            reserved=True,
             has_own_start=bool(best.parent),
             control=state.control,
             seed=self.plan.run.seed,
             validated_episodes=ledger.validated_episodes,
-            stress_seconds=reserve_stress_seconds(state),
         )
-        result = add_verdict(from_summary(summary, self.objects), limits, self.show, self.plan.facts)
+        result = add_verdict(result, limits, self.show, self.plan.facts)
         remove_step_log(state)
         ledger.finished = home == self.directory  # else `resume` delivers it
         state.save()

@@ -14,22 +14,19 @@ from slipstream.evaluation.players import StoredPolicy
 from slipstream.evaluation.protocol.control import MAX_SLOWDOWN, Control
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
 from slipstream.evaluation.validation import Validation, ValidationSet
+from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.time_limits import estimate_speed
-from slipstream.training.race.reserve import MAX_TEST_FRACTION
 from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
 from slipstream.training.race.scheduling.messages import TimeSlice, Train
 from slipstream.training.race.state import BudgetState, count_slots
-from slipstream.training.race.trainer import EPISODE_FRACTION, Trainer
+from slipstream.training.race.trainer import Trainer
 from slipstream.training.race.validation_set import CALL_SECONDS, START_SECONDS
 from slipstream.training.session.result import Result
 
-PILOT_FRACTION, MIN_PILOT_SECONDS, MAX_PILOT_SECONDS = 0.005, 0.7, 10.0
-MAX_PILOT_FRACTION = 0.125  # of the budget, for a start that is slow
 LONG_EPISODE_SECONDS = 2.0  # from which it pays to train during the control experiment
 CONTROL_SLOWNESS = 2.0  # at most, beside the first trial
 TEST_SLOWNESS = 1.15  # of an episode beside the other workers of the test
-MEASURING_FRACTION = 0.05  # of the budget, for finding the end of an episode
 LEARNING_SECONDS = 1.5e-5  # for each step of a policy gradient with a small MLP
 PROBE_SECONDS = 1.5e-5  # of a step of random play, which many environments would share
 MIN_STEP_SECONDS = 1e-6
@@ -80,7 +77,7 @@ def fly_beside_control(state: BudgetState, trainer: Trainer, trial: TrialRecord,
     """Train the first trial on the other cores until the control experiment `is_over`; raises as `train`."""
     cores = state.plan.machine.cores
     end = state.end_of_training
-    slices = [TimeSlice(cores, (1 - MAX_TEST_FRACTION) * (end - state.now))]  # its options suit a long test too
+    slices = [TimeSlice(cores, allot_span(Span.PILOT_SCHEDULE, end - state.now))]  # its options suit a long test too
     trainer.train_alone(Train(trial.number, max(1, cores - 1), end, slices), should_pause=is_over)
 
 
@@ -101,9 +98,9 @@ def fly_pilot(state: BudgetState, trainer: Trainer, trial: TrialRecord, slices: 
     """
     ledger = state.ledger
     cores = count_pilot_cores(state)
-    seconds = max(MIN_PILOT_SECONDS, min(MAX_PILOT_SECONDS, PILOT_FRACTION * ledger.seconds))
-    fraction = EPISODE_FRACTION if trainer.awaits_episode else MAX_PILOT_FRACTION
-    end = min(state.end_of_training, state.now + fraction * ledger.seconds + seconds)
+    seconds = allot_span(Span.PILOT, ledger.seconds)
+    longest = allot_span(Span.PILOT_EPISODE if trainer.awaits_episode else Span.SLOW_PILOT, ledger.seconds)
+    end = min(state.end_of_training, state.now + longest + seconds)
     begun = state.now
     result = trainer.train_alone(Train(trial.number, cores, end, slices), measured_seconds=seconds)
     if trial.speed:
@@ -132,7 +129,7 @@ def measure_episode_steps(state: BudgetState, finished: FinishedRun) -> int:
         return state.plan.run.evaluate_time_limit
     if state.cost_class > CostClass.NEGLIGIBLE and not state.plan.run.time_limit:  # the pilot has waited for longer
         return 0
-    seconds = MEASURING_FRACTION * ledger.seconds
+    seconds = allot_span(Span.MEASURED_EPISODE, ledger.seconds)
     steps = min(MAX_EPISODE_STEPS, int(seconds / (ledger.step_seconds + CALL_SECONDS)))
     one = ValidationSet(finished.run.seed, 1, 1, 1, max(1, steps), seconds + START_SECONDS)
     player = StoredPolicy(finished.run, state.objects, finished.final_policy, deterministic=False)

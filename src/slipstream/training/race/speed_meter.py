@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import time
-
 from slipstream.config.run import Run
 from slipstream.store.counters import Counter, Phase
+from slipstream.system.clock import read_clock
 from slipstream.training.callbacks import Progress
 
 MAX_ABSENT_FRACTION = 0.1
@@ -29,7 +28,7 @@ class SpeedMeter:
     def note(self, steps: int) -> None:
         """Take the run's present count of steps."""
         if steps > (self.last[1] if self.last else self.skipped_steps):
-            self.last = time.monotonic(), steps
+            self.last = read_clock(), steps
             self.first = self.first or self.last
 
     @property

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import math
 import threading
-import time
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -16,17 +15,23 @@ from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
 from slipstream.digits import format_figure
 from slipstream.envs import registry
+from slipstream.evaluation.costs import Episode
 from slipstream.evaluation.protocol.control import Control
 from slipstream.examination.precision import decide_precision
+from slipstream.planning.allotment import Allotment, Limit, Span, allot, allot_span
 from slipstream.planning.completion import complete_run
+from slipstream.planning.costs import Phase
 from slipstream.planning.env_limits import USABLE_FRACTION, estimate_mib
 from slipstream.planning.learner_kind import find_race_profile
 from slipstream.planning.plan import OptionSource, Origin, Plan, list_values
 from slipstream.planning.race_profile import RaceProfile
 from slipstream.planning.resolver import LAYOUT_OPTIONS, resolve_again
+from slipstream.planning.timeline import EARLIER_CALLS, Timeline
 from slipstream.policies.policy import exists_once
 from slipstream.processes.simulator_pool import find_other_nodes
 from slipstream.store import checkpoint
+from slipstream.system.clock import read_clock
+from slipstream.training.answer.first_control import estimate_plan_costs
 from slipstream.training.race.ledger_file import write_ledger
 from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
 from slipstream.training.race.tables import format_live_table
@@ -34,8 +39,6 @@ from slipstream.training.trials.runner import TrialRunner
 from slipstream.watch import terminal
 from slipstream.watch.warnings import LoggedWarning
 
-LEDGER_SECONDS, LEDGER_FRACTION = 1.0, 0.001  # of the budget; so much of its time a kill may leave uncounted
-PROGRESS_SECONDS, PROGRESS_FRACTION = 15.0, 0.01
 MAX_SHOWN_TRIALS = 4
 REDRAW_SECONDS = 0.5
 
@@ -44,7 +47,7 @@ class BudgetState:
     """All times are seconds of the budget.
 
     Attributes:
-        used_before: the time that was spent when this call began to race.
+        prepared_at: the time that was spent when this call began to train.
         end_of_training: the rest of the budget is the verdict's.
         lock: guards the ledger's file, the delivery and the terminal.
         progress: the steps and the training return of each running trial, by its number.
@@ -52,32 +55,58 @@ class BudgetState:
         board: shows the trials in a terminal or a notebook; a log gets lines instead.
     """
 
-    def __init__(self, plan: Plan, objects: UserObjects, directory: Path, ledger: Ledger, show: str) -> None:
+    def __init__(
+        self,
+        plan: Plan,
+        objects: UserObjects,
+        directory: Path,
+        ledger: Ledger,
+        show: str,
+        timeline: Timeline | None = None,
+    ) -> None:
         self.plan = plan
         self.objects = objects
         self.directory = directory
         self.ledger = ledger
         self.board = terminal.make_board(show)
         self.view = self.board or terminal.make_view("plain" if show == "auto" else show, "", 0)
-        self.begun = time.monotonic() - ledger.used
-        self.used_before = ledger.used
+        self.timeline = timeline or Timeline(begun=read_clock() - ledger.used, taken={EARLIER_CALLS: ledger.used})
+        self.timeline.take_budget(ledger.seconds)
+        self.begun = self.timeline.begun
+        self.prepared_at = ledger.used
         self.end_of_training = ledger.seconds
         self.runner = TrialRunner(max(ledger.slots, plan.machine.cores), self._warn, self._request_checkpoints)
         self.lock = threading.RLock()
         self.control: Control | None = None
         self.progress: dict[int, tuple[int, float]] = {}
-        self.next_progress = self.now + PROGRESS_SECONDS * (self.board is None)
+        self.next_progress = self.now + (allot_span(Span.PROGRESS, 0.0) if self.board is None else 0.0)
         self._candidates: dict[str, Run] = {}
 
     @property
     def now(self) -> float:
         """The time that is spent."""
-        return time.monotonic() - self.begun
+        return self.timeline.now
 
     @property
     def has_fixed_steps(self) -> bool:
         """Whether the user has given the steps of each trial."""
         return "total_steps" in self.plan.request.stated
+
+    def allot(self, episode_seconds: float = 0.0) -> Allotment:
+        """Allot training and the verdict by the costs so far. `episode_seconds` are a policy's, once measured."""
+        ledger = self.ledger
+        facts = self.plan.facts
+        steps = ledger.episode_steps or (round(facts.length) if facts else 0)
+        seconds = episode_seconds or steps * (ledger.step_seconds or (facts.step_seconds if facts else 0.0))
+        if self.control is not None and not (episode_seconds or self.control.has_no_end):
+            seconds = max(seconds, self.control.episode_seconds)  # a correction takes as long as its controller
+        costs = estimate_plan_costs(self.plan, self.objects, self.control, Episode(steps, seconds))
+        limit = Limit(ledger.seconds, is_budget=True, spent=self.prepared_at, next_phase=Phase.TRAINING)
+        return allot(limit, self.plan.run.total_steps, costs)
+
+    def reserve_verdict_seconds(self, episode_seconds: float = 0.0) -> float:
+        """Return the time of the test and the stress test; as `allot`."""
+        return self.ledger.seconds - self.allot(episode_seconds).end_of_training
 
     def count_cores(self) -> int:
         """Count the cores of all trials. Nodes come and go, but simulators that wait keep their number."""
@@ -136,7 +165,7 @@ class BudgetState:
     def poll(self) -> None:
         """Keep the stored time current, and show the running trials now and then."""
         budget = self.ledger.seconds
-        if self.now > self.ledger.used + max(LEDGER_SECONDS, LEDGER_FRACTION * budget):
+        if self.now > self.ledger.used + allot_span(Span.LEDGER, budget):
             self.save()
         if self.now < self.next_progress:
             return
@@ -145,7 +174,7 @@ class BudgetState:
             self.next_progress = self.now + REDRAW_SECONDS
             self._draw_trials(self.board, {number: steps for number, (steps, _) in running})
         elif running:
-            self.next_progress = self.now + max(PROGRESS_SECONDS, PROGRESS_FRACTION * budget)
+            self.next_progress = self.now + allot_span(Span.PROGRESS, budget)
             states = "; ".join(_describe_progress(number, *figures) for number, figures in running[:MAX_SHOWN_TRIALS])
             if len(running) > MAX_SHOWN_TRIALS:
                 states += f"; {len(running) - MAX_SHOWN_TRIALS} more are running"

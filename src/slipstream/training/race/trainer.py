@@ -12,13 +12,13 @@ from slipstream.config.facts import Facts
 from slipstream.config.files import load_config
 from slipstream.config.run import Run
 from slipstream.config.step_cost import CostClass
+from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.decisions import long_runs
 from slipstream.planning.learner_kind import get_race_profile
 from slipstream.planning.time_limits import estimate_speed
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.race import refinement
-from slipstream.training.race.reserve import reserve_verdict_seconds
 from slipstream.training.race.scheduling import timetable
 from slipstream.training.race.scheduling.ledger import TrialRecord
 from slipstream.training.race.scheduling.messages import TimeSlice, Train, Trained
@@ -35,7 +35,6 @@ STEPPING_FRACTION = 0.5  # of the time of a learner that cheap steps would have 
 STEP_ALLOWANCE = 3  # times the estimated steps, for a learner without schedules, which the deadline may end
 MIN_MEASURED_SECONDS, MEASURED_FRACTION = 2.0, 0.1  # of a time slice, before its speed corrects its schedules
 MIN_BURSTY_SECONDS = 8.0  # the same where steps are counted between rounds of updates
-EPISODE_FRACTION = 0.25  # of the budget, for which a pilot waits for the end of an episode
 MAX_MISS = 0.15  # of its steps, by which a schedule may miss the deadline
 MIN_CORRECTED_SECONDS = 10.0  # that must be left
 MAX_FEATURE_BYTES = 8  # in a replay buffer: a float, and as much again for the rest of a transition
@@ -168,7 +167,7 @@ class Trainer:
                     return StopCause.SPEED_IS_KNOWN
             is_measured = meter.seconds >= measured_seconds
             if awaits_episode and math.isnan(mean_return):
-                is_measured &= meter.seconds >= EPISODE_FRACTION * state.ledger.seconds
+                is_measured &= meter.seconds >= allot_span(Span.PILOT_EPISODE, state.ledger.seconds)
             return StopCause.SPEED_IS_KNOWN if is_measured or should_pause() else ""
 
         callbacks = *training.callbacks, Callbacks(on_update=meter.skip_start)
@@ -192,8 +191,8 @@ class Trainer:
             reason = training.should_stop(steps, mean_return)
             if reason or not lengths:
                 return reason
-            reserved = reserve_verdict_seconds(state, int(fmean(lengths)) * state.ledger.step_seconds)
-            return StopCause.SPEED_IS_KNOWN if state.ledger.seconds - reserved <= state.now < end else ""
+            allotment = state.allot(int(fmean(lengths)) * state.ledger.step_seconds)
+            return StopCause.SPEED_IS_KNOWN if allotment.end_of_training <= state.now < end else ""
 
         own = Callbacks(on_episode=lambda _, episode: lengths.append(episode.length))
         return replace(training, should_stop=should_stop, callbacks=(*training.callbacks, own))

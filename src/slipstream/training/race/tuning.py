@@ -9,6 +9,7 @@ from slipstream.config.values import Json
 from slipstream.envs.residual.parameters import flatten_values
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.tuned_values import read_policy_values
+from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.gradient_options import NEED_GRADIENTS
 from slipstream.planning.plan import Plan
 from slipstream.planning.resolver import resolve_again
@@ -20,7 +21,6 @@ from slipstream.verdict.tuning import format_value
 from slipstream.watch.terminal import format_duration
 
 FOLDER = "tuning"  # in the budget's directory; it is an ordinary run
-FRACTION, MAX_FRACTION = 0.25, 0.5  # of the time for training; the latter if the former holds too few episodes
 LEAST_EPISODES = 100
 OF_NETWORKS = (  # the user's options that are only for the race
     *NEED_GRADIENTS,
@@ -48,7 +48,7 @@ def tune_controller(state: BudgetState, callbacks: Callbacks) -> None:
     plan = resolve_trial(state, ONLY_TUNES, cores, _drop_network_options(state.plan))
     objects = replace(state.objects, torso=None)
     place = state.directory / FOLDER
-    seconds = _allot_seconds(state)
+    seconds = _choose_seconds(state)
     begun = state.now
     state.say(f"the controller is tuned for at most {format_duration(seconds)}")
     deadline = state.begun + begun + seconds
@@ -58,6 +58,7 @@ def tune_controller(state: BudgetState, callbacks: Callbacks) -> None:
     ledger.add_work("tuning", cores * (state.now - begun))
     ledger.busy_seconds += cores * (state.now - begun)
     ledger.tuning_steps = result.steps
+    state.timeline.end_phase("tuning")
     if state.runner.stopping.is_set():
         return
     values = read_policy_values(FinishedRun(place, objects, result.summary).final_policy)
@@ -76,8 +77,8 @@ def _drop_network_options(plan: Plan) -> Plan:
     return replace(plan, request=request, access=replace(plan.access, own_torso=False))
 
 
-def _allot_seconds(state: BudgetState) -> float:
+def _choose_seconds(state: BudgetState) -> float:
     left = state.end_of_training - state.now
     facts = state.plan.facts
     needed = LEAST_EPISODES * facts.episode_seconds / state.plan.machine.cores if facts else 0.0
-    return min(max(FRACTION * left, needed), MAX_FRACTION * left)
+    return min(max(allot_span(Span.TUNING, left), needed), allot_span(Span.SLOW_TUNING, left))

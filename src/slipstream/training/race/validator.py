@@ -24,7 +24,6 @@ from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.matches.games import is_competitive
 from slipstream.evaluation.matches.strength import RANKING_PAIRS, play_leads
 from slipstream.evaluation.validation import Validation, ValidationSet
-from slipstream.training.race.reserve import reserve_verdict_seconds
 from slipstream.training.race.scheduling.messages import BEST_CHECKPOINT, Returns, Validate, Validated
 from slipstream.training.race.sharing import add_step_log
 from slipstream.training.race.state import BudgetState
@@ -68,7 +67,7 @@ class Validator:
         violation = measure_violation(read_yardstick(finished.run), episodes, of_controller)
         values = {metric.name: list_values(metric, episodes) for metric in list_metrics(finished.run)}
         ended = state.now
-        has_repeated = state.cost_class > CostClass.NEGLIGIBLE and is_one_episode(episodes)
+        has_repeated = state.cost_class > CostClass.NEGLIGIBLE and are_whole and is_one_episode(episodes)
         rules = self._play_rules(finished, has_repeated) if order.with_rules and not state.is_stopping else {}
         corrected = TUNED_NAME if TUNED_NAME in finished.rules else next(iter(finished.rules), "")
         return Validated(
@@ -79,7 +78,7 @@ class Validator:
             is_partial=is_partial,
             is_solved=summary.get("solved_at") is not None,
             is_one_episode=has_repeated,
-            verdict_seconds=reserve_verdict_seconds(state, episode_seconds),
+            verdict_seconds=state.reserve_verdict_seconds(episode_seconds),
             rules={name: fmean(list_returns(own)) for name, own in rules.items()},
             rule_seconds=state.now - ended,
             violation=violation,
@@ -106,7 +105,7 @@ class Validator:
             state.now - begun,
             self.list_burdens(finished.directory),
             is_partial=state.runner.stopping.is_set() and len(leads) < pairs,
-            verdict_seconds=reserve_verdict_seconds(state),
+            verdict_seconds=state.reserve_verdict_seconds(),
         )
 
     def list_burdens(self, directory: Path) -> list[str]:

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from slipstream.config.files import run_to_dict
 from slipstream.config.process_layout import Topology
+from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.learner_kind import find_learner
-from slipstream.planning.time_limits import TIME_TOLERANCE
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word, compute_checksum
@@ -88,7 +88,7 @@ class Checkpointing:
         """Stop the workers at a rollout boundary, and kill those that do not arrive in time."""
         limit = self.context.run.limits.stop_seconds
         if self.context.is_out_of_time and not self.context.signal:
-            limit = max(limit, TIME_TOLERANCE * self.context.seconds)
+            limit = max(limit, allot_span(Span.DRAIN, self.context.seconds))
             self._drain_independent_actors(limit)
         if self.supervisor.running and not self._pause(limit, stopping=True):
             self.context.log("warning", f"workers {self._list_unpaused()} did not finish their rollouts in {limit} s")

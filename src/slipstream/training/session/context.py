@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,6 +19,7 @@ from slipstream.store.checkpoint import Loaded, SavedPolicy
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
+from slipstream.system.clock import read_clock
 from slipstream.training.session.stop_signals import is_kill_near
 from slipstream.watch.log import Log
 from slipstream.watch.metrics import Meter
@@ -86,7 +86,7 @@ class Context:
         signals: the names of the stop signals that have arrived.
         stop_reason: why the segment ends before `total_steps`.
         next_options: the changes with which another segment is to follow.
-        deadline: the `time.monotonic` at which training ends.
+        deadline: the time of `read_clock` at which training ends.
         parts: the description of environment and network that is stored in parts.json.
         local_actor: takes the place of the actor, in a thread of this process.
     """
@@ -119,6 +119,7 @@ class Context:
     store: Store = field(init=False)
     supervisor: Supervisor = field(init=False)
     meter: Meter = field(init=False)
+    begun: float = field(init=False)
 
     @property
     def steps(self) -> int:
@@ -128,7 +129,7 @@ class Context:
     @property
     def seconds(self) -> float:
         """Training time, with the earlier segments of the same call."""
-        return self.seconds_before + (self.ended or time.perf_counter()) - self.meter.started
+        return self.seconds_before + (self.ended or read_clock()) - self.begun
 
     @property
     def step_seconds(self) -> float:
@@ -149,7 +150,7 @@ class Context:
     def is_out_of_time(self) -> bool:
         """Whether `limits.max_seconds` or the call's deadline is reached. A slow start leaves half of the former."""
         limit = self.run.limits.max_seconds
-        return 0 < limit <= self.seconds or (time.monotonic() >= self.deadline and self.seconds >= limit / 2)
+        return 0 < limit <= self.seconds or (read_clock() >= self.deadline and self.seconds >= limit / 2)
 
     @property
     def signal(self) -> str | None:

@@ -18,6 +18,7 @@ from slipstream.store import parameters
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word, layout_from_dict
 from slipstream.store.run_lock import claim, note_sigterm_handler, release
+from slipstream.system.clock import read_clock
 from slipstream.system.shared_memory import list_segment_directories
 from slipstream.training.session.checkpoint_pauses import Checkpointing
 from slipstream.training.session.context import Service, UserCodeRaised
@@ -155,6 +156,7 @@ class Session:
             hubs=run.processes.hubs,
         )
         context.meter = Meter(context.store, run.target_window)
+        context.begun = read_clock()
         context.meter.episodes.agents = context.parts.agents
         if run.metrics or run.constraints:
             context.meter.episodes.metrics = EpisodeMetrics(run)
@@ -202,7 +204,7 @@ class Session:
         if failure is not None and self.start.is_planned and not self._has_stepped():
             raise failure
         saved = self.checkpointing.save(patience=1.0 if context.signal else 3.0 if failure else 60.0)
-        context.ended = time.perf_counter()
+        context.ended = read_clock()
         metrics = self.reporting.measure()
         try:
             if failure is None and raised is None:

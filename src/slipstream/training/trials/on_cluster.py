@@ -21,6 +21,7 @@ from slipstream.config.user_objects import UserObjects
 from slipstream.envs.core.module_state import find_user_modules
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.store.checkpoint import list_checkpoints
+from slipstream.system.clock import read_clock
 from slipstream.system.process_state import ProcessState, apply_process_state, capture_process_state
 from slipstream.training.cluster import connection
 from slipstream.training.cluster.autoscaler import grow_cluster
@@ -115,7 +116,7 @@ def _train_for_desk(
     if waited is None:
         raise RunFailed("it was withdrawn while it waited for a node")
     with tempfile.TemporaryDirectory() as place:
-        deadline = time.monotonic() + seconds - max(0.0, waited - START_SECONDS)
+        deadline = read_clock() + seconds - max(0.0, waited - START_SECONDS)
         _write_files(Path(place), files)
         result = replace(trial, directory=Path(place), should_stop=should_stop, deadline=deadline).train_here()
         files = _read_files(Path(place))
@@ -201,12 +202,12 @@ def _train_as_task(trial: Trial, gpus: float, placement: dict[str, object]) -> R
     earlier = _read_files(trial.directory) if list_checkpoints(trial.directory) else {}
     bare = Trial(trial.name, options, trial.directory, trial.objects, changes=trial.changes)
     state = capture_process_state(is_local=False)
-    sent = bare, trial.deadline - time.monotonic(), earlier, _describe_code(trial), state
+    sent = bare, trial.deadline - read_clock(), earlier, _describe_code(trial), state
     work = ray.remote(_train_for_desk).options(**placement).remote(*sent, desk)
     why = ""
     try:
         while not ray.wait([work], timeout=REPORT_SECONDS)[0]:
-            if (why or time.monotonic() > trial.deadline + START_SECONDS) and ray.get(desk.withdraw.remote()):
+            if (why or read_clock() > trial.deadline + START_SECONDS) and ray.get(desk.withdraw.remote()):
                 ray.cancel(work)
                 needed = f"{max(1, options.worker_count)} free CPUs{' and a free GPU' if gpus else ''}"
                 raise RunFailed(f"no node had {needed} in time; the cluster is busy")

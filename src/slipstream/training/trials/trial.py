@@ -24,7 +24,7 @@ class Trial:
 
     Attributes:
         name: the trial's name in messages.
-        deadline: the `time.monotonic` at which it ends in any case.
+        deadline: the time of `read_clock` at which it ends in any case.
         plan: the sources and reasons of its options, which the run prints.
         changes: further options with which it continues.
         restarts_episodes: it continues with new episodes, as executing the open ones again would cost too much.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -10,12 +9,13 @@ import numpy as np
 from slipstream.assembly.architecture import is_value_based
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description
+from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.time_limits import get_time_limit
 from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
+from slipstream.system.clock import read_clock
 from slipstream.training.features.cloning.clone import Clone
 from slipstream.training.features.cloning.losses import Examples
-from slipstream.training.features.cloning.options import MAX_TIME_FRACTION
 
 ROUNDS = 4  # the controller itself acts in the first
 ROUND_UPDATES = 250
@@ -41,15 +41,15 @@ class Dagger:
         self.policy: Policy | None = None
         self.steps = 0
         self.fits = 0
-        self.begun = time.monotonic()
-        self.seconds = OVERRUN * MAX_TIME_FRACTION * get_time_limit(run)
+        self.begun = read_clock()
+        self.seconds = OVERRUN * allot_span(Span.CLONING, get_time_limit(run))
 
     @property
     def progress(self) -> float:
         """The fraction of cloning that is over: of its steps, or of its time if the controller has become slow."""
         if not self.steps:
             return 0.0
-        return max(self.steps / self.run.cloning_steps, (time.monotonic() - self.begun) / self.seconds)
+        return max(self.steps / self.run.cloning_steps, (read_clock() - self.begun) / self.seconds)
 
     @property
     def done(self) -> bool:
@@ -89,7 +89,7 @@ class Dagger:
         if not self.steps or self.done:
             return False
         by_steps = self.steps // -(-self.run.cloning_steps // ROUNDS)
-        by_time = int(ROUNDS * (time.monotonic() - self.begun) / self.seconds)
+        by_time = int(ROUNDS * (read_clock() - self.begun) / self.seconds)
         return max(by_steps, by_time) > self.fits
 
     def _gather_examples(self) -> Examples:

@@ -36,7 +36,6 @@ from slipstream.training.features.cloning.options import Q_TEMPERATURE, choose_c
 from slipstream.training.features.cloning.peak import PeakPolicy
 from slipstream.training.features.cloning.teacher_steps import sample_logged_steps
 from slipstream.training.features.cloning.teachers import clone_teacher, get_controller, read_logged_actions
-from slipstream.training.session.conclusion import CLOSE_SECONDS, SHORT_RUN_SECONDS
 from slipstream.workers.entry_points import use_heartbeat_file
 
 _first_actions = WeakKeyDictionary[Environment, Array]()  # so that a long log is read once
@@ -82,11 +81,6 @@ class Hooks(Feature):
             return []
         return [PeakPolicy]
 
-    def get_least_verdict_seconds(self) -> float:
-        if self.run.teacher == "controller":
-            return CLOSE_SECONDS
-        return SHORT_RUN_SECONDS
-
     def make_probe_actor(self, objects: UserObjects, env: Environment) -> Act:
         rng = np.random.default_rng(0)
         if self.run.teacher == "controller":
@@ -97,9 +91,9 @@ class Hooks(Feature):
         constant = ConstantPlayer(_first_actions[env], env, rng)
         return lambda obs, mask, _: constant.choose(obs, mask, np.ones(1, bool))
 
-    def sample_steps(self, objects: UserObjects, env: Environment) -> Samples:
+    def sample_steps(self, objects: UserObjects, env: Environment, facts: Facts) -> Samples:
         if self.run.teacher == "controller":
-            return sample_controlled_steps(self.run, get_controller(self.run, objects), env)
+            return sample_controlled_steps(self.run, get_controller(self.run, objects), env, facts)
         return sample_logged_steps(self.run, env)
 
     def may_step_exclusive_environment(self) -> bool:

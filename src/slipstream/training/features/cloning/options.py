@@ -6,12 +6,13 @@ from slipstream.config.facts import Facts
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.values import Json
+from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.time_limits import get_time_limit
 
 USUAL_FRACTION, MAX_FRACTION = 0.1, 0.6  # of the steps, for cloning
 MIN_STEPS, MAX_STEPS = 3_000, 15_000
-MAX_TIME_FRACTION, LABELLING_SECONDS = 0.25, 3e-4  # of a limit of time; and what a step of cloning adds to its cost
+LABELLING_SECONDS = 3e-4  # what a step of cloning adds to its cost
 LOG_STD = -1.5  # of the clone's continuous actions
 MAX_GREEDY_PROBABILITY = 0.9  # of the greedy action on average, so that RL still explores
 Q_TEMPERATURE = 0.03  # Q-values over it are the logits of the clone, and of its exploration
@@ -34,5 +35,5 @@ def choose_cloning_options(run: Run, facts: Facts | None, own_torso: bool) -> Js
         steps = min(MAX_FRACTION * run.total_steps, max(MIN_STEPS, USUAL_FRACTION * run.total_steps), MAX_STEPS)
         simulators = run.workers if run.waits and isinstance(run.workers, int) else 1
         seconds = LABELLING_SECONDS + (facts.step_seconds + facts.action_seconds if facts else 0.0) / max(1, simulators)
-        options["cloning_steps"] = max(1, int(min(steps, MAX_TIME_FRACTION * get_time_limit(run) / seconds)))
+        options["cloning_steps"] = max(1, int(min(steps, allot_span(Span.CLONING, get_time_limit(run)) / seconds)))
     return options

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import astuple, dataclass, field, replace
+from functools import partial
 
 import numpy as np
 from gymnasium import spaces
@@ -27,8 +29,9 @@ from slipstream.errors import ConfigError
 from slipstream.evaluation.episodes import ENDLESS, play_episodes
 from slipstream.evaluation.player import Player
 from slipstream.evaluation.players import ControllerPlayer
-from slipstream.examination.timer import Timer
-from slipstream.planning.time_limits import get_time_limit
+from slipstream.examination.countdown import Countdown
+from slipstream.planning.costs import Phase
+from slipstream.planning.timeline import allot_preparations
 from slipstream.policies.corrected import find_base
 from slipstream.rollout import Array, Environment
 from slipstream.training.features.residual.tuning import examine_parameters
@@ -40,11 +43,10 @@ CLEAR_LOSS = 2.0  # standard errors above the tolerance, from which no higher le
 HARMLESS_FRACTION, MIN_TRIAL_EPISODES = 0.1, 2  # of the tolerance; so small a loss in each episode ends a trial
 MIN_LUCK = 1e-3  # of the mean return
 STEPS, EPISODES, MIN_EPISODES = 3_000, 10, 4  # of the controller, and again of each level of noise
-MAX_SECONDS, TIME_FRACTION = 6.0, 0.03  # the latter of a limit of time
-OWN_FRACTION = 0.4  # of that time, for the controller alone
+OWN_FRACTION = 0.4  # of the calibration's steps, for the controller alone
 USUAL_NOISES = (0.05, 0.3)  # where no level could be tried
 USUAL_PROBABILITY = 0.1
-NO_TIME = "the calibration had too little time"
+TOO_SHORT = "the calibration had too few steps"
 COSTLY_NOISE = (
     f"even the least noise that was tried ({NOISES[0]:g}) makes the controller's episodes far worse, as those of "
     "training will be; give a smaller residual.noise, or a residual.limit"
@@ -119,14 +121,14 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     Raises:
         ConfigError: the controller fails.
     """
-    seconds = min(MAX_SECONDS, TIME_FRACTION * get_time_limit(run))
+    portion = allot_preparations(run, facts)[Phase.CALIBRATION]
     steps = min(STEPS, run.total_steps // 20) if run.exclusive else ENDLESS
     controller = find_base(run, objects)
-    parameters, of_tuning = examine_parameters(run, controller, env) if run.tune else ((), ())
-    timer = Timer(run, seconds)
+    parameters, of_tuning = examine_parameters(run, controller, env, portion) if run.tune else ((), ())
+    countdown = Countdown(portion)
     player = NoisyController(controller, env, np.random.default_rng(derive_seeds(run, Role.CLONING, 4)))
     recording = player.recording
-    own = _play_controller(player, env, run, seconds, steps)
+    own = _play_controller(player, env, run, countdown, steps)
     described = describe(env)
     base = _measure_units(described.observation_space, described.action_space, recording)
     guess = _guess_noise(base, recording)
@@ -136,7 +138,7 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
         noise = ChosenNoise(guess, obstacle)
     else:
         player.options = replace(run.residual, units=base.action_units)
-        noise = _choose_noise(player, env, run, own, timer, guess)
+        noise = _choose_noise(player, env, run, own, countdown, guess)
     base = replace(base, noise=noise.level, guess_reason=noise.guess_reason)
     warnings = facts.warnings + of_tuning + ((COSTLY_NOISE,) if noise.is_costly else ())
     steps_played = list(zip(recording.situations, recording.actions, strict=True))
@@ -146,28 +148,27 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     lockstep = max(lengths, default=len(recording.actions)) if len(set(lengths)) < 2 else 0
     base = replace(base, returns=tuple(list_returns(own)), sample=astuple(sample), parameters=parameters)
     length = float(np.mean(lengths or 0))
+    if countdown.is_late:
+        facts = replace(facts, stopped=(*facts.stopped, Phase.CALIBRATION.title))
     return replace(facts, base=base, length=length, lockstep=lockstep, masks=player.plain.has_masks, warnings=warnings)
 
 
 def _play_seed(
-    player: Player, env: Environment, run: Run, number: int, steps: int, timer: Timer
+    player: Player, env: Environment, run: Run, number: int, steps: int, should_stop: Callable[[], bool]
 ) -> list[PlayedEpisode]:
     set_episode_seeds(env, derive_seeds(run, Role.CLONING, 5, number))
-    return list(play_episodes(player, env, np.ones(1, int), steps, should_stop=timer.has_expired))
+    return list(play_episodes(player, env, np.ones(1, int), steps, should_stop=should_stop))
 
 
 def _play_controller(
-    player: NoisyController, env: Environment, run: Run, seconds: float, most_steps: int
+    player: NoisyController, env: Environment, run: Run, countdown: Countdown, most_steps: int
 ) -> list[PlayedEpisode]:
-    """The first episode may take all the time, as its length is worth the most."""
-    seconds = max(1.0, seconds)
-    first_timer = Timer(run, seconds)
-    later_timer = Timer(run, OWN_FRACTION * seconds)
+    """The first episode may take all the steps, as its length is worth the most."""
     episodes: list[PlayedEpisode] = []
     while len(episodes) < EPISODES or sum(episode.length for episode in episodes) < STEPS:
         left = most_steps - len(player.recording.actions)
-        timer = later_timer if episodes else first_timer
-        ended = _play_seed(player, env, run, len(episodes), max(1, left), timer)
+        should_stop = partial(countdown.count_step, OWN_FRACTION if episodes else 1.0)
+        ended = _play_seed(player, env, run, len(episodes), max(1, left), should_stop)
         episodes += [episode for episode in ended if not episode.cut]
         if not ended or ended[0].cut or ended[0].error or left <= 1:
             break
@@ -180,26 +181,26 @@ def _find_obstacle(run: Run, own: list[PlayedEpisode]) -> str:
     if run.exclusive:
         return "no level is tried on an exclusive environment"
     if len(returns) < MIN_EPISODES:
-        return "an episode of the controller has failed" if any(episode.error for episode in own) else NO_TIME
+        return "an episode of the controller has failed" if any(episode.error for episode in own) else TOO_SHORT
     if np.std(returns) <= MIN_LUCK * abs(np.mean(returns)):  # there is no luck to measure by
         return "the controller's returns hardly differ"
     return ""
 
 
 def _choose_noise(
-    player: NoisyController, env: Environment, run: Run, own: list[PlayedEpisode], timer: Timer, guess: float
+    player: NoisyController, env: Environment, run: Run, own: list[PlayedEpisode], countdown: Countdown, guess: float
 ) -> ChosenNoise:
     """Raise the noise until it clearly costs too much, and return the largest level that has cost little.
 
-    The `guess` stands in for the levels that the time has not reached.
+    The `guess` stands in for the levels that the steps have not reached.
     """
     luck = float(np.std(list_returns(own)))
     chosen = NOISES[0]
     for noise in NOISES:
         player.options = replace(player.options, noise=noise)
-        losses = _measure_losses(player, env, run, own, timer, luck)
+        losses = _measure_losses(player, env, run, own, countdown, luck)
         if losses is None:
-            return ChosenNoise(guess if guess >= noise else chosen, NO_TIME)
+            return ChosenNoise(guess if guess >= noise else chosen, TOO_SHORT)
         if losses.mean() <= TOLERANCE * luck:
             chosen = noise
         elif not np.isfinite(losses).all() or _is_clear_loss(losses, luck):
@@ -210,16 +211,16 @@ def _choose_noise(
 
 
 def _measure_losses(
-    player: NoisyController, env: Environment, run: Run, own: list[PlayedEpisode], timer: Timer, luck: float
+    player: NoisyController, env: Environment, run: Run, own: list[PlayedEpisode], countdown: Countdown, luck: float
 ) -> Array | None:
-    """Play the controller's seeds with noise, for as long as the outcome is open; None if the time ends first."""
+    """Play the controller's seeds with noise, for as long as the outcome is open; None if the steps end first."""
     longest = 2 * max(episode.length for episode in own)
     losses: list[float] = []
     for number, episode in enumerate(own):
         if episode.error:
             continue
         try:
-            ended = _play_seed(player, env, run, number, longest, timer)
+            ended = _play_seed(player, env, run, number, longest, countdown.count_step)
         except ConfigError:  # the controller has no answer where the noise has led
             return np.array([np.inf])
         if not ended:

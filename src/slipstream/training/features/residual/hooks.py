@@ -32,7 +32,6 @@ from slipstream.training.features.residual import options
 from slipstream.training.features.residual.calibration import calibrate
 from slipstream.training.features.residual.start import lower_inherited_noise, start_at_base
 from slipstream.training.features.residual.tuning import check_tuning, describe_ranges
-from slipstream.training.session.conclusion import CLOSE_SECONDS
 
 SAFETY_NOTE = (
     "the controller will see observations that have not occurred, which can defeat a safety check in it; "
@@ -75,15 +74,12 @@ class Hooks(Feature):
     def adapt_portfolio(self, portfolio: Json, facts: Facts | None) -> Json:
         return portfolio if facts is None or facts.base is None else options.list_base_candidates(portfolio, facts)
 
-    def get_least_verdict_seconds(self) -> float:
-        return 2 * CLOSE_SECONDS  # its test decides what is delivered
-
     def make_probe_actor(self, objects: UserObjects, env: Environment) -> Act:
         player = ControllerPlayer(find_base(self.run, objects), env, np.random.default_rng(0))
         return partial(ask_controller, player, env)
 
-    def sample_steps(self, objects: UserObjects, env: Environment) -> Samples:
-        return sample_controlled_steps(self.run, find_base(self.run, objects), env)
+    def sample_steps(self, objects: UserObjects, env: Environment, facts: Facts) -> Samples:
+        return sample_controlled_steps(self.run, find_base(self.run, objects), env, facts)
 
     def add_facts(self, objects: UserObjects, env: Environment, facts: Facts) -> Facts:
         return calibrate(self.run, objects, env, facts)

@@ -21,13 +21,14 @@ from slipstream.errors import ConfigError, abbreviate_value, nearest
 from slipstream.evaluation.episodes import play_episodes
 from slipstream.evaluation.player import Player
 from slipstream.evaluation.players import ControllerPlayer
-from slipstream.examination.timer import Timer
+from slipstream.examination.countdown import Countdown
+from slipstream.planning.allotment import Portion
 from slipstream.rollout import Array, Environment
 
 FACTOR = 100  # between a value and the ends of its range, unless that is given
 MAX_ELEMENTS = 100
 MAX_SHOWN_NAMES = 30
-EPISODES, STEPS, SECONDS = 5, 3_000, 3.0  # the most in which a parameter has to change an action
+EPISODES, STEPS = 5, 3_000  # the most in which a parameter has to change an action
 
 
 def check_tuning(run: Run) -> None:
@@ -106,17 +107,19 @@ class _Examiner(Player):
         return all(flatten_value(decoder.space, action) == own for action in actions)
 
 
-def examine_parameters(run: Run, controller: Any, env: Environment) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def examine_parameters(
+    run: Run, controller: Any, env: Environment, portion: Portion
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return `Residual.parameters`, and warnings.
 
     Raises:
         ConfigError: a name is unknown, or its value cannot be tuned.
     """
     examiner = _Examiner(controller, env, run.tune)
-    timer = Timer(run, SECONDS)
+    countdown = Countdown(portion)
 
     def is_over() -> bool:
-        return bool(examiner.found) and (not examiner.idle or timer.has_expired())
+        return bool(examiner.found) and (not examiner.idle or countdown.count_step())
 
     for number in range(EPISODES):
         if not is_over() and examiner.steps < STEPS:

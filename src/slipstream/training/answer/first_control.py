@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import warnings
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 from slipstream.config.facts import Facts
@@ -18,32 +19,38 @@ from slipstream.envs.families.multi_agent.teams import ONE_TEAM
 from slipstream.envs.families.turn_based import spiel
 from slipstream.errors import ConfigError
 from slipstream.evaluation.advice import describe_later_test
+from slipstream.evaluation.costs import Episode, describe_test
 from slipstream.evaluation.finished_run import find_refusal
 from slipstream.evaluation.layout import control_opponents, lay_out_test
 from slipstream.evaluation.matches.final_test import check_users_player
 from slipstream.evaluation.matches.games import is_competitive
 from slipstream.evaluation.opponents import Opponents
+from slipstream.evaluation.progress import Progress
 from slipstream.evaluation.protocol.control import Control
-from slipstream.evaluation.protocol.duration import Duration
+from slipstream.evaluation.stress.after_win import count_run_stresses
+from slipstream.planning.allotment import Allotment
+from slipstream.planning.costs import Costs, Phase, describe_preparations
 from slipstream.planning.plan import Plan
-from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE, get_time_limit
-from slipstream.training.session.conclusion import MAX_TEST_SECONDS
-from slipstream.verdict.statistics.claims import MIN_EPISODES, NO_CONTROL
+from slipstream.planning.timeline import Timeline
+from slipstream.verdict.statistics.claims import NO_CONTROL
+from slipstream.watch.terminal import format_duration
 
-EPISODE_FRACTION = 0.2  # of the time of training; a test of longer episodes would not fit anyway
-MIN_EPISODE_SECONDS = 1.0
-UNTIMED_EPISODE_SECONDS = 15.0  # the least, where no limit of time is given
+LONG_TEST_SECONDS = 60.0  # which is announced before training
+BESIDE_TRAINING = "training beside the control experiment"
+HOW_TO_SKIP = "`--no-verdict` (verdict=False) skips the test"
+HOW_TO_END = "if episodes never end, `--evaluate-time-limit` (evaluate_time_limit=) gives the steps that count"
 
 
 def control_before_training(
     plan: Plan,
     objects: UserObjects,
     directory: Path | None,
-    seconds: float = math.inf,
-    parallel_runs: int = 1,
+    timeline: Timeline,
     should_stop: Callable[[], bool] = bool,
+    is_shown: bool = False,
+    is_beside_training: bool = False,
 ) -> Control | None:
-    """Play the experiment, if the run will be tested against a player of the user's. `seconds` are a budget's."""
+    """Play the experiment, if the run will be tested against a player of the user's."""
     run = plan.run
     opponents = Opponents(run, objects)
     if (
@@ -53,14 +60,17 @@ def control_before_training(
         or (plan.facts is not None and plan.facts.game)
     ):
         return None
-    episode_seconds = max(
-        MIN_EPISODE_SECONDS, EPISODE_FRACTION * (get_time_limit(run) if math.isinf(seconds) else seconds)
-    )
-    if math.isinf(episode_seconds):
-        training_seconds = run.total_steps * (plan.facts.step_seconds if plan.facts else 0.0) / plan.machine.cores
-        episode_seconds = max(EPISODE_FRACTION * training_seconds, UNTIMED_EPISODE_SECONDS)
-    scheduler = lay_out_test(run, objects, opponents, directory, parallel_runs)
-    return control_opponents(scheduler, opponents, episode_seconds, should_stop)
+    costs = replace(describe_preparations(run, plan.facts), trains_beside_control=is_beside_training)
+    seconds = timeline.allot(Phase.CONTROL, run.total_steps, costs)[Phase.CONTROL].seconds
+    progress = Progress(is_shown and not timeline.is_limited, f"{HOW_TO_SKIP}, and {HOW_TO_END}")
+    progress.note_control(next(iter(opponents)))
+    scheduler = lay_out_test(run, objects, opponents, directory)
+    control = control_opponents(scheduler, opponents, seconds, progress.watch(should_stop))
+    is_stopped = control is not None and control.is_stopped and not should_stop()
+    timeline.end_phase(BESIDE_TRAINING if is_beside_training else Phase.CONTROL.title)
+    if is_stopped:
+        timeline.stopped.append(Phase.CONTROL.title)
+    return control
 
 
 def check_match_options(run: Run, objects: UserObjects, has_new_teams: bool, env: Facts | Description | None) -> None:
@@ -85,14 +95,25 @@ def refuse_unfair_test(control: Control | None) -> None:
         raise ConfigError(f"controller: {control.objection.removeprefix('the controller ')}")
 
 
-def measure_duration(plan: Plan, control: Control, policy_seconds: float = 0.0) -> Duration:
-    """Return the costs of a plan's test. Until a policy has played, its episodes are taken for the controller's."""
+def estimate_plan_costs(plan: Plan, objects: UserObjects, control: Control | None, policy: Episode) -> Costs:
+    """Return the costs of a plan's test, before its policy exists."""
     run = plan.run
+    costs = replace(describe_preparations(run, plan.facts), preparations=frozenset())
+    if find_refusal(run, objects):
+        return replace(costs, test=None)
     cores = plan.machine.cores
     processes = run.worker_count if run.waits else min(cores, run.max_envs or cores)
     if run.backend == "thread" and not run.waits:
         processes = 1
-    return Duration(run, control, policy_seconds or control.episode_seconds, processes)
+    test = describe_test(run, objects, control, policy, processes)
+    return replace(costs, test=replace(test, stresses=count_run_stresses(run, plan.facts, control)))
+
+
+def allot_single_run(plan: Plan, objects: UserObjects, control: Control | None, timeline: Timeline) -> Allotment:
+    """Allot the training and the test of a run without a time budget."""
+    steps = int(plan.facts.length) if plan.facts else 0
+    policy = Episode(steps, steps * plan.facts.step_seconds) if plan.facts and control is None else Episode()
+    return timeline.allot(Phase.TRAINING, plan.run.total_steps, estimate_plan_costs(plan, objects, control, policy))
 
 
 def explain_lack_of_time(plan: Plan, objects: UserObjects, directory: Path, control: Control) -> str:
@@ -105,16 +126,20 @@ def explain_lack_of_time(plan: Plan, objects: UserObjects, directory: Path, cont
     return f"the time cannot hold a fair test, as {cause}, so {delivery} {advice}"
 
 
-def describe_single_test(plan: Plan, objects: UserObjects, directory: Path, control: Control) -> list[str]:
-    """Tell of the remedy of a run without a time budget, and whether its time allows the test."""
+def describe_single_test(
+    plan: Plan, objects: UserObjects, directory: Path, control: Control, allotment: Allotment
+) -> list[str]:
+    """Tell of the remedy of a run without a time budget, and whether its test lacks time or will take long."""
     lines = [control.staging.remedy] if control.staging.remedy else []
-    limit = get_time_limit(plan.run)
-    allowed = max(MIN_TOLERANCE_SECONDS, TIME_TOLERANCE * limit)
-    if math.isinf(limit):
-        step_seconds = plan.facts.step_seconds if plan.facts else 0.0
-        allowed = max(MAX_TEST_SECONDS, plan.run.total_steps * step_seconds / plan.machine.cores)
-    if control.lacks_whole_episodes(plan.run) or (
-        not control.has_no_end and measure_duration(plan, control).estimate_seconds(MIN_EPISODES) > allowed
-    ):
-        lines.append(explain_lack_of_time(plan, objects, directory, control))
+    portion = allotment[Phase.TEST]
+    if math.isfinite(portion.seconds):
+        if control.lacks_whole_episodes(plan.run) or not allotment.holds_test:
+            lines.append(explain_lack_of_time(plan, objects, directory, control))
+        return lines
+    test = estimate_plan_costs(plan, objects, control, Episode()).test
+    assert test is not None
+    if control.lacks_whole_episodes(plan.run):
+        lines.append(f"an episode of {control.player} has not ended in {control.episode_steps:,} steps; {HOW_TO_END}")
+    if (seconds := test.estimate_seconds(portion.episodes)) > LONG_TEST_SECONDS:
+        lines.append(f"the test against {control.player} will take about {format_duration(seconds)}; {HOW_TO_SKIP}")
     return lines

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 import warnings
 from dataclasses import replace
 from statistics import fmean
@@ -19,21 +18,23 @@ from slipstream.config.scenario_lists import (
 )
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
-from slipstream.evaluation.layout import POLICY_EPISODES, get_step_limit, lay_out_test
+from slipstream.evaluation.layout import get_step_limit, lay_out_test
 from slipstream.evaluation.opponents import Opponents
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scenario_check import check_scenarios
 from slipstream.evaluation.scheduler import Quota
+from slipstream.planning.allotment import POLICY_EPISODES
+from slipstream.planning.costs import Phase, describe_preparations
 from slipstream.planning.plan import Plan
-from slipstream.planning.time_limits import get_time_limit
+from slipstream.planning.timeline import Timeline
+from slipstream.system.clock import read_clock
 from slipstream.verdict.statistics.claims import MIN_EPISODES
 from slipstream.verdict.statistics.metric_results import list_values
 
-TIME_FRACTION, MAX_SECONDS = 0.08, 60.0  # for the controller's episodes
 UNSAFE_TRAINING = "training itself violates the constraints; only the verdict says whether the final policy meets them"
 
 
-def prepare_yardstick(plan: Plan, objects: UserObjects) -> Plan:
+def prepare_yardstick(plan: Plan, objects: UserObjects, timeline: Timeline) -> Plan:
     """Return the plan with the limits that training needs; raises ConfigError if a list or a limit cannot work."""
     run = plan.run
     for text in _list_warnings(run, objects):
@@ -44,7 +45,7 @@ def prepare_yardstick(plan: Plan, objects: UserObjects) -> Plan:
     if listed := count_listed_episodes(run, objects, "test"):
         measured["test_scenarios"] = listed
     if any(each.is_relative for each in list_constraints(run)):
-        measured["controller_means"] = _measure_controller(run, objects)
+        measured["controller_means"] = _measure_controller(plan, objects, timeline)
     return replace(plan, run=replace(run, **measured), request=plan.request.with_arguments(measured))
 
 
@@ -69,7 +70,8 @@ def _list_warnings(run: Run, objects: UserObjects) -> list[str]:
     return list(dict.fromkeys(found))
 
 
-def _measure_controller(run: Run, objects: UserObjects) -> tuple[float, ...]:
+def _measure_controller(plan: Plan, objects: UserObjects, timeline: Timeline) -> tuple[float, ...]:
+    run = plan.run
     opponents = Opponents(run, objects)
     if not opponents:
         raise ConfigError("constraints: a limit of 'controller' needs your controller, as base or against")
@@ -78,10 +80,11 @@ def _measure_controller(run: Run, objects: UserObjects) -> tuple[float, ...]:
     scheduler = replace(scheduler, scenarios=Scenarios(run.seed, validation_width=1), copies=1)
     scheduler = replace(scheduler, max_steps=run.time_limit or get_step_limit(run))
     listed = count_listed_episodes(run, objects, "train") or 1
-    quota = Quota(opponent.make, listed * max(1, POLICY_EPISODES // listed))
-    deadline = time.monotonic() + min(MAX_SECONDS, TIME_FRACTION * get_time_limit(run))
-    played = replace(scheduler, deadline=deadline).play({name: quota}).episodes
-    played = played or scheduler.play({name: replace(quota, episodes=1)}).episodes
+    portion = timeline.allot(Phase.MEANS, run.total_steps, describe_preparations(run, plan.facts))[Phase.MEANS]
+    quota = Quota(opponent.make, listed * max(1, POLICY_EPISODES // listed), steps=max(1, portion.steps), least=listed)
+    first = replace(scheduler, deadline=read_clock() + portion.seconds, is_test=True).play({name: quota})
+    played = first.episodes or scheduler.play({name: replace(quota, episodes=1)}).episodes
+    timeline.end_phase(Phase.MEANS.title, first.is_stopped)
     means = []
     for constraint in list_constraints(run):
         values = list_values(constraint.metric, played[name])

@@ -13,13 +13,12 @@ from slipstream.evaluation.opponents import Opponents
 from slipstream.evaluation.players import Player
 from slipstream.evaluation.stress.arguments import check_argument_ranges
 from slipstream.evaluation.stress.scales import measure_plant
+from slipstream.planning.costs import Phase, describe_preparations
 from slipstream.planning.plan import Plan
-from slipstream.planning.time_limits import get_time_limit
-
-TIME_FRACTION, MAX_SECONDS = 0.02, 30.0
+from slipstream.planning.timeline import Timeline
 
 
-def prepare_perturbations(plan: Plan, objects: UserObjects) -> Plan:
+def prepare_perturbations(plan: Plan, objects: UserObjects, timeline: Timeline) -> Plan:
     """Return the plan with `plant_scales`, from the user's first player or else from random play.
 
     Raises:
@@ -34,9 +33,9 @@ def prepare_perturbations(plan: Plan, objects: UserObjects) -> Plan:
     make = next((opponent.make for opponent in opponents.values()), Player)
     scheduler = lay_out_test(run, objects, opponents, None, split="train")
     ranges = check_argument_ranges(run.robust, run, objects, "robust")
-    step_seconds = plan.facts.step_seconds if plan.facts else 0.0
-    steps = min(MAX_SECONDS, TIME_FRACTION * get_time_limit(run)) / max(step_seconds, 1e-6)
+    steps = timeline.allot(Phase.SCALES, run.total_steps, describe_preparations(run, plan.facts))[Phase.SCALES].steps
     scales, observations, actions = measure_plant(scheduler, make, steps)
+    timeline.end_phase(Phase.SCALES.title)
     check_perturbations(list(ranges), observations, actions)
     measured: Json = {"robust": ranges, "plant_scales": scales}
     return replace(plan, run=replace(run, **measured), request=plan.request.with_arguments(measured))
