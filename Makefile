@@ -10,7 +10,7 @@ TEST_EXTRAS := pettingzoo minigrid
 EXTRAS := export box2d atari mujoco openspiel pettingzoo minari minigrid cluster federated sumo robotics mlflow wandb
 ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' TORCH='$(TORCH)' sh .ci/environment.sh
 
-.PHONY: demo test test-all guarantees test-first-tier test-quick kernels test-lowest test-jax capabilities test-windows published evidence docs lint extras browser compilers bench clean new-environment
+.PHONY: demo test test-all guarantees test-first-tier test-quick kernels test-lowest test-jax capabilities test-windows published durations evidence evidence-learning evidence-cases docs lint extras browser compilers bench clean new-environment
 
 new-environment:
 	@$(ENVIRONMENT) create
@@ -83,10 +83,17 @@ docs: $(VENV)/.core  # the manual as a site, in build/site; `mkdocs serve` shows
 	$(BIN)/python docs/build.py
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
 
-evidence: $(VENV)/.all  # learning, compiling and exhaustive cases, which take longer
+durations: $(VENV)/.dev  # records the seconds of the tests that have last run, for the budget of CI
+	$(BIN)/python tests/support/durations.py --record
+
+evidence: evidence-learning evidence-cases  # all that CI leaves out
+
+evidence-learning: $(VENV)/.all
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(PYTEST) -m "slow or not slow" benchmarks/learning
-	$(PYTEST) -m slow
+
+evidence-cases: extras  # SHARD=2/4 runs the second of four parts
+	$(PYTEST) -m "slow and not guarantee"
 
 extras: $(VENV)/.all browser compilers  # everything that any test needs
 

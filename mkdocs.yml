@@ -110,6 +110,7 @@ nav:
       - reference/defaults.md
       - reference/decisions.md
       - reference/race.md
+      - reference/allotment.md
       - reference/fair-test.md
       - reference/statistics.md
       - reference/scenarios.md

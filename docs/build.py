@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import math
 import os
 import re
 import subprocess
@@ -21,18 +22,15 @@ from slipstream.config.files import SCHEDULES, run_from_dict
 from slipstream.config.reference import Option, group_options, list_options
 from slipstream.config.registry import find_algorithm, get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import read_request
-from slipstream.config.step_cost import NEGLIGIBLE_SECONDS
+from slipstream.config.step_cost import NEGLIGIBLE_SECONDS, CostClass
 from slipstream.config.values import ALIASES, get_option_types
-from slipstream.evaluation import fresh_episodes as fresh
-from slipstream.evaluation import trend
-from slipstream.planning import catalogue
+from slipstream.evaluation import costs, trend
+from slipstream.planning import allotment, catalogue
 from slipstream.planning.decisions.record import Decision, Formula
 from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.plan import list_values
 from slipstream.planning.resolver import resolve
-from slipstream.training.race import reserve
 from slipstream.training.race.scheduling import proposals, timetable
-from slipstream.training.answer import conclusion
 from slipstream.verdict.statistics import claims
 
 DOCS = Path(__file__).parent
@@ -190,17 +188,38 @@ def tabulate_race() -> str:
 def tabulate_statistics() -> str:
     """The constants of a verdict."""
     rows = {
-        "episodes of the policy": f"{fresh.POLICY_EPISODES}, or {fresh.MANY_EPISODES:,} after a catastrophe",
-        "episodes of random play and constant actions": f"{fresh.BASELINE_EPISODES}",
+        "episodes of the policy": f"{allotment.POLICY_EPISODES}, or {allotment.MANY_EPISODES:,} after a catastrophe",
+        "episodes of random play and constant actions": f"{allotment.BASELINE_EPISODES}",
         "a trend": f"{trend.MIN_STANDARD_ERRORS:.0f} standard errors between the last two quarters of the steps",
-        "its time": f"{format_percent(conclusion.TIME_FRACTION)} of the training time",
-        "the least time with a controller, or a met target after 10,000 steps": f"{conclusion.CLOSE_SECONDS:.0f} s",
-        f"otherwise, from {conclusion.MIN_JUDGED_STEPS:,} steps on": f"{conclusion.SHORT_RUN_SECONDS:.0f} s",
-        "the most for a test against your own player": f"{conclusion.MAX_TEST_SECONDS:.0f} s, or the time of training",
-        "its part of a time budget": f"up to {format_percent(reserve.MAX_FRACTION)}, or "
-        f"{format_percent(reserve.MAX_WHOLE_FRACTION)} with slow episodes",
-        "the same for such a test, with its control experiment": f"up to {format_percent(reserve.TEST_FRACTION)}",
-        f"the same for {claims.MIN_EPISODES} slow scenarios": f"up to {format_percent(reserve.MAX_TEST_FRACTION)}",
+    }
+    return tabulate_thresholds(rows)
+
+
+def tabulate_allotment() -> str:
+    """The parts of a limit of time, and the steps where there is none."""
+
+    def list_steps(steps: dict[CostClass, int]) -> str:
+        return ", ".join(f"{count:,} {cost.name.lower()}" for cost, count in steps.items())
+
+    rows = {
+        "the test": f"{format_percent(allotment.MIN_TEST)} to {format_percent(allotment.USUAL_TEST)} of a budget",
+        "the same with your player, scenarios or limits": f"up to {format_percent(allotment.QUESTION_TEST)}",
+        f"the same for {claims.MIN_EPISODES} slow scenarios, or a whole list": "all but "
+        f"{format_percent(allotment.MIN_TRAINING)}",
+        "the stress test": f"up to {format_percent(allotment.STRESS)}, or {format_percent(allotment.ROBUST_STRESS)} "
+        "with `robust`",
+    }
+    for phase, share in allotment.PREPARATIONS.items():
+        bounds = [f"at least {share.least:g} s"] if share.least else []
+        bounds += [f"at most {share.most:g} s"] if math.isfinite(share.most) else []
+        rows[phase.title] = ", ".join([f"up to {format_percent(share.fraction)}", *bounds])
+    rows |= {
+        "steps of a calibration without a limit": f"{list_steps(allotment.PREPARATION_STEPS)}; at most `total_steps`, "
+        f"or {allotment.MIN_PREPARATION_STEPS:,}",
+        "steps of a test without a limit": f"{list_steps(allotment.TEST_STEPS)}; or a tenth of those of training",
+        "its steps with your player, scenarios or limits": f"those of training, up to {allotment.QUESTION_FACTOR} "
+        "times as many",
+        "a trial of the set-up": f"below {costs.MIN_JUDGED_STEPS:,} steps and {costs.MIN_JUDGED_UPDATES:,} updates",
     }
     return tabulate_thresholds(rows)
 
@@ -331,6 +350,7 @@ def generated() -> dict[Path, str]:
     for name, tabulate in (
         ("race", tabulate_race),
         ("statistics", tabulate_statistics),
+        ("allotment", tabulate_allotment),
         ("defaults", tabulate_defaults),
         ("decisions", tabulate_decisions),
     ):

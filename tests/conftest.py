@@ -7,7 +7,6 @@ import itertools
 import json
 import os
 import re
-import subprocess
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -22,7 +21,7 @@ from hypothesis import HealthCheck, settings
 
 from slipstream.config import telemetry
 from slipstream.errors import ConfigError
-from slipstream.evaluation.layout import MANY_EPISODES
+from slipstream.planning.allotment import MANY_EPISODES
 
 os.environ.update(telemetry.OFF)
 gc.set_threshold(50_000, 20, 100)  # thousands of tests are collected, and none of them is garbage
@@ -61,14 +60,28 @@ def mark_exhaustive_cases(items: list[pytest.Item]) -> None:
             cases[index].add_marker("slow")
 
 
-def find_rotation(config: pytest.Config) -> int:
-    """Return $ROTATION, or else a number that changes with each commit to the source."""
-    if "ROTATION" in os.environ:
-        return int(os.environ["ROTATION"])
-    with suppress(OSError, ValueError):  # no git, or no checkout
-        done = subprocess.run(["git", "rev-parse", "HEAD:src"], cwd=config.rootpath, capture_output=True, check=False)
-        return int(done.stdout[:4], 16)
-    return 0
+def mark_crossed_cases(items: list[pytest.Item]) -> None:
+    """Mark the cells of each `crossed` test as slow that are neither in a column `always` nor on a kept diagonal."""
+    for item in items:
+        if marker := item.get_closest_marker("crossed"):
+            row, column = marker.args
+            cell = item.callspec  # type: ignore[attr-defined]
+            if cell.params[column] not in marker.kwargs["always"]:
+                columns = next(each.args[1] for each in item.iter_markers("parametrize") if each.args[0] == column)
+                costly = [name for name in columns if name not in marker.kwargs["always"]]
+                if (cell.indices[row] + costly.index(cell.params[column])) % marker.kwargs["every"]:
+                    item.add_marker("slow")
+
+
+def select_shard(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """With SHARD=k/n, keep the k-th of n parts. A file stays whole, as its tests share their fixtures."""
+    if shard := os.environ.get("SHARD"):
+        number, count = map(int, shard.split("/"))
+        if not 1 <= number <= count:
+            raise pytest.UsageError(f"SHARD: {shard} is not one of 1/{count} to {count}/{count}")
+        files = sorted({item.path for item in items})[number - 1 :: count]
+        config.hook.pytest_deselected(items=[item for item in items if item.path not in files])
+        items[:] = [item for item in items if item.path in files]
 
 
 def read_durations(config: pytest.Config) -> dict[str, float]:
@@ -76,31 +89,6 @@ def read_durations(config: pytest.Config) -> dict[str, float]:
     with suppress(OSError, ValueError):
         return json.loads((config.rootpath / DURATIONS).read_text())
     return {}
-
-
-def mark_rotating_cases(items: list[pytest.Item], rotation: int) -> None:
-    """Mark all but one in `every` of the cases with each costly value as slow; the values keep different cases."""
-    seen: Counter[tuple[str, object]] = Counter()
-    for item in items:
-        if marker := item.get_closest_marker("rotating"):
-            assert not item.get_closest_marker("guarantee"), f"{item.nodeid} is a guarantee, and must not rotate"
-            argument, costly = marker.args or (None, [None])  # without arguments, all cases are costly
-            value = item.callspec.params[argument] if argument else None  # type: ignore[attr-defined]
-            key = item.nodeid.partition("[")[0], value
-            if value in costly and (rotation + seen[key] + costly.index(value)) % marker.kwargs["every"]:
-                item.add_marker("slow")
-            seen[key] += 1
-
-
-def mark_alternating_fixtures(items: list[pytest.Item], rotation: int) -> None:
-    """Mark all cases of every other value of a costly fixture as slow, so that the fixture is not made."""
-    for item in items:
-        if marker := item.get_closest_marker("alternating"):
-            assert not item.get_closest_marker("guarantee"), f"{item.nodeid} is a guarantee, and must not alternate"
-            (fixture,) = marker.args
-            value = item.callspec.params[fixture]  # type: ignore[attr-defined]
-            if (rotation + marker.kwargs["values"].index(value)) % 2:
-                item.add_marker("slow")
 
 
 def is_in_first_tier(item: pytest.Item) -> bool:
@@ -113,12 +101,11 @@ def is_in_first_tier(item: pytest.Item) -> bool:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Ray's tests first and in one process: at the end the others would wait for them, and two Rays for each other."""
     mark_exhaustive_cases(items)
-    rotation = find_rotation(config)
-    mark_rotating_cases(items, rotation)
-    mark_alternating_fixtures(items, rotation)
+    mark_crossed_cases(items)
     for item in items:
         if is_in_first_tier(item):
             item.add_marker("first_tier")
+    select_shard(config, items)
     items.sort(key=lambda item: item.path.name not in WITH_RAY)
 
 
@@ -165,11 +152,11 @@ def no_unmarked_training(request: pytest.FixtureRequest, tmp_path_factory: pytes
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Store the duration of each case, and count the cells of the conformance test that have passed."""
+    """Store the duration of each case of CI, and count the cells of the conformance test that have passed."""
     config = terminalreporter.config
     seconds: Counter[str] = Counter()
     for report in itertools.chain(*terminalreporter.stats.values()):
-        if isinstance(report, pytest.TestReport):
+        if isinstance(report, pytest.TestReport) and ("slow" not in report.keywords or "guarantee" in report.keywords):
             seconds[report.nodeid] = round(seconds[report.nodeid] + report.duration, 2)
     if seconds and not hasattr(config, "workerinput"):
         longest = Counter(read_durations(config) | seconds).most_common()
@@ -179,21 +166,29 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     cells = [value for report in reports for name, value in report.user_properties if name == "cell"]
     if cells:
         counts = f"{len(cells)} cells, of which {cells.count('refusal')} are refusals"
-        terminalreporter.write_line(f"conformance with ROTATION={find_rotation(config)}: {counts}")
+        terminalreporter.write_line(f"conformance: {counts}")
 
 
 @pytest.fixture(scope="session", autouse=True)
 def small_verdicts() -> Iterator[None]:
-    """A verdict ends by a count of episodes, long before its time."""
+    """A verdict has a tenth of the episodes that users get."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("slipstream.evaluation.final_test.MANY_EPISODES", VERDICT_EPISODES)
+        patch.setattr("slipstream.planning.allotment.MANY_EPISODES", VERDICT_EPISODES)
         yield
 
 
 @pytest.fixture
 def large_verdicts(monkeypatch: pytest.MonkeyPatch) -> None:
     """A verdict has the size that users get."""
-    monkeypatch.setattr("slipstream.evaluation.final_test.MANY_EPISODES", MANY_EPISODES)
+    monkeypatch.setattr("slipstream.planning.allotment.MANY_EPISODES", MANY_EPISODES)
+
+
+@pytest.fixture(scope="module")
+def judged_trials() -> Iterator[None]:
+    """A run gets a test however few its steps are."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("slipstream.evaluation.costs.MIN_JUDGED_STEPS", 0)
+        yield
 
 
 @pytest.fixture(autouse=True)

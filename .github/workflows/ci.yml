@@ -22,7 +22,7 @@ jobs:
           - {python: "3.11", torch: "torch==2.13.0"}  # the torch of the published figures
           - {python: "3.15", torch: "torch==2.16.0"}
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 70
     steps:
       - uses: actions/checkout@v7
         with:
@@ -34,6 +34,11 @@ jobs:
         run: |
           python -m venv .venv
           .venv/bin/pip install ${{ matrix.torch }} --index-url https://download.pytorch.org/whl/cpu
+      - uses: actions/cache@v5  # what released commits make of their stored runs; the tests have a key of their own
+        with:
+          path: ~/.cache/slipstream-tests
+          key: releases-${{ matrix.python }}-${{ github.run_id }}
+          restore-keys: releases-${{ matrix.python }}-
       - run: bash .ci/run
       - run: make docs
 

@@ -10,8 +10,17 @@ permissions:
 
 jobs:
   evidence:
+    strategy:
+      fail-fast: false
+      matrix:
+        part:
+          - evidence-learning
+          - evidence-cases SHARD=1/4
+          - evidence-cases SHARD=2/4
+          - evidence-cases SHARD=3/4
+          - evidence-cases SHARD=4/4
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v7
         with:
@@ -19,7 +28,7 @@ jobs:
       - uses: actions/setup-python@v7
         with:
           python-version: "3.11"
-      - run: make browser evidence
+      - run: make ${{ matrix.part }}
 
   newest:  # what a new user gets: the newest Python, and no pinned dependency
     runs-on: ubuntu-24.04

@@ -72,6 +72,7 @@ def test_killed_and_stopped_actors_and_learners_are_replaced_and_nothing_is_lost
     assert run.log("the learner")
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_a_learner_that_always_dies_ends_the_run_and_keeps_it(tmp_path: Path) -> None:
     def script(live: Live) -> None:

@@ -123,23 +123,21 @@ DOORS: dict[str, Callable[[Trained, Path], None]] = {
     "against": partial(check_opponent, "against"),
     "init": partial(check_opponent, "init"),
 }
+COSTLY = ("onnx", "torch.export", "torchscript", "against", "init")
 
 
 @pytest.fixture(scope="module", params=FORMS)
 def trained(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trained]:
     form = FORMS[request.param]
     place = tmp_path_factory.mktemp("form")
-    with pytest.MonkeyPatch.context() as patch:  # so short a run gets no time for a verdict
-        patch.setattr("slipstream.training.segments.allot_seconds", lambda *_: 30.0)
-        result = ss.train(form.env, base=form.base, run=place / "run", show="none", workers=1, **form.options)
-        assert result.verdict.delivers_base != form.wins, result.verdict
-        yield Trained(form, result)
+    result = ss.train(form.env, base=form.base, run=place / "run", show="none", workers=1, **form.options)
+    assert result.verdict.delivers_base != form.wins, result.verdict
+    yield Trained(form, result)
     shutil.rmtree(place)
 
 
 @pytest.mark.parametrize("door", DOORS)
-@pytest.mark.rotating("door", ["onnx", "torch.export", "torchscript", "against", "init"], every=3)
-@pytest.mark.alternating("trained", values=list(FORMS))
+@pytest.mark.crossed("trained", "door", always=[door for door in DOORS if door not in COSTLY], every=4)
 @pytest.mark.trains
 def test_the_return_is_the_verdicts(trained: Trained, door: str, tmp_path: Path) -> None:
     if trained.form.wins or door not in (*EXPORTS, "as_module"):

@@ -280,28 +280,26 @@ OPERATIONS: dict[str, Callable[[Trained, Path], None]] = {
     "replay": check_replay,
     "report": check_report,
 }
-# A run has every other kind, and these operations for each. The others take turns; `make evidence` has all cells.
+# CI has these operations for every kind, and each other one for some kinds; `make evidence` has all cells.
 ALWAYS = ["verdict", "act", "export policy", "as_module", "distribution", "resume", "replay", "report"]
 
 
 @pytest.fixture(scope="module", params=KINDS)
-def trained(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trained]:
-    """A run that is this short gets no time for a verdict, unless it is given some."""
+def trained(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, judged_trials: None
+) -> Iterator[Trained]:
     kind = KINDS[request.param]
     place = tmp_path_factory.mktemp("kind")
     options = {"total_steps": STEPS, "show": "none"}
     if kind.parent is not None:
         options["init"] = ss.train(kind.env, run=place / "parent", **options | kind.parent).directory
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("slipstream.training.segments.allot_seconds", lambda *_: 30.0)
-        result = ss.train(kind.env, run=place / "run", **options | kind.options)
+    result = ss.train(kind.env, run=place / "run", **options | kind.options)
     yield Trained(kind, result)
     shutil.rmtree(place)
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-@pytest.mark.rotating("operation", [name for name in OPERATIONS if name not in ALWAYS], every=9)
-@pytest.mark.alternating("trained", values=list(KINDS))
+@pytest.mark.crossed("trained", "operation", always=ALWAYS, every=12)
 @pytest.mark.trains
 def test_cell(trained: Trained, operation: str, tmp_path: Path, record_property: Callable) -> None:
     is_refused = any(operation in REFUSALS[trait] and applies(trained.policy) for trait, applies in TRAITS.items())

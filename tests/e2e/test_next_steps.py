@@ -78,7 +78,7 @@ def list_commands(printed: str, page: str) -> list[list[str]]:
         ("--total-steps 1000 --no-verdict", "undecided"),
     ],
 )
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=2)
 def test_advised_commands_work_without_extras(
     options: str, word: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

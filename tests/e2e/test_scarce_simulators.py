@@ -128,7 +128,7 @@ def test_more_workers_and_copies_than_max_envs_are_refused(tmp_path: Path) -> No
     ],
     ids=lambda options: list(options)[-1],
 )
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=2)
 def test_nothing_opens_more_than_max_envs(options: dict[str, Any], tmp_path: Path) -> None:
     options = {"max_envs": LICENCES} | options
     arguments = {"folder": str(tmp_path), "licences": options["max_envs"]}

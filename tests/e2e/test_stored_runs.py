@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import platform
 import shutil
 import subprocess
 import sys
@@ -28,6 +27,8 @@ from slipstream.config.machine import describe_machine
 from slipstream.nets.kernels.library import get_library
 from slipstream.store import checkpoint
 from slipstream.tools.report.write import report
+from slipstream.training.race.event_log import repeat_decisions
+from slipstream.training.race.ledger_file import read_ledger
 
 pytestmark = pytest.mark.guarantee
 ROOT = Path(__file__).parents[2]
@@ -39,9 +40,13 @@ RELEASED = {
     "08393bc": DATA / "runs-format-4",
     "92be953e": DATA / "runs-0.5",
     "031af882": DATA / "runs-0.6",
+    "9f22c60e": DATA / "runs-0.7",
+    "9d0c2f5b": DATA / "runs-0.8",
+    "f77d5474": DATA / "runs-0.9",
 }
 FOLDERS = [*RELEASED.values(), DATA / "runs-format-1" / "avx512"]
 RUNS = [run for folder in FOLDERS for run in sorted(folder.iterdir()) if (run / "config.yaml").exists()]
+WITHOUT_BASE = [run for run in RUNS if not (run / "controller.json").exists() and "base" not in run.name]
 
 
 def copied(run: Path, place: Path) -> Path:
@@ -49,7 +54,7 @@ def copied(run: Path, place: Path) -> Path:
 
 
 def test_all_are_there() -> None:
-    assert [sum(run.parent == folder for run in RUNS) for folder in FOLDERS] == [5, 4, 3, 3, 2, 1, 5]
+    assert [sum(run.parent == folder for run in RUNS) for folder in FOLDERS] == [5, 4, 3, 3, 2, 1, 1, 2, 5, 5]
 
 
 def checkout(commit: str, place: Path) -> Path:
@@ -76,7 +81,7 @@ def ask_commit(commit: str, place: Path) -> Path:
     script = ROOT / "tests" / "support" / "released.py"
     files = [script, *sorted(file for file in RELEASED[commit].rglob("*") if file.is_file())]
     libraries = sorted(f"{each.name} {each.version}" for each in distributions() if "slipstream" not in each.name)
-    machine = sys.version, platform.node(), describe_machine(), libraries, any((ROOT / "src").rglob("*.so"))
+    machine = sys.version, describe_machine(), libraries, any((ROOT / "src").rglob("*.so"))
     key = hashlib.sha256(repr([machine, [zlib.crc32(file.read_bytes()) for file in files]]).encode()).hexdigest()
     cached = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"), "slipstream-tests", f"{commit}-{key[:16]}")
     if (cached / "found.json").exists():  # it is written last
@@ -85,7 +90,7 @@ def ask_commit(commit: str, place: Path) -> Path:
     shutil.rmtree(cached, ignore_errors=True)
     cached.mkdir(parents=True)
     command = [sys.executable, str(script), str(RELEASED[commit]), str(cached)]
-    environ = {**os.environ, "PYTHONPATH": str(source), "SLIPSTREAM_STANDBY": "0"}
+    environ = {**os.environ, "PYTHONPATH": os.pathsep.join([str(source), str(ROOT)]), "SLIPSTREAM_STANDBY": "0"}
     done = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert json.loads((cached / "found.json").read_text())["source"].startswith(str(source))
@@ -93,7 +98,6 @@ def ask_commit(commit: str, place: Path) -> Path:
 
 
 @pytest.mark.trains
-@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("commit", RELEASED)
 def test_they_evaluate_and_replay_as_with_the_commit_that_stored_them(commit: str, tmp_path: Path) -> None:
     shutil.copytree(ask_commit(commit, tmp_path), tmp_path, dirs_exist_ok=True)
@@ -115,8 +119,7 @@ def test_they_evaluate_and_replay_as_with_the_commit_that_stored_them(commit: st
 
 
 @pytest.mark.trains
-@pytest.mark.exhaustive(keep=5)
-@pytest.mark.parametrize("run", RUNS, ids=lambda run: f"{run.parent.name}-{run.name}")
+@pytest.mark.parametrize("run", WITHOUT_BASE, ids=lambda run: f"{run.parent.name}-{run.name}")
 def test_it_is_resumed_exported_and_reported(run: Path, tmp_path: Path) -> None:
     stored = copied(run, tmp_path)
     then = json.loads(run.with_suffix(".eval.json").read_text())
@@ -175,6 +178,7 @@ def test_a_stored_verdict_is_read(name: str, tmp_path: Path) -> None:
         ("runs-0.7/crisscross-base", "lost", "controller"),
         ("runs-0.8/ballbeam-base-lqr", "lost", "controller"),
         ("runs-0.8/distillation-proof", "won", "final"),
+        ("runs-0.9/heater-tuned", "won", "final"),
     ],
 )
 def test_a_stored_run_with_base_keeps_its_delivery(name: str, outcome: str, delivery: str, tmp_path: Path) -> None:
@@ -187,7 +191,7 @@ def test_a_stored_run_with_base_keeps_its_delivery(name: str, outcome: str, deli
     assert before.usage.follows_base == (delivery == "controller")
     assert ss.evaluate(stored, episodes=20).mean == pytest.approx(then["mean"], abs=then["std"] / 2)
     ss.resume(stored, total_steps=before.steps + 300, verdict=False, show="none")
-    judged = ss.judge(stored, 22 if outcome == "won" else 6, show="none")
+    judged = ss.judge(stored, max(22, verdict.played) if outcome == "won" else 6, show="none")
     assert (judged.beats_base, judged.test_number) == (outcome == "won", 2)
     assert ss.load(stored).usage.follows_base == before.usage.follows_base
     kept = [ss.load(file).weights.tobytes() for file in stored.glob("proof/*")]
@@ -203,6 +207,21 @@ def test_an_interrupted_time_budget_resumes(tmp_path: Path) -> None:
     assert [trial["score"] for trial in result.summary["attempts"][:4]] == [each["score"] for each in before[:4]]
     assert len(result.summary["attempts"]) > 4
     assert result.verdict.fresh
+
+
+@pytest.mark.trains
+@pytest.mark.quiet
+def test_an_interrupted_race_with_tuning_resumes_and_repeats_its_decisions(tmp_path: Path) -> None:
+    stored = copied(RELEASED["f77d5474"] / "unfinished" / "heater", tmp_path)
+    before = read_ledger(stored)
+    earlier = len(list(repeat_decisions(stored)))
+    result = ss.resume(stored, time_budget=10, show="none")
+    assert [trial["name"] for trial in result.summary["attempts"][:2]] == [each.name for each in before.trials[:2]]
+    assert (result.verdict.fresh, result.verdict.outcome) == (True, "won")
+    assert result.summary["time"]["taken"]["earlier calls"] == pytest.approx(before.used, abs=0.01)
+    decisions = list(repeat_decisions(stored))
+    assert len(decisions) > earlier > 0
+    assert all(logged == repeated for logged, repeated in decisions)
 
 
 def test_a_run_of_a_newer_format_is_rejected_in_one_line(tmp_path: Path) -> None:

@@ -72,7 +72,7 @@ def test_a_controller_reads_its_own_episode(kind: str) -> None:
 @pytest.mark.trains
 @pytest.mark.parametrize("option", ["against", "init", "base"])
 @pytest.mark.parametrize("kind", ["info", "a closure"])
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=2)
 def test_training_measures_it_in_its_own_episodes(kind: str, option: str, tmp_path: Path) -> None:
     env = Secret()
     env.reset(seed=0)

@@ -423,6 +423,7 @@ def test_a_collision_counts_once_and_a_ramp_may_be_empty() -> None:
         env.close()
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_a_run_without_the_revision_keeps_its_spaces(tmp_path: Path) -> None:
     """Runs of formats 1 and 2 lack the option: their signals observe eight lanes, two phases and the age."""

@@ -85,7 +85,6 @@ def test_a_budget_takes_arrays_tables_and_a_constructor_that_changes_them(monkey
     kwargs = {"config": {"length": 5}, "prices": np.array([1, 2]), "table": pd.DataFrame({"price": [3]})}
     before = copy.deepcopy(kwargs)
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"default": {}, "other": {"algo.gamma": 0.9}})
-    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 2.0)
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
     options = {"env_kwargs": kwargs, "time_budget": "10m", "total_steps": 400, "run": "run", "show": "none"}
     run = ss.train(Consuming, **options)
@@ -172,7 +171,7 @@ class Subclassed(Valve):
 
 @pytest.mark.trains
 @pytest.mark.parametrize("form", ["input", "output"])
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=1)
 def test_subclasses_of_spaces_count_as_those_spaces(form: str) -> None:
     run = ss.train(Subclassed, base=lambda obs: open_valve(obs["readings"]), residual={"form": form}, **SHORT)
     assert run.verdict.fresh
@@ -222,7 +221,7 @@ def test_a_waiting_simulator_that_walks_through_its_data_replays() -> None:
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("algorithm", ["ppo", "a3c", "impala", "appo", "sac", "td3", "xqc", "cmaes", "lqr"])
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=3)
 def test_max_envs_accepts_the_plan_that_it_has_made(algorithm: str, monkeypatch: pytest.MonkeyPatch) -> None:
     plain = Facts("gaussian", dimensions=1)
     kinds: list[Facts | None] = [plain, replace(plain, waits=True), replace(plain, goals=True)]

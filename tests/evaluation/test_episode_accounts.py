@@ -127,7 +127,7 @@ CONTROLLERS = {
 
 @pytest.mark.parametrize("kind", CONTROLLERS)
 @pytest.mark.heavy
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=3)
 def test_each_episode_has_its_own_controller(kind: str) -> None:
     comparison = ss.evaluate(PI, 24, env=Room, copies=8, against=CONTROLLERS[kind]()).against
     assert (comparison.paired, comparison.low, comparison.high) == (True, 0, 0)
@@ -201,7 +201,7 @@ class TwoPorts(Logged):
 
 @pytest.mark.trains
 @pytest.mark.parametrize(("env", "reuses"), [(Logged, False), (TwoPorts, True)])
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=1)
 def test_an_evaluation_takes_spare_indices_where_there_are_any(env: type, reuses: bool, tmp_path: Path) -> None:
     def measure_logs(*_: object) -> list[int]:
         return [(tmp_path / f"steps-{index}").stat().st_size for index in (0, 1)]

@@ -131,7 +131,7 @@ def test_only_the_scenarios_before_a_missing_one_count() -> None:
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("env", ENVIRONMENTS)
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=8)
 def test_an_evaluation_has_the_oracles_mean_in_any_environment(env: str, tmp_path: Path) -> None:
     """An environment without a seed misses an interval by chance, but not by twice its width."""
     make = partial(ENVIRONMENTS[env], str(tmp_path), "test")
@@ -148,7 +148,7 @@ def test_an_evaluation_has_the_oracles_mean_in_any_environment(env: str, tmp_pat
 
 @pytest.mark.heavy
 @pytest.mark.parametrize(("env", "kind"), [("GlobalMass", "rare state"), ("Months", "global variable")])
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=1)
 def test_the_remedies_of_an_environment_and_of_a_controller_add_up(env: str, kind: str, tmp_path: Path) -> None:
     cell = cells.measure_evaluation(env, kind, tmp_path)
     assert (cell.means, cell.is_wrong) == (1, False), cell.said
@@ -156,7 +156,7 @@ def test_the_remedies_of_an_environment_and_of_a_controller_add_up(env: str, kin
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("kind", [kind for kind in controllers.CONTROLLERS if "generator" not in kind])
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=5)
 def test_an_evaluation_has_the_oracles_returns_for_any_controller(kind: str) -> None:
     controllers.forget_state()
     found = ss.evaluate(controllers.CONTROLLERS[kind](), 13, env=Weeks, against=controllers.do_nothing)
@@ -264,7 +264,7 @@ def test_state_that_no_process_can_clear_is_refused_before_training(tmp_path: Pa
 @pytest.mark.parametrize(
     "options", [{"against": controllers.WallClock}, {"base": controllers.WallClock, "time_budget": 60}]
 )
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=1)
 def test_a_controller_that_reads_the_clock_is_refused_before_training(options: dict[str, Any], tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=r"WallClock reads the wall clock.*dt="):
         ss.train(Plain, run=tmp_path / "run", show="none", **options)
@@ -333,7 +333,7 @@ def test_every_figure_names_its_data(tmp_path: Path) -> None:
 
 @pytest.mark.trains
 @pytest.mark.parametrize("walks", [False, True])
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=1)
 def test_a_race_is_validated_on_other_scenarios_than_its_verdict_and_eval(
     walks: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -393,15 +393,6 @@ def test_a_vectorized_environment_serves_both_players() -> None:
 
     same = ss.evaluate(controllers.PI, 16, env=make, against=controllers.PI).against
     assert (same.paired, same.difference) == (True, 0)
-
-
-@pytest.mark.trains
-def test_a_test_that_is_slower_than_planned_gets_overtime(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("slipstream.training.segments.allot_seconds", lambda *_: 0.01)
-    monkeypatch.setattr("slipstream.evaluation.final_test.OVERTIME_FACTOR", 500)
-    verdict = ss.train(Shift, against=controllers.do_nothing, total_steps=2_000, run=tmp_path, show="none").verdict
-    assert verdict.fresh
-    assert verdict.played >= 3
 
 
 def test_the_first_of_few_training_episodes_are_no_catastrophes() -> None:

@@ -62,13 +62,6 @@ def list_weeks(*bounds: int) -> list[dict[str, Any]]:
     return [{"name": f"week {week}", "options": {"week": week}} for week in range(*bounds)]
 
 
-@pytest.fixture(scope="module", autouse=True)
-def ample_time() -> Any:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("slipstream.training.segments.allot_seconds", lambda *_: 60.0)
-        yield
-
-
 @pytest.fixture(scope="module")
 def original(tmp_path_factory: pytest.TempPathFactory) -> ss.Result:
     lists = {"train": list_weeks(0, 52, 2), "test": list_weeks(3, 50, 4)}

@@ -17,15 +17,11 @@ import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.evaluation.trend import find_trend
 from slipstream.store import checkpoint
-from slipstream.training.answer import conclusion
 
 UNTRAINED = {"total_steps": 1_000, "algo": {"learning_rate": 1e-12}, "net": {"core": "none"}, "explore": "none"}
 
 
-@pytest.fixture(autouse=True)
-def ample_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The verdict then ends by its count of episodes, on a machine of any speed."""
-    monkeypatch.setattr(conclusion, "TIME_FRACTION", 1_000)
+pytestmark = pytest.mark.usefixtures("judged_trials")
 
 
 def train(env: type, place: Path, **options: Any) -> ss.Result:
@@ -305,11 +301,10 @@ def test_a_target_that_luck_has_met_is_not_reached(tmp_path: Path) -> None:
 
 @pytest.mark.trains
 @pytest.mark.parametrize(("workers", "copies"), [(1, 2), (2, 3), (2, 16)])
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=1)
 def test_a_verdict_has_the_episodes_of_eval(
     workers: int, copies: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("slipstream.training.segments.allot_seconds", lambda *_: 60.0)
     options = {"workers": workers, "copies": copies, "total_steps": 4_000, "env_kwargs": {"discrete": False}}
     run = ss.train(Target, run=tmp_path / "run", show="none", **options)
     evaluation = ss.evaluate(run, deterministic=True)

@@ -52,7 +52,7 @@ class Raising(Corridor):
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=3)
 def test_a_problem_comes_first_with_its_remedy(
     env: Any, severity: str, text: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

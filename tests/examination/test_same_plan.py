@@ -21,7 +21,7 @@ OPTIONS = {"total_steps": 500_000, "env_kwargs": {"discrete": False}, "backend":
 
 @pytest.mark.parametrize("cores", [1, 2, 4, 5, 8, 16, 32, 64])
 @pytest.mark.heavy
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=3)
 def test_check_and_train_have_one_plan(cores: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The measured times are replaced by constants, as two measurements differ."""
     for module in (planning, probe):

@@ -50,7 +50,6 @@ def test_it_trains_resumes_replays_and_exports(tmp_path: Path) -> None:
 
 @pytest.mark.trains
 def test_it_races(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("slipstream.training.race.budget.allot_verdict_seconds", lambda _: 2.0)
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
     options = OPTIONS | {"env_kwargs": {"max_episode_steps": 50}, "total_steps": 2_000}
     result = ss.train("CartPole-v1", time_budget="10m", run=tmp_path / "run", **options)

@@ -109,7 +109,7 @@ def assert_bad_readings_are_skipped(begin_episode: Any) -> None:
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("format", ["policy", "numpy", "c", "onnx", TORCH_FORMAT])
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=2)
 def test_a_reading_that_is_not_finite_is_an_error_and_leaves_the_state(format: str, tmp_path: Path) -> None:
     if format == "c" and not shutil.which("cc"):
         pytest.skip("needs a C compiler")

@@ -68,7 +68,6 @@ class Licensed(Match):
 
 @pytest.fixture(autouse=True)
 def shorten_races(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 1.0)
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
 
 
@@ -116,7 +115,7 @@ def test_a_copy_that_remembers_its_use_is_not_lent_again() -> None:
 
 
 @pytest.mark.parametrize("options", [{}, {"time_budget": "10m", "algo": {"gamma": 0.9}, "algorithm": "ppo"}])
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=1)
 def test_a_run_goes_on_with_the_copies_that_can_be_opened(options: dict[str, Any]) -> None:
     with pytest.warns(UserWarning, match=r"goes on with at most \d+ environments \(max_envs\).*licences"):
         run = ss.train(Licensed, total_steps=2_000, run="run", show="none", **options)

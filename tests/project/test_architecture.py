@@ -188,16 +188,22 @@ def test_public_functions_and_classes_in_modules_are_documented() -> None:
 
 # class -> (its flags begin so, names under which an object of it is known where it is read)
 OPTIONS: dict[type, tuple[str, set[str]]] = {
-    Run: ("", {"run", "options", "old", "new", "ready", "base", "o", "self"}),
-    options.Net: ("net.", {"net", "self"}),
-    options.Rule: ("rule.", {"rule", "options", "o", "self"}),
+    Run: ("", {"run", "options", "old", "new", "ready", "base", "o"}),
+    options.Net: ("net.", {"net"}),
+    options.Rule: ("rule.", {"rule", "options", "o"}),
     options.Split: ("split.", {"split", "options", "o", "s"}),
     options.Replay: ("replay.", {"replay", "options", "r", "o"}),
     options.Pool: ("pool.", {"pool", "options", "o"}),
     options.Hierarchy: ("hierarchy.", {"hierarchy", "h"}),
     options.Limits: ("limits.", {"limits"}),
     options.Watch: ("watch.", {"watch", "options", "w"}),
+    options.Residual: ("residual.", {"residual", "options"}),
     a3c.Hyperparameters: ("algo.", {"hyper", "algo", "a"}),
+}
+BY_NAME = re.compile(r"vars\((?:\w+\.)*(\w+)\)\.get\('(\w+)'|getattr\((?:\w+\.)*(\w+), '(\w+)'")
+ALGORITHMS = ("appo", "cmaes", "dqn", "impala", "lqr", "mbpg", "nstep_q", "ppo", "sac", "td3", "tqc", "xqc")
+READERS = {cls: names for cls, (_, names) in OPTIONS.items()} | {
+    importlib.import_module(f"slipstream.algos.{name}").Hyperparameters: {"hyper", "algo"} for name in ALGORITHMS
 }
 
 
@@ -211,7 +217,7 @@ def fields_of(cls: type) -> Iterator[tuple[str, str]]:
             yield field.target.id, text.value if isinstance(text, ast.Constant) else ""
 
 
-@pytest.mark.parametrize("cls", OPTIONS, ids=lambda c: c.__name__)
+@pytest.mark.parametrize("cls", READERS, ids=lambda c: f"{c.__module__.rpartition('.')[2]}.{c.__name__}")
 @pytest.mark.heavy
 def test_every_option_has_help_and_is_read(cls: type) -> None:
     """None is parsed, checked and then ignored."""
@@ -219,8 +225,8 @@ def test_every_option_has_help_and_is_read(cls: type) -> None:
     assert fields
     for name, text in fields.items():
         assert len(text) > 8, f"{cls.__name__}.{name} has no help text"
-    read = {field for owner, field in read_anywhere() if owner in OPTIONS[cls][1]}
-    if cls is a3c.Hyperparameters:  # whatever the algorithm, schedule.py reads these by name
+    read = {field for owner, field in read_anywhere() if owner in {*READERS[cls], f"self of {cls.__name__}"}}
+    if cls.__name__ == "Hyperparameters":  # whatever the algorithm, schedule.py reads these by name
         read |= {"learning_rate", "learning_rate_schedule"}
     assert set(fields) <= read, f"{cls.__name__}: {sorted(set(fields) - read)} change nothing"
 
@@ -230,15 +236,22 @@ def read_anywhere() -> set[tuple[str, str]]:
     return {found for _, tree in trees() for found in reads(tree)}
 
 
-def reads(tree: ast.AST) -> Iterator[tuple[str, str]]:
+def reads(tree: ast.AST, cls: str = "") -> Iterator[tuple[str, str]]:
     """(owner, attribute) of every `owner.attribute` that is read, functions named `check` left out."""
     for node in ast.iter_child_nodes(tree):
         if isinstance(node, ast.FunctionDef) and node.name == "check":
             continue
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load):
-            owner = node.value
-            yield (owner.attr if isinstance(owner, ast.Attribute) else getattr(owner, "id", "")), node.attr
-        yield from reads(node)
+            owner = node.value.attr if isinstance(node.value, ast.Attribute) else getattr(node.value, "id", "")
+            yield f"self of {cls}" if owner == "self" else owner, node.attr
+        if (
+            isinstance(node, ast.Call)
+            and node.args
+            and isinstance(node.args[-1], ast.Constant)
+            and (name := BY_NAME.match(ast.unparse(node)))
+        ):
+            yield name[1] or name[3], name[2] or name[4]
+        yield from reads(node, node.name if isinstance(node, ast.ClassDef) else cls)
 
 
 @pytest.mark.heavy

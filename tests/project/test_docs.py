@@ -292,6 +292,23 @@ def test_the_tutorial_runs_and_prints_such_lines(
     assert "final temperature" in shown
 
 
+@pytest.mark.trains
+@pytest.mark.quiet
+def test_the_main_command_of_the_readme_runs_as_typed(tmp_path: Path) -> None:
+    """It is the one test that waits for a whole budget on the real clock."""
+    shutil.copytree(ROOT / "examples/tutorial", tmp_path / "examples/tutorial")
+    command = [sys.executable, "-m", *shlex.split(commands("README.md")[0])]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=200)
+    assert done.returncode == 0, done.stdout + done.stderr
+    (file,) = tmp_path.glob("runs/*/summary.json")
+    summary = json.loads(file.read_text())
+    returns = {name: figures[0] for name, figures in summary["verdict"]["intervals"].items()}
+    assert returns["the controller PI"] == pytest.approx(-13.2, abs=3)
+    assert returns["policy"] > returns["the controller PI"], done.stdout
+    assert sum(summary["time"]["taken"].values()) < 60 + 5
+    assert re.search(r"^time +[\d.]+ s of 60 s: examination", done.stdout, re.M)
+
+
 def test_the_tank_among_the_examples_is_the_tutorials() -> None:
     code = blocks("docs/tutorial.md", "python")[0].removeprefix("# tank.py\n")
     assert (ROOT / "examples/tutorial/tank.py").read_text().endswith(code)

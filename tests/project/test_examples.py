@@ -249,7 +249,7 @@ def compare(ours: torch.nn.Module, theirs: torch.nn.Module) -> None:
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("name", ["ppo_loop.py", "ppo_async_loop.py"])
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=1)
 def test_a_loop_of_ones_own_learns(name: str, tmp_path: Path) -> None:
     assert len((EXAMPLES / name).read_text().splitlines()) <= 80
     printed = script(name, tmp_path)

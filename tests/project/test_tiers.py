@@ -1,4 +1,4 @@
-"""The first tier of the tests stays free of trainings, and no guarantee leaves CI.
+"""The first tier of the tests stays free of trainings, no guarantee leaves CI, and CI keeps its budget.
 
 `python tests/project/test_tiers.py` writes the list of guarantees again.
 """
@@ -11,6 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import durations
 import pytest
 
 ROOT = Path(__file__).parents[2]
@@ -66,6 +67,32 @@ def list_guarantees() -> list[str]:
 
 def test_the_marked_guarantees_are_those_of_the_list() -> None:
     assert list_guarantees() == GUARANTEES.read_text().splitlines()
+
+
+def test_every_costly_test_has_a_capability_and_a_recorded_duration() -> None:
+    tests = durations.list_tests()
+    recorded = durations.read_recorded()
+    assert [file for file in tests if not durations.find_capability(file)] == []
+    costly = [
+        (file, name) for file, own in tests.items() for name, markers in own.items() if markers & durations.COSTLY
+    ]
+    missing = [f"{file}::{name}" for file, name in costly if name not in recorded.get(file, {})]
+    assert not missing, "run the whole files of these tests, and then `make durations`"
+    assert durations.merge(recorded, {}, tests) == recorded, "`make durations` drops the tests that have left CI"
+
+
+def test_no_capability_exceeds_its_share_of_the_budget() -> None:
+    assert sum(own["percent"] for own in durations.LIMITS["capabilities"].values()) == pytest.approx(100)
+    assert not durations.list_excesses(durations.read_recorded()), "mark weaker tests of these as `slow`"
+
+
+def test_the_check_names_a_capability_on_a_machine_of_any_speed() -> None:
+    recorded = durations.read_recorded()
+    slower = {file: {name: 3 * seconds for name, seconds in own.items()} for file, own in recorded.items()}
+    assert not durations.list_excesses(durations.scale_to_reference(slower, recorded))
+    slower["training/test_race.py"]["test_new"] = 0.3 * durations.LIMITS["seconds"]
+    (excess,) = durations.list_excesses(durations.scale_to_reference(slower, recorded))
+    assert excess.startswith(durations.find_capability("training/test_race.py"))
 
 
 if __name__ == "__main__":

@@ -139,7 +139,6 @@ def test_a_budget_is_described_as_a_whole_also_after_a_move(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"default": {}, "other": {"net.log_std": -1.0}})
-    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 0.5)
     monkeypatch.chdir(tmp_path)
     command = ["train", "table_envs:Offers", "--time-budget", "10m", "--total-steps", "1000", "--resume", "--run"]
     assert cli.run([*command, "first"]) == 0

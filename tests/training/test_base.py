@@ -117,7 +117,7 @@ def test_the_pair_is_distilled_into_a_network_that_stands_alone(corrected: ss.Re
 
 @pytest.mark.trains
 @pytest.mark.parametrize("algorithm", ["ppo", "sac", "cmaes", "lqr"])
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=2)
 def test_a_controller_that_cannot_be_beaten_is_delivered_unchanged(algorithm: str, tmp_path: Path) -> None:
     steps = 400 if algorithm == "sac" else 3_000
     run = ss.train(Valve, base=open_valve, algorithm=algorithm, total_steps=steps, run=tmp_path / "run", **QUIET)
@@ -170,7 +170,7 @@ def take_last_allowed(obs: np.ndarray, action_mask: np.ndarray) -> int:
     ("env", "controller", "algorithm"),
     [(Match, name_sign_late, "ppo"), (Match, name_sign_late, "dqn"), (Masked, take_last_allowed, "ppo")],
 )
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=1)
 def test_choices_are_overruled_where_that_pays(env: Any, controller: Any, algorithm: str, tmp_path: Path) -> None:
     run = ss.train(env, base=controller, algorithm=algorithm, total_steps=12_000, run=tmp_path, **QUIET)
     assert run.verdict.beats_base
@@ -193,7 +193,6 @@ def test_a_budget_races_both_forms_and_a_trial_from_scratch(tmp_path: Path, monk
         return {name: options for name, options in portfolio.list_candidates(*arguments).items() if name in names}
 
     monkeypatch.setattr(budget, "list_candidates", list_first_candidates)
-    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 2.0)
     monkeypatch.setattr("slipstream.training.race.scheduling.proposals.Proposer._fits", lambda *_: True)
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
     run = ss.train(Room, base=Sluggish, time_budget="10m", total_steps=2_000, run=tmp_path, show="none")

@@ -96,7 +96,6 @@ def test_every_trial_of_a_budget_keeps_to_it(
         assert residual.span * residual.units[0] < 1.001 * largest
 
     monkeypatch.setattr(budget, "list_candidates", lambda *_: dict(list(candidates.items())[:3]))
-    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 2.0)
     monkeypatch.setattr("slipstream.training.race.scheduling.proposals.Proposer._fits", lambda *_: True)
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
     run = ss.train(

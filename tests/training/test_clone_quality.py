@@ -15,7 +15,6 @@ from slipstream.nets.distributions import Head
 from slipstream.store import checkpoint
 from slipstream.training.features.cloning.fidelity import list_missed_actions
 from slipstream.training.features.cloning.whitening import compute_whitening
-from slipstream.training.answer import conclusion
 
 
 class Tracker(Valve):
@@ -100,7 +99,6 @@ class Reversed(Match):
 
 @pytest.mark.slow
 def test_the_best_policy_of_training_is_delivered(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(conclusion, "TIME_FRACTION", 1_000)
     data = {"env_kwargs": {"steps": 4_000}, "evaluate_env_kwargs": {"steps": 1e9}, "copies": 8}
     result = train(
         Reversed,

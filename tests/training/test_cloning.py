@@ -11,7 +11,6 @@ from plants import Logged, Masked, Match, Panel, Valve, name_sign, open_valve, o
 
 import slipstream as ss
 from slipstream.cli import main as cli
-from slipstream.training.answer import conclusion
 
 pytestmark = pytest.mark.trains
 
@@ -58,7 +57,6 @@ def test_the_actor_waits_for_the_critic(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_the_clone_is_delivered_if_rl_makes_it_worse(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(conclusion, "TIME_FRACTION", 1_000)
     ruinous = {"learning_rate": 0.5, "desired_kl": 0.0, "epochs": 40}
     result = train(Valve, tmp_path, init=open_valve, total_steps=1_500, algo=ruinous)
     assert result.verdict.delivers_clone

@@ -48,7 +48,7 @@ def test_a_feasible_policy_replaces_a_controller_that_violates_the_limit(
 
 
 @pytest.mark.parametrize("role", ["base", "against"])
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=1)
 def test_an_infeasible_policy_is_not_advised(role: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     options = {role: lambda obs: np.float32([0]), "algorithm": "ppo", "total_steps": 2_000}
     verdict = ss.train(Turbine, constraints={"cost": ">= 101"}, run=tmp_path, show="none", **options).verdict

@@ -25,6 +25,7 @@ from slipstream.config.facts import Facts
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.validation import Validation, ValidationSet
 from slipstream.examination.planning import make_plan, make_request
+from slipstream.planning.allotment import SPANS, Span
 from slipstream.tools.report.race import make_race_chart
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.race import budget
@@ -111,9 +112,8 @@ class Weather(gym.Env):
 @pytest.fixture
 def two_candidates(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget, "list_candidates", lambda *_: TWO)
-    monkeypatch.setattr("slipstream.training.race.pilot.PILOT_FRACTION", 0.0)
+    monkeypatch.setitem(SPANS, Span.PILOT, SPANS[Span.PILOT]._replace(fraction=0.0))
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
-    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 0.5)
 
 
 @pytest.mark.trains

@@ -22,7 +22,6 @@ from slipstream.cli import main
 from slipstream.training.race import budget
 
 budget.list_candidates = lambda *_: {"default": {}, "other": {"net.log_std": -1.0}}
-budget.allot_verdict_seconds = lambda _: 10.0
 sys.exit(main.run(sys.argv[1:]))
 """
 

@@ -15,7 +15,6 @@ from loops import EFFECT, Loop, compute_response, regulate
 
 import slipstream as ss
 from slipstream.cli import main as cli
-from slipstream.training import segments
 
 QUICK = {"show": "none", "workers": 1, "backend": "thread", "base": regulate}
 TUNED = QUICK | {"tune": {"kp": (0.1, 3.0)}, "total_steps": 8_000}
@@ -30,15 +29,14 @@ class Odometer(Loop):
 
 
 @pytest.fixture(scope="module", autouse=True)
-def ample_time() -> Iterator[None]:
+def few_scenarios() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(segments, "STRESS_FRACTION", 1e4)
-        patch.setattr("slipstream.evaluation.stress.after_win.MAX_SCENARIOS", 6)
+        patch.setattr("slipstream.planning.allotment.MAX_STRESS_SCENARIOS", 6)
         yield
 
 
 @pytest.fixture(scope="module")
-def fragile(ample_time: None, tmp_path_factory: pytest.TempPathFactory) -> ss.Result:
+def fragile(few_scenarios: None, tmp_path_factory: pytest.TempPathFactory) -> ss.Result:
     return ss.train(Loop, run=tmp_path_factory.mktemp("fragile") / "run", **TUNED)
 
 
@@ -134,7 +132,7 @@ def test_only_training_without_limits_includes_the_unchanged_plant(tmp_path: Pat
 
 
 @pytest.mark.parametrize("algorithm", ["ppo", "sac", "mbpg", "lqr"])
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=2)
 def test_each_kind_of_learner_trains_on_the_perturbed_plant(tmp_path: Path, algorithm: str) -> None:
     options = QUICK | {"algorithm": algorithm, "total_steps": 800, "verdict": False}
     returns: list[float] = []
@@ -149,7 +147,7 @@ def test_each_kind_of_learner_trains_on_the_perturbed_plant(tmp_path: Path, algo
 
 
 @pytest.mark.parametrize("format", ["numpy", "c", "torchscript", "onnx"])
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=2)
 def test_every_export_keeps_the_last_action(limited: ss.Result, tmp_path: Path, format: str) -> None:
     if format == "onnx":
         pytest.importorskip("onnxruntime")
@@ -167,7 +165,7 @@ def _name_newest(run: ss.Result) -> str:
 
 
 @pytest.fixture(scope="module")
-def limited(ample_time: None, tmp_path_factory: pytest.TempPathFactory) -> ss.Result:
+def limited(few_scenarios: None, tmp_path_factory: pytest.TempPathFactory) -> ss.Result:
     options = QUICK | {"algorithm": "cmaes", "total_steps": 40_000, "stress": False}
     place = tmp_path_factory.mktemp("limited") / "run"
     return ss.train(Loop, run=place, constraints={"travel": "2 * controller"}, **options)

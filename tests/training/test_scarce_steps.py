@@ -85,7 +85,6 @@ def test_a_slow_start_is_not_taken_for_a_slow_environment(monkeypatch: pytest.Mo
 def test_an_off_policy_trial_learns_from_the_steps_of_the_others_and_replays(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 0.5)
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
     candidates = {"default": {}, "other": {"algo.gamma": 0.9}, "off-policy": {"algorithm": "dqn"}}
     monkeypatch.setattr(budget, "list_candidates", lambda *_: candidates)
@@ -104,7 +103,6 @@ def test_an_off_policy_trial_learns_from_the_steps_of_the_others_and_replays(
 def test_the_trial_from_scratch_learns_from_the_executed_actions_of_corrections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 0.5)
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
     scratch = {"algorithm": "dqn", "residual.form": "none"}
     candidates = {"default": {}, "off-policy": {"algorithm": "dqn"}, "from scratch": scratch}
@@ -136,7 +134,6 @@ class LaboriousRoom(Room):
 def test_corrections_fit_their_models_to_the_steps_of_each_other_and_replay(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 0.5)
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
     mbpg = {"algorithm": "mbpg", "algo.model_updates": 5, "algo.policy_updates": 2}
     monkeypatch.setattr(
@@ -220,9 +217,10 @@ def test_check_names_a_plant_that_diverges(capsys: pytest.CaptureFixture[str]) -
 
 @pytest.mark.trains
 def test_training_cuts_episodes_that_diverge_and_finds_the_scale_of_actions(tmp_path: Path) -> None:
-    run = ss.train(Runaway, total_steps=5_000, run=tmp_path, show="none")
+    run = ss.train(Runaway, total_steps=10_000, run=tmp_path, show="none")
     assert -1e6 < run.mean_return < 0
     assert run.summary["mean_length"] < Runaway.LENGTH / 2
     assert np.exp(ss.load(run).run.net.log_std) < 0.2
     assert ss.evaluate(run, 3).mean < -1e6  # it plays whole episodes
-    assert run.verdict.fresh or not run.verdict.comparisons
+    assert run.verdict.fresh
+    assert run.verdict.mean < -1e6  # and so does the verdict

@@ -131,7 +131,6 @@ def test_exports_take_tables(trained: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.trains
-@pytest.mark.exhaustive(keep=4)
 @pytest.mark.parametrize(
     ("kwargs", "options"),
     [
@@ -144,7 +143,7 @@ def test_exports_take_tables(trained: Path, tmp_path: Path) -> None:
         ({}, {"init": choose_best_offer, "total_steps": 3_000}),
     ],
 )
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=2)
 def test_each_form_learns_and_scales(kwargs: dict[str, Any], options: dict[str, Any], tmp_path: Path) -> None:
     policy = ss.load(ss.train(Offers, env_kwargs=kwargs, run=tmp_path / "run", **QUICK | options))
     assert policy.run.net.has_tables

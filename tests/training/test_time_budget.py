@@ -9,7 +9,6 @@ import signal
 import time
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from harness import finish, start, until
@@ -19,15 +18,19 @@ import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.config.files import load_config
 from slipstream.config.run import Run, UserObjects
-from slipstream.evaluation import scheduler
+from slipstream.evaluation import costs, scheduler
 from slipstream.examination import probe
-from slipstream.planning.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
-from slipstream.training.race import budget, keeper, reserve
+from slipstream.planning.allotment import LATE_TEST_SECONDS, Limit, allot
+from slipstream.planning.costs import Costs, Phase
+from slipstream.planning.time_limits import parse_duration
+from slipstream.training.race import budget, keeper
 from slipstream.training.race.delivery import deliver
 from slipstream.training.race.event_log import repeat_decisions
 from slipstream.training.race.scheduling import timetable
 from slipstream.training.race.trainer import Trainer
 from slipstream.training.trials.runner import TrialRunner
+
+MIN_TOLERANCE_SECONDS = 5
 
 
 @pytest.mark.parametrize(("text", "seconds"), [(90, 90), ("90", 90), ("10m", 600), ("1h 30min", 5400), ("1.5 H", 5400)])
@@ -66,6 +69,7 @@ def test_a_budget_that_is_killed_in_its_third_trial_is_resumed(tmp_path: Path) -
         assert cli.run([*command, str(run)]) == 0
 
 
+@pytest.mark.guarantee
 @pytest.mark.slow
 def test_ctrl_c_in_the_first_trial_leaves_its_policy(tmp_path: Path) -> None:
     run, options = tmp_path / "run", ["--total-steps", 10**9, "--env-kwargs", "{wait: 0.0001}", "--exclusive"]
@@ -187,12 +191,12 @@ def test_a_budget_whose_policy_cannot_be_delivered_returns_its_trial(
 @pytest.mark.quiet
 def test_a_budget_that_is_late_still_has_a_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def start_slowly(*arguments: object, run_jobs=scheduler.run_jobs) -> object:
-        time.sleep(1.5 * reserve.MIN_SECONDS)
+        time.sleep(1.5 * LATE_TEST_SECONDS)
         return run_jobs(*arguments)
 
     def train_for_too_long(self: budget.TimeBudget, make_trials=budget.TimeBudget._make_trials) -> None:
         make_trials(self)
-        self.state.begun -= 100
+        self.state.timeline.begun -= 100
 
     monkeypatch.setattr(budget.TimeBudget, "_make_trials", train_for_too_long)
     monkeypatch.setattr(scheduler, "run_jobs", start_slowly)
@@ -202,15 +206,13 @@ def test_a_budget_that_is_late_still_has_a_verdict(tmp_path: Path, monkeypatch: 
 
 def test_a_verdict_has_the_time_to_start_many_simulators_that_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     def reserve_seconds(workers: int, cores: int) -> float:
-        monkeypatch.setattr(reserve, "count_usable_cores", lambda: cores)
-        plan = SimpleNamespace(run=Run(workers=workers, waits=True), facts=None)
-        ledger = SimpleNamespace(seconds=60)
-        state = SimpleNamespace(plan=plan, ledger=ledger, objects=UserObjects(), used_before=0, control=None)
-        return reserve.reserve_verdict_seconds(state, policy_seconds=3)
+        monkeypatch.setattr(costs, "count_usable_cores", lambda: cores)
+        test = costs.describe_test(Run(workers=workers, waits=True), UserObjects(), None, costs.Episode(60, 3), workers)
+        return 60 - allot(Limit(60, True, next_phase=Phase.TRAINING), 10**6, Costs(test=test)).end_of_training
 
     assert reserve_seconds(8, cores=8) > 10  # two episodes of 3 s, and the replays of the control experiment
     assert reserve_seconds(64, cores=2) > reserve_seconds(64, cores=64) + 3
-    assert reserve_seconds(6_400, cores=1) == reserve.MAX_WHOLE_FRACTION * 60
+    assert reserve_seconds(6_400, cores=1) <= 0.4 * 60
 
 
 @pytest.mark.trains

@@ -89,8 +89,6 @@ def shorten_runs(monkeypatch: pytest.MonkeyPatch) -> None:
         return {"default": portfolio.list_candidates(*arguments)["default"]}
 
     monkeypatch.setattr(budget, "list_candidates", list_one_candidate)
-    monkeypatch.setattr("slipstream.evaluation.final_test.MANY_EPISODES", 100)
-    monkeypatch.setattr(budget, "allot_verdict_seconds", lambda _: 10.0)
 
 
 @pytest.fixture(scope="module")
@@ -105,7 +103,9 @@ def test_typed_values_give_the_return_of_the_verdict(tuned: ss.Result) -> None:
     assert play(partial(PI, **verdict.parameters), verdict.seeds) == pytest.approx(verdict.mean)
     assert play(WEAK, verdict.seeds) == pytest.approx(verdict.tuning.base_mean)
     # The search is asynchronous, and may end with ki on its default bound of 100 times the first value.
-    assert verdict.tuning.on_bounds == (("kp", "ki") if verdict.parameters["ki"] == 5.0 else ("kp",))
+    assert (verdict.parameters["kp"], verdict.tuning.on_bounds[0]) == (1.0, "kp")
+    best = max(play(partial(PI, kp=1.0, ki=ki), verdict.seeds) for ki in (0.05, 0.2, 0.5, 1.0, 2.0, 5.0))
+    assert best - verdict.mean < 0.1 * (best - verdict.tuning.base_mean)
     assert "kp from 0.2 to 1.0 (on its bound), ki from 0.05 to " in str(verdict)
     assert ss.replay(tuned).identical
 
@@ -138,7 +138,7 @@ def test_a_policy_file_a_server_an_export_and_the_report_have_the_values(tuned: 
         (heat, "kp"),
     ],
 )
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=2)
 def test_each_kind_of_controller_is_tuned(controller: Any, name: str, tmp_path: Path) -> None:
     before = repr(vars(getattr(controller, "func", controller)))
     run = ss.train(Room, base=controller, tune=[name], run=tmp_path, **QUICK | {"total_steps": 2_000})

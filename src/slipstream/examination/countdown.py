@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-
 from slipstream.planning.allotment import Portion
 from slipstream.system.clock import read_clock
 
@@ -25,10 +23,8 @@ class Countdown:
         """Count a step that is to follow, unless this fraction of the portion is used up; tell whether it is."""
         if self.steps >= fraction * self.portion.steps:
             return True
-        if math.isfinite(self.portion.seconds):
-            elapsed = read_clock() - self.begun
-            self.is_late |= elapsed >= self.portion.seconds
-            if elapsed >= fraction * self.portion.seconds:
-                return True
+        if read_clock() - self.begun >= fraction * self.portion.seconds:
+            self.is_late = True
+            return True
         self.steps += 1
         return False

@@ -134,9 +134,8 @@ CASES: dict[str, tuple[Any, dict[str, Any], float]] = {
 
 
 @pytest.mark.trains
-@pytest.mark.exhaustive(keep=3)
 @pytest.mark.parametrize("case", CASES)
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=2)
 def test_it_learns_and_its_files_act_alike(case: str, tmp_path: Path) -> None:
     env, options, least = CASES[case]
     run = ss.train(env, run=tmp_path / "run", **QUICK | options)

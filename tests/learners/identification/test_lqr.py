@@ -157,7 +157,7 @@ def test_the_report_shows_gains_poles_and_a_step_response(cart: ss.Result, tmp_p
 @pytest.mark.parametrize(
     ("env", "steps", "least"), [(Runaway, 10_000, -6), (Mirrored, 15_000, -6), (Delayed, 60_000, -70)]
 )
-@pytest.mark.rotating(every=3)
+@pytest.mark.exhaustive(keep=1)
 def test_unbounded_actions_many_sensors_and_a_long_dead_time(
     env: Any, steps: int, least: float, tmp_path: Path
 ) -> None:
@@ -166,7 +166,7 @@ def test_unbounded_actions_many_sensors_and_a_long_dead_time(
 
 @pytest.mark.trains
 @pytest.mark.parametrize("option", ["base", "init"])
-@pytest.mark.rotating(every=2)
+@pytest.mark.exhaustive(keep=1)
 def test_it_improves_on_a_controller_that_keeps_the_plant_stable(option: str, tmp_path: Path) -> None:
     verdict = ss.train(Cart, total_steps=20_000, run=tmp_path, **{option: push_gently}, **OPTIONS).verdict
     assert verdict.comparisons[0].name == "the controller push_gently"

@@ -72,7 +72,6 @@ class BudgetState:
         self.view = self.board or terminal.make_view("plain" if show == "auto" else show, "", 0)
         self.timeline = timeline or Timeline(begun=read_clock() - ledger.used, taken={EARLIER_CALLS: ledger.used})
         self.timeline.take_budget(ledger.seconds)
-        self.begun = self.timeline.begun
         self.prepared_at = ledger.used
         self.end_of_training = ledger.seconds
         self.runner = TrialRunner(max(ledger.slots, plan.machine.cores), self._warn, self._request_checkpoints)
@@ -81,6 +80,11 @@ class BudgetState:
         self.progress: dict[int, tuple[int, float]] = {}
         self.next_progress = self.now + (allot_span(Span.PROGRESS, 0.0) if self.board is None else 0.0)
         self._candidates: dict[str, Run] = {}
+
+    @property
+    def begun(self) -> float:
+        """The time of `read_clock` at which the budget would have begun in a single call."""
+        return self.timeline.begun
 
     @property
     def now(self) -> float:

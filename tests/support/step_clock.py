@@ -1,0 +1,72 @@
+"""A clock of deadlines that advances with the steps of an environment, in all processes of a run.
+
+A worker imports this module with its environment, and then follows the clock that the environment variable names.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+
+from slipstream.system.clock import replace_clock
+
+VARIABLE = "TESTS_STEP_CLOCK"
+SPEED_UP = 20  # the parent polls in real time, so a step still takes a part of its seconds
+_leads: dict[str, np.ndarray] = {}  # by how much the clock is ahead of the real one, by the file that shares that
+_own = threading.local()
+
+
+def _find_lead() -> np.ndarray:
+    file = os.environ.get(VARIABLE, "")
+    if file not in _leads:
+        _leads[file] = np.memmap(file, np.float64, "r+").view(np.ndarray) if file else np.zeros(1)
+    return _leads[file]
+
+
+def read_step_clock() -> float:
+    return time.perf_counter() + float(_find_lead()[0])
+
+
+def spend(seconds: float, real_seconds: float | None = None) -> None:
+    """Let a step take so long. The steps of several workers overlap, as on a core each."""
+    lead = _find_lead()
+    real_seconds = seconds / SPEED_UP if real_seconds is None else real_seconds
+    skipped = seconds - real_seconds
+    _own.lead = max(getattr(_own, "lead", 0.0), lead[0] - skipped) + skipped
+    _own.lead = min(_own.lead, lead[0] + skipped)  # it may be left from another test's clock
+    lead[0] = max(lead[0], _own.lead)
+    time.sleep(real_seconds)
+
+
+@contextmanager
+def use_step_clock(place: Path) -> Iterator[None]:
+    file = place / "clock"
+    np.zeros(1).tofile(file)
+    os.environ[VARIABLE] = str(file)
+    try:
+        yield
+    finally:
+        del os.environ[VARIABLE]
+
+
+class Slowed(gym.Wrapper):
+    """Each step takes `seconds` of the clock."""
+
+    def __init__(self, env: gym.Env, seconds: float) -> None:
+        super().__init__(env)
+        self.seconds = seconds
+
+    def step(self, action: Any) -> Any:
+        spend(self.seconds)
+        return super().step(action)
+
+
+replace_clock(read_step_clock)
