@@ -191,6 +191,15 @@ def judged_trials() -> Iterator[None]:
         yield
 
 
+@pytest.fixture
+def step_clock(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Deadlines read a clock that `Slowed` and `TrainingClock` advance."""
+    from step_clock import use_step_clock
+
+    with use_step_clock(tmp_path_factory.mktemp("clock")):
+        yield
+
+
 @pytest.fixture(autouse=True)
 def physical_cores(monkeypatch: pytest.MonkeyPatch) -> None:
     """Pretended cores are physical ones, whatever this machine has."""

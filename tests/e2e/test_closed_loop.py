@@ -127,7 +127,9 @@ COSTLY = ("onnx", "torch.export", "torchscript", "against", "init")
 
 
 @pytest.fixture(scope="module", params=FORMS)
-def trained(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trained]:
+def trained(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, judged_trials: None
+) -> Iterator[Trained]:
     form = FORMS[request.param]
     place = tmp_path_factory.mktemp("form")
     result = ss.train(form.env, base=form.base, run=place / "run", show="none", workers=1, **form.options)

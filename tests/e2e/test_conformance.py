@@ -35,8 +35,9 @@ PAGE = (ROOT / "docs/reference/policies.md").read_text()
 STEPS = 1_200
 OUTPUTS = ["parameters", "value", "action"]
 TRAITS: dict[str, Callable[[ss.Policy], bool]] = {
-    "with convolutions or a custom network": lambda policy: (
-        policy.description.images or policy.run.net.torso not in ("auto", "mlp", "table")
+    "with a custom network, or convolutions other than those of a board": lambda policy: (
+        policy.run.net.torso != "board"
+        and (policy.description.images or policy.run.net.torso not in ("auto", "mlp", "table"))
     ),
     "with Dict or Tuple actions": lambda policy: bool(policy.description.decoder.parts),
     "with Text observations": lambda policy: any(

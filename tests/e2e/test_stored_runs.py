@@ -19,6 +19,7 @@ from pathlib import Path
 
 import pytest
 from export_formats import TORCH_FORMAT
+from step_clock import TrainingClock
 
 import slipstream as ss
 from benchmarks.learning.demanding.development_operations import Deliveries
@@ -200,10 +201,11 @@ def test_a_stored_run_with_base_keeps_its_delivery(name: str, outcome: str, deli
 
 @pytest.mark.slow
 @pytest.mark.quiet
+@pytest.mark.usefixtures("step_clock")
 def test_an_interrupted_time_budget_resumes(tmp_path: Path) -> None:
     stored = copied(RELEASED["92be953e"] / "unfinished" / "pendulum", tmp_path)
     before = json.loads((stored / "budget.json").read_text())["attempts"]
-    result = ss.resume(stored, show="none")
+    result = ss.resume(stored, callbacks=TrainingClock(1e-4), show="none")
     assert [trial["score"] for trial in result.summary["attempts"][:4]] == [each["score"] for each in before[:4]]
     assert len(result.summary["attempts"]) > 4
     assert result.verdict.fresh

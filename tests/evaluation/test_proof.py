@@ -134,7 +134,7 @@ def test_judge_refuses_what_is_no_test(
 
 
 def test_a_budget_that_cannot_hold_a_test_says_so_first(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """An episode takes 3 s, so that of the control experiment does not even end in its fifth of the budget."""
+    """An episode takes 3 s, so that of the control experiment does not even end in its quarter of the budget."""
     options = {"env_kwargs": {"seconds": 0.3}, "time_budget": 10, "workers": 2, "algorithm": "ppo", "show": "plain"}
     verdict = ss.train(Shifted, base=open_too_far, run=tmp_path, **options).verdict
     lines = [line for line in capsys.readouterr().out.splitlines() if not line.startswith("note: ")]

@@ -64,7 +64,7 @@ def test_imports_flow_down() -> None:
     code = "import sys; from importlinter.cli import lint_imports; sys.exit(lint_imports(no_cache=True))"
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "Contracts: 3 kept, 0 broken" in done.stdout, done.stdout
+    assert "Contracts: 4 kept, 0 broken" in done.stdout, done.stdout
 
 
 def test_no_module_is_in_an_import_cycle() -> None:

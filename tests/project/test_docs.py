@@ -555,6 +555,7 @@ def test_questions_are_answered_by_files_that_exist() -> None:
     assert all((PACKAGE / row[1]).is_file() for row in rows)
 
 
+@pytest.mark.usefixtures("large_verdicts")
 def test_generated_pages_are_current() -> None:
     for page, text in runpy.run_path(str(ROOT / "docs/build.py"))["generated"]().items():
         assert page.read_text(encoding="utf-8") == text, f"{page.name} is out of date: run `python docs/build.py`"

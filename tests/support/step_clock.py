@@ -60,13 +60,30 @@ def use_step_clock(place: Path) -> Iterator[None]:
 class Slowed(gym.Wrapper):
     """Each step takes `seconds` of the clock."""
 
-    def __init__(self, env: gym.Env, seconds: float) -> None:
+    def __init__(self, env: gym.Env, seconds: float, speed_up: float = SPEED_UP) -> None:
         super().__init__(env)
         self.seconds = seconds
+        self.speed_up = speed_up
 
     def step(self, action: Any) -> Any:
-        spend(self.seconds)
+        spend(self.seconds, self.seconds / self.speed_up)
         return super().step(action)
+
+
+class TrainingClock:
+    """A callback that lets each step of training take `seconds` more, whatever the environment and its node."""
+
+    def __init__(self, seconds: float) -> None:
+        self.seconds = seconds
+        self.steps: dict[Path, int] = {}  # of each trial
+        self.lock = threading.Lock()
+
+    def on_update(self, progress: Any) -> None:
+        place = progress.context.directory
+        with self.lock:
+            before = self.steps.get(place, progress.context.first_step)
+            self.steps[place] = progress.steps
+            _find_lead()[0] += self.seconds * max(0, progress.steps - before)
 
 
 replace_clock(read_step_clock)

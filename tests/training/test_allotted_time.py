@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import time
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +12,7 @@ import gymnasium as gym
 import numpy as np
 import pytest
 from plants import Match, Valve, name_sign, open_valve
-from step_clock import Slowed, spend, use_step_clock
+from step_clock import Slowed, spend
 
 import slipstream as ss
 from slipstream.evaluation import progress
@@ -21,12 +20,6 @@ from slipstream.training.answer.conclusion import format_ending
 
 pytestmark = pytest.mark.trains
 TOLERANCE_SECONDS = 6  # of two minutes
-
-
-@pytest.fixture
-def step_clock(tmp_path: Path) -> Iterator[None]:
-    with use_step_clock(tmp_path):
-        yield
 
 
 def read_allotment(run: ss.Result) -> dict[str, Any]:

@@ -20,6 +20,7 @@ import numpy as np
 import psutil
 import pytest
 import store_tools as tools
+from step_clock import TrainingClock
 from test_buffer import World
 
 import slipstream as ss
@@ -530,6 +531,7 @@ def test_a_run_continues_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None
 
 @pytest.mark.slow
 @pytest.mark.quiet
+@pytest.mark.usefixtures("step_clock")
 def test_a_time_budget_makes_its_trials_on_the_nodes(
     nodes: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -540,9 +542,9 @@ def test_a_time_budget_makes_its_trials_on_the_nodes(
         (tmp_path / f"raylet-{os.environ.get('RAY_RAYLET_PID', 'none')}").touch()
         return gym.make("CartPole-v1")
 
-    begun = time.monotonic()
-    run = ss.train(make_env, cluster=nodes.address, time_budget=100, run=tmp_path / "run", show="none")
-    assert time.monotonic() - begun < 105
+    options = {"time_budget": 100, "callbacks": TrainingClock(3e-4), "show": "none"}
+    run = ss.train(make_env, cluster=nodes.address, run=tmp_path / "run", **options)
+    assert sum(run.summary["time"]["taken"].values()) < 105
     trials = [trial for trial in run.summary["attempts"] if trial["score"] is not None]
     assert len(trials) >= 2
     assert max(len(trial["history"]) for trial in trials if trial["last"]) >= 2  # a slow start makes rounds long
@@ -604,6 +606,7 @@ def plant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
 
 @pytest.mark.trains
 @pytest.mark.quiet
+@pytest.mark.usefixtures("step_clock")
 def test_a_budget_trains_and_tests_on_reserved_nodes(nodes: Any, plant: dict[str, Any], tmp_path: Path) -> None:
     import ray
 
@@ -614,7 +617,8 @@ def test_a_budget_trains_and_tests_on_reserved_nodes(nodes: Any, plant: dict[str
             updates.append((time.time(), ray.available_resources().get("CPU", 0)))
 
     # The first run on new nodes starts all their processes, which can take 25 s.
-    run = ss.train(**plant, base="plant.py:timid", cluster=nodes.address, time_budget=60, on_update=note)
+    options = {"time_budget": 60, "callbacks": TrainingClock(6e-3), "on_update": note}
+    run = ss.train(**plant, base="plant.py:timid", cluster=nodes.address, **options)
     assert not any(trial["failure"] for trial in run.summary["attempts"])
     assert run.verdict.fresh, run.verdict
     assert updates[-1][1] == 0

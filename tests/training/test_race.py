@@ -8,6 +8,7 @@ import os
 import shlex
 import shutil
 import signal
+import sys
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -18,6 +19,7 @@ import numpy as np
 import pytest
 from harness import finish, start, until
 from plants import Match, name_sign
+from step_clock import TrainingClock
 
 import slipstream as ss
 from slipstream.cli import main as cli
@@ -207,23 +209,35 @@ def test_a_second_bracket_continues_the_leader_beside_its_variants(
     assert result.verdict.mean > 9
 
 
+RACE = """
+import sys
+
+from step_clock import TrainingClock
+
+import slipstream as ss
+
+options = {"time_budget": 70, "against": "plants:name_sign", "callbacks": TrainingClock(1e-3)}
+ss.train("plants:Match", run=sys.argv[1], show="none", **options)
+"""
+
+
 @pytest.mark.slow
 @pytest.mark.quiet
 @pytest.mark.guarantee
+@pytest.mark.usefixtures("step_clock")
 def test_a_race_that_is_killed_near_its_end_is_resumed(tmp_path: Path) -> None:
     def is_near_its_end() -> bool:
         ledger = read_ledger(run)
         return bool(ledger and ledger.bracket and ledger.used > 48)
 
     run = tmp_path / "run"
-    options = ["--time-budget", 70, "--against", "plants:name_sign", "--run", run]
-    process = start("train", "plants:Match", *options)
+    process = start(run, program=[sys.executable, "-c", RACE])
     until(is_near_its_end, 90)
     os.killpg(process.pid, signal.SIGKILL)
     finish(process)
     before = read_ledger(run)
     assert ss.evaluate(run, 32).mean > 9
-    result = ss.resume(run, show="none")
+    result = ss.resume(run, callbacks=TrainingClock(1e-3), show="none")
     after = read_ledger(run)
     assert after.finished
     assert len(after.trials) == len(before.trials)
@@ -240,6 +254,7 @@ def test_a_race_that_is_killed_near_its_end_is_resumed(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.quiet
 @pytest.mark.guarantee
+@pytest.mark.usefixtures("step_clock")
 def test_a_refinement_is_resumed_elsewhere_and_delivered_as_an_ordinary_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -265,10 +280,11 @@ def test_a_refinement_is_resumed_elsewhere_and_delivered_as_an_ordinary_run(
         lambda ledger, event: not ledger.best or bool(ledger.trials[event.trial - 1].parent),
     )
     monkeypatch.setattr(budget.Trainer, "train", interrupt_refinement)
+    options = {"callbacks": TrainingClock(1e-4), "show": "none"}
     with pytest.raises(KeyboardInterrupt):
-        ss.train("Pendulum-v1", time_budget=45, preset=False, run=tmp_path / "first", show="none")
+        ss.train("Pendulum-v1", time_budget=100, preset=False, run=tmp_path / "first", **options)
     run = (tmp_path / "first").rename(tmp_path / "moved")
-    result = ss.resume(run, show="none")
+    result = ss.resume(run, **options)
     best = result.summary["attempts"][result.summary["best_attempt"] - 1]
     assert (best["parent"], ss.load(run).run.algorithm) == (1, "cmaes")
     assert result.verdict.mean > -400  # the search alone needs far more steps for this

@@ -15,6 +15,7 @@ import pytest
 from harness import until
 from linear_plants import Runaway
 from plants import PI, Match, Room, name_sign
+from step_clock import TrainingClock
 
 import slipstream as ss
 from slipstream.cli import main as cli
@@ -75,7 +76,7 @@ def test_the_first_candidates_do_not_depend_on_the_cost_of_a_step() -> None:
 def test_a_slow_start_is_not_taken_for_a_slow_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     meter = SpeedMeter(ss.Run(), 0)
     for now, steps in [(0.0, 0), (9.0, 0), (10.0, 100), (11.0, 600), (12.0, 1_100), (14.0, 1_100)]:
-        monkeypatch.setattr(time, "monotonic", lambda now=now: now)
+        monkeypatch.setattr("slipstream.system.clock._source", [lambda now=now: now])
         meter.note(steps)
     assert meter.speed == 500
 
@@ -193,6 +194,7 @@ def test_training_begins_during_a_long_control_experiment(tmp_path: Path, monkey
 @pytest.mark.guarantee
 @pytest.mark.slow
 @pytest.mark.quiet
+@pytest.mark.usefixtures("step_clock")
 def test_a_schedule_that_would_miss_the_deadline_is_corrected_and_replayed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -203,7 +205,7 @@ def test_a_schedule_that_would_miss_the_deadline_is_corrected_and_replayed(
         return estimates[-1] * (1 if arguments[1].steps else 20)
 
     monkeypatch.setattr(Trainer, "estimate_steps", overestimate_at_first)
-    run = ss.train(Laborious, time_budget=20, verdict=False, run=tmp_path, show="none")
+    run = ss.train(Laborious, time_budget=20, verdict=False, callbacks=TrainingClock(1e-3), run=tmp_path, show="none")
     assert run.steps > 0.8 * ss.load(run).run.total_steps
     assert len(json.loads((tmp_path / "parts.json").read_text())) > 1
     assert ss.replay(run).identical

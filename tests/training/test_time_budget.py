@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from harness import finish, start, until
 from plants import Logged, Match, name_sign
+from step_clock import Slowed, TrainingClock
 
 import slipstream as ss
 from slipstream.cli import main as cli
@@ -90,12 +91,12 @@ def started_launcher(tmp_path: Path) -> None:
 
 @pytest.mark.trains
 @pytest.mark.quiet
-@pytest.mark.usefixtures("started_launcher")
+@pytest.mark.usefixtures("started_launcher", "step_clock")
 def test_the_best_trial_is_continued_for_the_rest_of_the_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(timetable, "MIN_SLICE_SECONDS", 1.0)
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"frozen": {"algo.learning_rate": 1e-12}, "default": {}})
-    begun, result = time.monotonic(), ss.train(Match, time_budget=20, run=tmp_path / "run", show="none")
-    assert 13 < time.monotonic() - begun < 20 + MIN_TOLERANCE_SECONDS
+    result = ss.train(Match, time_budget=20, callbacks=TrainingClock(5e-5), run=tmp_path / "run", show="none")
+    assert 13 < sum(result.summary["time"]["taken"].values()) < 20 + MIN_TOLERANCE_SECONDS
     # The first trial depends on the measured cost of a step.
     default, frozen = sorted(result.summary["attempts"][:2], key=lambda trial: trial["name"])
     assert (frozen["name"], default["name"], default["last"]) == ("PPO, frozen", "PPO", True)
@@ -217,14 +218,17 @@ def test_a_verdict_has_the_time_to_start_many_simulators_that_wait(monkeypatch: 
 
 @pytest.mark.trains
 @pytest.mark.quiet
+@pytest.mark.usefixtures("step_clock")
 def test_a_verdict_has_whole_episodes_whose_length_only_training_has_shown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {})
     monkeypatch.setattr(Trainer, "_can_correct_schedules", lambda *_: False)  # as if the first estimate were right
     monkeypatch.setattr(timetable, "SAFETY", 2.0)
-    options = {"env_kwargs": {"length": 60, "wait": 0.05}, "algorithm": "ppo", "show": "none"}
-    assert ss.train(Match, time_budget=25, run=tmp_path, **options).verdict.played >= 8
+    run = ss.train(
+        lambda: Slowed(Match(60), 0.05, speed_up=4), time_budget=25, algorithm="ppo", run=tmp_path, show="none"
+    )
+    assert run.verdict.played >= 8
 
 
 def test_an_error_in_one_trial_stops_the_others() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from copy import deepcopy
 
 import numpy as np
@@ -23,6 +23,7 @@ class ControllerReplay:
 
     Attributes:
         is_random: the controller has drawn from a random generator in one of them.
+        seconds: of the calls in the last one, on its clock.
     """
 
     def __init__(self, controller: Controller, decoder: Actions, situations: Sequence[Situation]) -> None:
@@ -30,18 +31,22 @@ class ControllerReplay:
         self.decoder = decoder
         self.situations = situations
         self.is_random = False
+        self.seconds = 0.0
 
-    def replay(self, pauses_seconds: float = 0.0) -> Array:
+    def replay(self, pauses_seconds: float = 0.0, read_time: Callable[[], float] = float) -> Array:
         """Return the actions as rows; raises ConfigError if the controller fails."""
         episode = ControlledEpisode(self.controller, self.decoder)
         actions = []
         with fix_generators(list_controller_generators(self.controller)) as shared:
             function = episode.begin(self.situations[0])
             with fix_generators(list_controller_generators(function)) as own:
+                begun = read_time()
                 for situation in self.situations:
-                    time.sleep(pauses_seconds / len(self.situations))
+                    if pauses_seconds:  # even a sleep of no time costs more than a quick controller
+                        time.sleep(pauses_seconds / len(self.situations))
                     action = episode.ask(situation._replace(obs=deepcopy(situation.obs)))
                     actions.append(flatten_value(self.decoder.space, action))
+                self.seconds = read_time() - begun
                 self.is_random |= own.is_used()
             self.is_random |= shared.is_used()
         return np.array(actions, np.float64)

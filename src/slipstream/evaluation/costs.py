@@ -124,7 +124,7 @@ def _list_opponent_seconds(run: Run, control: Control, steps: int, seconds: floa
 def is_trial(finished: FinishedRun, steps: int) -> bool:
     """Tell whether a call that has trained for so many steps only tries the set-up, and asks nothing."""
     run = finished.run
-    if run.against or run.has_start or run.scenarios or run.metrics or run.constraints:
+    if run.against or run.base or run.teacher or run.scenarios or run.metrics or run.constraints:
         return False
     updates = finished.state["version"] * steps / max(1, finished.state["steps"])
     return steps < MIN_JUDGED_STEPS and updates < MIN_JUDGED_UPDATES

@@ -18,7 +18,7 @@ import numpy as np
 from slipstream.assembly.architecture import is_value_based
 from slipstream.config.files import run_from_dict
 from slipstream.config.scenario_lists import Split, count_listed_episodes, select_split
-from slipstream.config.step_cost import CostClass, classify_step_cost
+from slipstream.config.step_cost import CostClass
 from slipstream.errors import ConfigError, SlipstreamError
 from slipstream.evaluation import players
 from slipstream.evaluation.costs import Episode, classify_steps, describe_test, estimate_start_seconds, is_trial
@@ -38,7 +38,7 @@ from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
 from slipstream.planning import allotment
 from slipstream.planning.allotment import POLICY_EPISODES, allot_control_seconds, count_asked_test, count_test
-from slipstream.planning.costs import Costs, Phase, TestCosts, classify_player_steps
+from slipstream.planning.costs import Costs, Phase, TestCosts, classify_action_cost, classify_player_steps
 from slipstream.planning.timeline import Timeline
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.system.clock import read_clock
@@ -221,7 +221,7 @@ class FreshEpisodes:
         if self.phase is Phase.CHOICE:  # a part of its list may choose
             test = replace(test, least=1, decisive=1, is_fixed=False, most=min(test.most, POLICY_EPISODES))
         actions = control.action_seconds.values() if control is not None else ()
-        cost_class = max([self.cost_class, *map(classify_step_cost, actions)])
+        cost_class = max([self.cost_class, *map(classify_action_cost, actions)])
         return Costs(cost_class, self.step_seconds, test=test)
 
     def _count_episodes(self, seconds: float) -> None:
@@ -254,7 +254,7 @@ class FreshEpisodes:
         if self.has_no_end:
             return
         known = {
-            name: [each for each in episodes if not each.cut or each.length >= self.quotas[name].max_steps]
+            name: [each for each in episodes if not each.cut or each.length == self.quotas[name].max_steps]
             for name, episodes in self.control.episodes.items()
         }
         self.played = self._play(self.scheduler, self.quotas, known)

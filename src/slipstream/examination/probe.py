@@ -115,15 +115,11 @@ def play(
 
     def is_enough(played: RandomPlay) -> bool:
         follow(played)
-        if len(played.cost.samples) >= MIN_HURRIED_STEPS and played.seconds > seconds:
-            played.cost.min_steps = MIN_HURRIED_STEPS
-            played.is_stopped = True
-            return True
-        return _costs_too_much(run, played, seconds_of_episodes)
+        return _stop_if_late(played, seconds) or _costs_too_much(run, played, seconds_of_episodes)
 
     rng = np.random.default_rng(derive_seeds(run, Role.EVALUATION, 4))
     if _rules_out_random_play(run, describe(env)):
-        return _follow_start(run, objects, env)
+        return _follow_start(run, objects, env, seconds)
     steps = max(min(MAX_STEPS, run.total_steps // 20), 2 * MIN_TIMED_STEPS * env.agents) if run.total_steps else 0
     if steps and needs_evidence(describe(env)) and not run.exclusive:
         steps = max(steps, AMPLE_STEPS * env.agents)
@@ -151,7 +147,7 @@ def _finish_one_game(run: Run, env: Environment, rng: np.random.Generator) -> Ra
     return played
 
 
-def _follow_start(run: Run, objects: UserObjects, env: Environment) -> RandomPlay:
+def _follow_start(run: Run, objects: UserObjects, env: Environment, seconds: float) -> RandomPlay:
     """Examine the environment with the actions of what `init` names."""
     played = RandomPlay.from_environment(env)
     features = list_features(run)
@@ -160,12 +156,23 @@ def _follow_start(run: Run, objects: UserObjects, env: Environment) -> RandomPla
     with suppress(ConfigError):  # it is reported when the source's weights are taken, or the controller is calibrated
         if run.total_steps and is_safe:
             act = make_act(run, objects, env)
-            played = random_play.measure_step_cost(env, lambda obs, mask: act(obs, mask, rng), 2 * MIN_TIMED_STEPS)
+            is_late = partial(_stop_if_late, seconds=seconds)
+            played = random_play.measure_step_cost(
+                env, lambda obs, mask: act(obs, mask, rng), 2 * MIN_TIMED_STEPS, is_late
+            )
         if needs_evidence(played.description):
             costs = Facts("", step_seconds=played.cost.seconds or 0.0, action_seconds=played.action_seconds)
             for feature in features:
                 played.samples = feature.sample_steps(objects, env, costs) or played.samples
     return played
+
+
+def _stop_if_late(played: RandomPlay, seconds: float) -> bool:
+    """Tell whether the deadline has come. The few steps until then must do for the cost of a step."""
+    if len(played.cost.samples) >= MIN_HURRIED_STEPS and played.seconds > seconds:
+        played.cost.min_steps = MIN_HURRIED_STEPS
+        played.is_stopped = True
+    return played.is_stopped
 
 
 def _costs_too_much(run: Run, played: RandomPlay, seconds_of_episodes: float) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -264,21 +263,28 @@ def _encode_actions(head: distributions.Head, actions: Array) -> Array:
     return np.hstack([*hot, flat[:, len(sizes) :]], dtype=np.float64)
 
 
-def measure_step_cost(env: Environment, act: Callable[[Array, Array | None], Array], steps: int) -> RandomPlay:
-    """Measure the cost of some steps, whose raw actions `act(obs, mask)` chooses."""
+def measure_step_cost(
+    env: Environment,
+    act: Callable[[Array, Array | None], Array],
+    steps: int,
+    enough: Callable[[RandomPlay], bool] = lambda _: False,
+) -> RandomPlay:
+    """Measure the cost of some steps, whose raw actions `act(obs, mask)` chooses, or until it is `enough`."""
     played = RandomPlay.from_environment(env)
     played.first_steps = RecordedSteps(env)
     begun = read_own_clock()
     obs, mask = env.reset()
     played.reset_seconds = read_own_clock() - begun
-    seconds = []
-    for _ in range(steps):
-        begun = time.perf_counter()
+    seconds: list[float] = []
+    first = read_clock()
+    while len(seconds) < steps and not enough(played):
+        begun = read_own_clock()
         action = act(obs, mask)
-        seconds.append(time.perf_counter() - begun)
+        seconds.append(read_own_clock() - begun)
         step = played.cost.time_step(env, action)
         played.first_steps.add_step(mask, action, step)
         obs, mask, played.steps = step.obs, step.mask, played.steps + env.agents
+        played.seconds = read_clock() - first
     played.action_seconds = float(np.median(seconds))
     return played
 

@@ -12,13 +12,14 @@ from slipstream.config.run import Run
 from slipstream.config.step_cost import CostClass, classify_step_cost
 
 SAFETY = 1.15  # times a measured time
+NEGLIGIBLE_ACTION_SECONDS = 1e-3
 MAX_COUNTED = 2**30  # scenarios
 
 
 class Phase(IntEnum):
     """The parts of a call of `train`, in their order."""
 
-    RANDOM_PLAY = auto()
+    RANDOM_PLAY = auto()  # or the first steps of what the run starts from
     COMPARISON = auto()  # of two copies of an environment that ignores its seed
     SAMPLING = auto()  # the controller's steps, which show tables
     CALIBRATION = auto()  # of the noise around `base`
@@ -37,7 +38,7 @@ class Phase(IntEnum):
 
 
 TITLES = {
-    Phase.RANDOM_PLAY: "random play",
+    Phase.RANDOM_PLAY: "first steps",
     Phase.COMPARISON: "comparison of copies",
     Phase.SAMPLING: "sample of the controller",
     Phase.CALIBRATION: "calibration of the noise",
@@ -138,7 +139,7 @@ class Costs:
 
 def describe_preparations(run: Run, facts: Facts | None = None) -> Costs:
     """Return the costs that are known before the control experiment."""
-    has_opponents = bool(run.against or run.has_start)
+    has_opponents = bool(run.against or run.base or run.teacher)
     is_needed = {
         Phase.RANDOM_PLAY: True,
         Phase.COMPARISON: True,
@@ -163,4 +164,9 @@ def classify_player_steps(run: Run, facts: Facts | None) -> CostClass:
         return CostClass.EXPENSIVE
     if facts is None:
         return CostClass.NEGLIGIBLE
-    return max(facts.cost_class, classify_step_cost(facts.action_seconds))
+    return max(facts.cost_class, classify_action_cost(facts.action_seconds))
+
+
+def classify_action_cost(seconds: float) -> CostClass:
+    """Classify a controller's call. Its measurement includes the conversion of its observation and its action."""
+    return classify_step_cost(seconds) if seconds >= NEGLIGIBLE_ACTION_SECONDS else CostClass.NEGLIGIBLE

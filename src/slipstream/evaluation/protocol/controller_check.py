@@ -93,9 +93,8 @@ def check_controller_on(controller: Controller, decoder: Actions, situations: Se
     with suppress(ConfigError):
         replays = _Replays(controller, decoder, situations)
         first = replays.replay()  # it may import and compile
-        begun = read_own_clock()
-        second = replays.replay()
-        seconds = (read_own_clock() - begun) / len(situations)
+        second = replays.replay(read_time=read_own_clock)
+        seconds = replays.seconds / len(situations)
         with _watch_clocks() as calls:
             third = replays.replay()
         follows_clock = bool(calls) and replays.follows_clock([first, second, third])

@@ -121,6 +121,8 @@ def explain_lack_of_time(plan: Plan, objects: UserObjects, directory: Path, cont
     cause = f"an episode of {control.player} takes {control.episode_seconds:.3g} s"
     if control.has_no_end:
         cause = f"an episode of {control.player} has not ended in {control.episode_steps:,} steps"
+    elif not control.episode_steps:
+        cause = f"none is left for an episode of {control.player}"
     delivery = "the controller will be delivered. Afterwards" if plan.run.base else "there will be none. Afterwards"
     advice = describe_later_test(plan.run, objects, directory, control.has_no_end)
     return f"the time cannot hold a fair test, as {cause}, so {delivery} {advice}"
@@ -133,7 +135,7 @@ def describe_single_test(
     lines = [control.staging.remedy] if control.staging.remedy else []
     portion = allotment[Phase.TEST]
     if math.isfinite(portion.seconds):
-        if control.lacks_whole_episodes(plan.run) or not allotment.holds_test:
+        if control.is_stopped or control.lacks_whole_episodes(plan.run) or not allotment.holds_test:
             lines.append(explain_lack_of_time(plan, objects, directory, control))
         return lines
     test = estimate_plan_costs(plan, objects, control, Episode()).test

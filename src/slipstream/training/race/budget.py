@@ -164,7 +164,7 @@ class TimeBudget:
         control = control_before_training(
             plan, self.objects, self.directory, state.timeline, state.runner.stopping.is_set, False, is_beside_pilot
         )
-        if control is None:
+        if control is None or state.runner.stopping.is_set():
             return
         state.control = control = pilot.discount_contention(state, control) if is_beside_pilot else control
         if not (self.ledger.best or self.ledger.is_race):
@@ -174,7 +174,7 @@ class TimeBudget:
         self._reserve_verdict()
         if control.staging.remedy:
             state.view.say(control.staging.remedy)
-        if not self.holds_test or control.lacks_whole_episodes(plan.run):
+        if control.is_stopped or not self.holds_test or control.lacks_whole_episodes(plan.run):
             state.view.say(explain_lack_of_time(plan, self.objects, self.directory, control))
 
     def _make_trials(self) -> None:
