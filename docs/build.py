@@ -219,6 +219,7 @@ def tabulate_allotment() -> str:
         "steps of a test without a limit": f"{list_steps(allotment.TEST_STEPS)}; or a tenth of those of training",
         "its steps with your player, scenarios or limits": f"those of training, up to {allotment.QUESTION_FACTOR} "
         "times as many",
+        "its scenarios, where each needs a new process or a slow constructor": f"{allotment.RENEWED_SCENARIOS}",
         "a trial of the set-up": f"below {costs.MIN_JUDGED_STEPS:,} steps and {costs.MIN_JUDGED_UPDATES:,} updates",
     }
     return tabulate_thresholds(rows)

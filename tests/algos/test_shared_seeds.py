@@ -56,7 +56,7 @@ def test_the_first_to_finish_waits_for_its_group() -> None:
     assert [episode[1:3] for episode in rollout.episodes] == [(3, 2), (10, 4)] * 2
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_shared_seeds_find_an_effect_that_luck_hides(tmp_path: Path) -> None:
     obs = np.random.default_rng(0).uniform(-1, 1, (200, 2))
     accuracy = {}

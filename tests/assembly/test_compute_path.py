@@ -164,7 +164,7 @@ def test_a_compiled_policys_torch_module_shares_its_weights(tmp_path: Path) -> N
         assert policy.act(np.zeros(4, np.float32)) == action
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @needs_kernels
 @pytest.mark.parametrize(
     ("options", "precision"),

@@ -25,6 +25,7 @@ from policy_kinds import KINDS, ROWS, Kind, OwnTorso
 
 import slipstream as ss
 from benchmarks.common.clients import Client, drive, serving
+from slipstream.config.registry import list_built_in_names
 from slipstream.envs.core.spaces import list_leaves
 from slipstream.exporting.export import KINDS as FORMATS
 from slipstream.exporting.formats import has_torchscript
@@ -281,11 +282,18 @@ OPERATIONS: dict[str, Callable[[Trained, Path], None]] = {
     "replay": check_replay,
     "report": check_report,
 }
-# CI has these operations for every kind, and each other one for some kinds; `make evidence` has all cells.
+# CI has these operations for each of its kinds, and each other one for some; `make evidence` has all cells.
 ALWAYS = ["verdict", "act", "export policy", "as_module", "distribution", "resume", "replay", "report"]
+IN_CI = [
+    *list_built_in_names("algorithm"),
+    *("refinement", "exploration bonus", "core lstm", "custom network", "torso board", "torso table"),
+    *("Dict with an image", "Dict actions", "Sequence", "Text", "Discrete and MultiBinary"),
+]
 
 
-@pytest.fixture(scope="module", params=KINDS)
+@pytest.fixture(
+    scope="module", params=[pytest.param(name, marks=[] if name in IN_CI else [pytest.mark.slow]) for name in KINDS]
+)
 def trained(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, judged_trials: None
 ) -> Iterator[Trained]:
@@ -300,7 +308,7 @@ def trained(
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-@pytest.mark.crossed("trained", "operation", always=ALWAYS, every=12)
+@pytest.mark.crossed("trained", "operation", always=ALWAYS, every=8)
 @pytest.mark.trains
 def test_cell(trained: Trained, operation: str, tmp_path: Path, record_property: Callable) -> None:
     is_refused = any(operation in REFUSALS[trait] and applies(trained.policy) for trait, applies in TRAITS.items())
@@ -311,6 +319,11 @@ def test_cell(trained: Trained, operation: str, tmp_path: Path, record_property:
     with pytest.raises(ss.ConfigError, match="format") as refusal:
         OPERATIONS[operation](trained, tmp_path)
     assert len(str(refusal.value).splitlines()) == 1
+
+
+def test_ci_resumes_and_replays_every_algorithm() -> None:
+    assert set(IN_CI) <= set(KINDS)
+    assert {"resume", "replay"} <= set(ALWAYS)
 
 
 def test_the_manual_lists_the_operations_and_the_refusals() -> None:

@@ -36,8 +36,7 @@ def trained(place: Path, workers: int, **options: Any) -> tuple[np.ndarray, int]
     return checkpoint.load_newest(place).arrays["weights"], done.updates
 
 
-@pytest.mark.trains
-@pytest.mark.exhaustive(keep=2)
+@pytest.mark.slow
 @pytest.mark.usefixtures("same_experience")
 @pytest.mark.parametrize(
     "options",

@@ -59,6 +59,7 @@ def test_a_weak_policy_loses_and_judge_plays_the_games_asked_for(tmp_path: Path)
         ss.resume(run, total_steps=3_000, teams="a=red,b=blu")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("game", [Race, DeclaredRace])
 def test_a_controller_and_a_run_are_anchors(game: type, tmp_path: Path) -> None:
     class Counting:
@@ -123,6 +124,7 @@ def test_a_population_ranks_by_matches(tmp_path: Path) -> None:
     assert max(score for life in lives for _, score in life["scores"]) > SURE_HITS
 
 
+@pytest.mark.slow
 def test_a_search_ranks_by_matches(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

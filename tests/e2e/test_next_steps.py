@@ -70,6 +70,7 @@ def list_commands(printed: str, page: str) -> list[list[str]]:
     return commands
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "word"),
     [
@@ -78,7 +79,6 @@ def list_commands(printed: str, page: str) -> list[list[str]]:
         ("--total-steps 1000 --no-verdict", "undecided"),
     ],
 )
-@pytest.mark.exhaustive(keep=2)
 def test_advised_commands_work_without_extras(
     options: str, word: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -122,6 +122,7 @@ def test_a_budget_after_ctrl_c_is_not_called_killed() -> None:
     assert -30 < frame_returns(early, [run])["floor"] < -12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("algorithm", ["cmaes", "mbpg"])
 def test_a_slow_simulator_has_its_own_time(algorithm: str) -> None:
     options = {"env_kwargs": {"seconds": 0.003}, "workers": 2, "total_steps": 300, "verdict": False, "show": "none"}
@@ -129,6 +130,7 @@ def test_a_slow_simulator_has_its_own_time(algorithm: str) -> None:
     assert 0 < shares["act"] < shares["environment"]
 
 
+@pytest.mark.slow
 def test_the_weights_of_a_refined_regulator_are_a_correction() -> None:
     options = {"total_steps": 500, "verdict": False, "show": "none"}
     start = ss.train("dial.py:Dial", algorithm="lqr", run="start", **options)
@@ -136,6 +138,7 @@ def test_the_weights_of_a_refined_regulator_are_a_correction() -> None:
     assert block.is_correction
 
 
+@pytest.mark.slow
 def test_results_are_brief_in_a_real_kernel(tmp_path: Path) -> None:
     nbformat = pytest.importorskip("nbformat")
     client = pytest.importorskip("nbclient")
@@ -172,6 +175,7 @@ def test_results_are_brief_in_a_real_kernel(tmp_path: Path) -> None:
     assert "<iframe" in shown["report"]
 
 
+@pytest.mark.slow
 def test_a_budget_keeps_a_controller_that_only_its_program_has() -> None:
     def hold(obs: Any) -> Any:
         return 0 * obs
@@ -182,6 +186,7 @@ def test_a_budget_keeps_a_controller_that_only_its_program_has() -> None:
     assert "the controller hold" in [each.name for each in resumed.verdict.comparisons]
 
 
+@pytest.mark.slow
 def test_the_base_of_a_file_reaches_the_processes_of_an_evaluation() -> None:
     options = {"env_kwargs": {"seconds": 0.01}, "workers": 2, "total_steps": 100, "verdict": False, "show": "none"}
     ss.train("dial.py:Dial", base="dial.py:exact", algo="ppo", run="run", **options)

@@ -44,8 +44,7 @@ def log_of(run: Any) -> str:
     return "\n".join(json.loads(line)["message"] for line in Path(run, "log.jsonl").read_text().splitlines())
 
 
-@pytest.mark.trains
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES, ids=["module:Id", "module:Class", "file:Class", "file:Id"])
 def test_every_command_takes_every_name(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     def said(*arguments: str) -> Any:
@@ -65,8 +64,7 @@ def test_every_command_takes_every_name(name: str, capsys: pytest.CaptureFixture
     assert "has changed" not in log_of("r")
 
 
-@pytest.mark.trains
-@pytest.mark.exhaustive(keep=2)
+@pytest.mark.slow
 @pytest.mark.parametrize("way", OBJECTS)
 def test_every_function_takes_every_object(way: str) -> None:
     env = OBJECTS[way]()
@@ -98,8 +96,7 @@ def test_a_copy_keeps_what_was_changed_after_construction() -> None:
     assert instances.Instance(env)().unwrapped.model.opt.gravity[2] == -1.6
 
 
-@pytest.mark.trains
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"algorithm": "dqn"}, {"env_kwargs": {"goals": True}}], ids=str)
 def test_an_environment_that_exists_once_is_never_open_twice(options: dict[str, Any], tmp_path: Path) -> None:
     kwargs = {"folder": tmp_path, **options.get("env_kwargs", {})}

@@ -115,7 +115,7 @@ def test_more_workers_and_copies_than_max_envs_are_refused(tmp_path: Path) -> No
         ss.train("CartPole-v1", workers=2, copies=3, max_envs=4, run=tmp_path / "run")
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [
@@ -128,7 +128,6 @@ def test_more_workers_and_copies_than_max_envs_are_refused(tmp_path: Path) -> No
     ],
     ids=lambda options: list(options)[-1],
 )
-@pytest.mark.exhaustive(keep=2)
 def test_nothing_opens_more_than_max_envs(options: dict[str, Any], tmp_path: Path) -> None:
     options = {"max_envs": LICENCES} | options
     arguments = {"folder": str(tmp_path), "licences": options["max_envs"]}
@@ -194,7 +193,7 @@ def test_the_worst_episode_has_a_seed_only_if_that_repeats_it(env: Any, has_seed
     assert (ss.evaluate(follow_target, 8, env=env, copies=4).worst_seed is not None) == has_seed
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{"time_budget": 30}, {"population": 2}], ids=["budget", "population"])
 def test_a_share_that_refuses_modes_and_times(
     options: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -27,7 +27,7 @@ def weights(run: Path) -> bytes:
     return checkpoint.load_newest(run).arrays["weights"].tobytes()
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_rounds_give_the_same_run_whatever_the_timing_and_the_checkpoints(tmp_path: Path) -> None:
     options = SHORT | {"workers": 3, "total_steps": 5000, "waits": False}
     first = ss.train(Drift, run=tmp_path / "a", **options)

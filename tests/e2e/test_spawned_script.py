@@ -35,7 +35,7 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_its_environment_controller_and_metric_reach_the_workers(tmp_path: Path) -> None:
     (tmp_path / "seeds.py").write_text(SCRIPT)
     done = subprocess.run([sys.executable, "seeds.py"], cwd=tmp_path, capture_output=True, text=True, timeout=120)

@@ -174,15 +174,17 @@ def test_a_stored_verdict_is_read(name: str, tmp_path: Path) -> None:
 
 @pytest.mark.trains
 @pytest.mark.parametrize(
-    ("name", "outcome", "delivery"),
+    ("name", "outcome", "delivery", "tests"),
     [
-        ("runs-0.7/crisscross-base", "lost", "controller"),
-        ("runs-0.8/ballbeam-base-lqr", "lost", "controller"),
-        ("runs-0.8/distillation-proof", "won", "final"),
-        ("runs-0.9/heater-tuned", "won", "final"),
+        ("runs-0.7/crisscross-base", "lost", "controller", 2),
+        ("runs-0.8/ballbeam-base-lqr", "lost", "controller", 2),
+        ("runs-0.8/distillation-proof", "won", "final", 2),
+        ("runs-0.9/heater-tuned", "won", "final", 1),  # 300 steps are no generation, so the same test repeats
     ],
 )
-def test_a_stored_run_with_base_keeps_its_delivery(name: str, outcome: str, delivery: str, tmp_path: Path) -> None:
+def test_a_stored_run_with_base_keeps_its_delivery(
+    name: str, outcome: str, delivery: str, tests: int, tmp_path: Path
+) -> None:
     stored = copied(DATA / name, tmp_path)
     then = json.loads((DATA / f"{name}.eval.json").read_text())
     verdict = ss.Verdict.from_dict(json.loads((stored / "summary.json").read_text())["verdict"])
@@ -193,7 +195,7 @@ def test_a_stored_run_with_base_keeps_its_delivery(name: str, outcome: str, deli
     assert ss.evaluate(stored, episodes=20).mean == pytest.approx(then["mean"], abs=then["std"] / 2)
     ss.resume(stored, total_steps=before.steps + 300, verdict=False, show="none")
     judged = ss.judge(stored, max(22, verdict.played) if outcome == "won" else 6, show="none")
-    assert (judged.beats_base, judged.test_number) == (outcome == "won", 2)
+    assert (judged.beats_base, judged.test_number) == (outcome == "won", tests)
     assert ss.load(stored).usage.follows_base == before.usage.follows_base
     kept = [ss.load(file).weights.tobytes() for file in stored.glob("proof/*")]
     assert (before.weights.tobytes() in kept) == (outcome == "won")

@@ -47,7 +47,7 @@ def scripted(step: Any, init: Any = lambda self: None, close: Any = lambda self:
     return Scripted
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_no_two_environments_sample_the_same_numbers(tmp_path: Path) -> None:
     def sample(env: Any) -> dict[str, float]:
         return {"numpy": np.random.rand(), "python": random.random(), "own": env.own["rng"].random()}  # noqa: NPY002
@@ -90,7 +90,7 @@ class Shop(gym.Env):
 """
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_the_workers_have_the_settings_of_the_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "my_shop.py").write_text(SHOP)
     (tmp_path / "shop_settings.py").write_text("tax = 0")

@@ -69,10 +69,9 @@ def test_a_controller_reads_its_own_episode(kind: str) -> None:
     assert ss.evaluate(CONTROLLERS[kind](env), 6, env=env).returns == pytest.approx([10] * 6)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("option", ["against", "init", "base"])
 @pytest.mark.parametrize("kind", ["info", "a closure"])
-@pytest.mark.exhaustive(keep=2)
 def test_training_measures_it_in_its_own_episodes(kind: str, option: str, tmp_path: Path) -> None:
     env = Secret()
     env.reset(seed=0)
@@ -80,7 +79,7 @@ def test_training_measures_it_in_its_own_episodes(kind: str, option: str, tmp_pa
     assert run.verdict.comparisons[0].mean == pytest.approx(10)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_deployed_policy_is_given_what_its_controller_reads(tmp_path: Path) -> None:
     policy = ss.load(ss.train(Secret, base=read_info, total_steps=500, run=tmp_path, show="none"))
     obs, info = Secret().reset(seed=0)
@@ -99,7 +98,7 @@ def test_a_reference_that_cannot_be_replaced_is_refused_before_training(tmp_path
     assert not (tmp_path / "run").exists()
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_actions_beyond_the_bounds_are_clipped_with_one_sentence(tmp_path: Path) -> None:
     verdict = ss.train(Valve, against=lambda obs: 130.0, total_steps=300, run=tmp_path, show="none").verdict
     assert verdict.comparisons[0].mean == pytest.approx(0, abs=1)
@@ -114,7 +113,7 @@ class Careless(Valve):
         return self.obs
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_an_environment_that_draws_from_global_generators_has_paired_episodes(tmp_path: Path) -> None:
     run = ss.train(Careless, against=lambda obs: 50.0, total_steps=300, run=tmp_path, show="none")
     assert run.verdict.comparisons[0].paired

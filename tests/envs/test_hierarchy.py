@@ -226,8 +226,7 @@ def test_the_low_level_of_the_best_policy_learns_on(tmp_path: Path) -> None:
     assert not np.array_equal(before, after)
 
 
-@pytest.mark.trains
-@pytest.mark.exhaustive(keep=2)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "words"),
     [

@@ -27,7 +27,7 @@ def test_episodes_are_truncated_and_never_get_longer(limit: int, steps: int) -> 
     assert ends == [(False, False)] * (steps - 1) + [(False, True)]
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("env", "options"),
     [

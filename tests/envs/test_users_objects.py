@@ -80,7 +80,7 @@ class Consuming(Valve):
         assert (prices.tolist(), table.pop("price").tolist()) == ([10, 20], [4])
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_budget_takes_arrays_tables_and_a_constructor_that_changes_them(monkeypatch: pytest.MonkeyPatch) -> None:
     kwargs = {"config": {"length": 5}, "prices": np.array([1, 2]), "table": pd.DataFrame({"price": [3]})}
     before = copy.deepcopy(kwargs)
@@ -169,9 +169,8 @@ class Subclassed(Valve):
         return {"readings": super().observe()}
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["input", "output"])
-@pytest.mark.exhaustive(keep=1)
 def test_subclasses_of_spaces_count_as_those_spaces(form: str) -> None:
     run = ss.train(Subclassed, base=lambda obs: open_valve(obs["readings"]), residual={"form": form}, **SHORT)
     assert run.verdict.fresh
@@ -196,7 +195,7 @@ class Talkative(Valve):
         return *result, info | {f"odd {number}": value for number, value in enumerate(odd)} | {7: 1, "success": pd.NA}
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_info_may_hold_anything() -> None:
     run = ss.train(Talkative, run="run", on_episode=lambda *_: None, **SHORT)
     assert not run.summary.get("environment_failures")

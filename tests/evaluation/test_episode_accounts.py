@@ -199,9 +199,8 @@ class TwoPorts(Logged):
         super().__init__(folder, env_index)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize(("env", "reuses"), [(Logged, False), (TwoPorts, True)])
-@pytest.mark.exhaustive(keep=1)
 def test_an_evaluation_takes_spare_indices_where_there_are_any(env: type, reuses: bool, tmp_path: Path) -> None:
     def measure_logs(*_: object) -> list[int]:
         return [(tmp_path / f"steps-{index}").stat().st_size for index in (0, 1)]

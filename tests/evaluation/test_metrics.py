@@ -148,7 +148,7 @@ def test_a_metric_that_limits_nothing_and_fails_is_a_missing_value() -> None:
     assert found.warning.count("ZeroDivisionError") == found.warning.count("'none', not one number") == 1
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("algorithm", ["ppo", "cmaes"])
 def test_training_goes_on_without_such_a_value(algorithm: str, tmp_path: Path, capsys: Any) -> None:
     options = {"total_steps": 1_000, "workers": 2, "show": "plain", "run": tmp_path / "run"}

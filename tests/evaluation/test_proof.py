@@ -65,6 +65,7 @@ def press_ctrl_c(progress: ss.Progress, pressed: list[bool]) -> None:
         signal.raise_signal(signal.SIGINT)
 
 
+@pytest.mark.slow
 def test_the_printed_command_delivers_a_correction_that_wins(proven: Path) -> None:
     summary = json.loads((proven / "summary.json").read_text())
     verdict = ss.Verdict.from_dict(summary["verdict"])
@@ -73,6 +74,7 @@ def test_the_printed_command_delivers_a_correction_that_wins(proven: Path) -> No
     assert ss.evaluate(proven, 20).mean == pytest.approx(verdict.mean)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_of_earlier_version", [False, True])
 def test_ctrl_c_in_further_training_leaves_the_proven_policy(is_of_earlier_version: bool, proven: Path) -> None:
     if is_of_earlier_version:  # which had only verdict.json
@@ -96,6 +98,7 @@ def test_a_newer_policy_that_loses_leaves_the_proven_one(proven: Path) -> None:
     assert ss.load(proven).act(OBS) == before.act(OBS)
 
 
+@pytest.mark.slow
 def test_a_fair_test_that_it_loses_withdraws_a_proof_and_keeps_its_file(proven: Path) -> None:
     before = ss.load(proven)
     assert ss.judge(proven, 20, env=partial(Shifted, 8), show="none").delivers_base
@@ -103,6 +106,7 @@ def test_a_fair_test_that_it_loses_withdraws_a_proof_and_keeps_its_file(proven: 
     assert ss.load(proven / "proof" / f"policy-{before.steps}.safetensors").act(OBS) == before.act(OBS)
 
 
+@pytest.mark.slow
 def test_a_smaller_or_a_failed_test_leaves_the_verdict(proven: Path) -> None:
     before = (proven / "verdict.json").read_text()
     with pytest.raises(ss.ConfigError, match="episodes: 5 cannot replace the run's test of 20"):
@@ -112,6 +116,7 @@ def test_a_smaller_or_a_failed_test_leaves_the_verdict(proven: Path) -> None:
     assert (proven / "verdict.json").read_text() == before
 
 
+@pytest.mark.slow
 def test_the_next_winner_of_a_race_leaves_the_proven_policy(proven: Path, untested: Path) -> None:
     assert not deliver(untested, proven)
     assert not delivery.read_verdict(checkpoint.load_newest(proven)).beats_base

@@ -146,9 +146,8 @@ def test_an_evaluation_has_the_oracles_mean_in_any_environment(env: str, tmp_pat
     assert "noise remains" in found.remedy or same.difference == 0
 
 
-@pytest.mark.heavy
+@pytest.mark.slow
 @pytest.mark.parametrize(("env", "kind"), [("GlobalMass", "rare state"), ("Months", "global variable")])
-@pytest.mark.exhaustive(keep=1)
 def test_the_remedies_of_an_environment_and_of_a_controller_add_up(env: str, kind: str, tmp_path: Path) -> None:
     cell = cells.measure_evaluation(env, kind, tmp_path)
     assert (cell.means, cell.is_wrong) == (1, False), cell.said
@@ -277,6 +276,7 @@ def test_a_good_controller_is_better_than_ruinous_baselines() -> None:
 
 
 @pytest.mark.trains
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize(
     ("env", "controller", "door"),
     [
@@ -298,7 +298,7 @@ class LongShift(Shift):
     STEPS = 3_000
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_controller_with_longer_episodes_than_training_plays_them_to_the_end(tmp_path: Path) -> None:
     options = {"total_steps": 2_000, "workers": 1, "copies": 2, "net": {"log_std": 2.0}, "show": "none"}
     verdict = ss.train(LongShift, against=controllers.do_nothing, run=tmp_path, **options).verdict
@@ -318,7 +318,7 @@ class Market(Match):
         return super().pay(action) if self.part == "train" else float(self.obs[1] > 0)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_every_figure_names_its_data(tmp_path: Path) -> None:
     data = {"evaluate_env_kwargs": {"part": "test"}}
     run = ss.train(Market, total_steps=12_000, workers=1, run=tmp_path / "run", show="none", **data)
@@ -331,9 +331,8 @@ def test_every_figure_names_its_data(tmp_path: Path) -> None:
     assert (training.data, training.mean > 8) == ("training", True)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("walks", [False, True])
-@pytest.mark.exhaustive(keep=1)
 def test_a_race_is_validated_on_other_scenarios_than_its_verdict_and_eval(
     walks: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -369,7 +368,7 @@ class Ageing(Match):
         return super().pay(action) + (self.steps > 8_000)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_lent_copies_that_training_has_changed_are_replaced_for_the_verdict(tmp_path: Path) -> None:
     options = {"workers": 1, "copies": 2, "keep_open": True, "total_steps": 20_000, "show": "none"}
     run = ss.train(Ageing, against=name_sign, run=tmp_path, **options)

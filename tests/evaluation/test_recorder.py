@@ -74,6 +74,7 @@ def won(original: ss.Result, tmp_path: Path) -> Path:
     return Path(shutil.copytree(original.directory, tmp_path / "run"))
 
 
+@pytest.mark.slow
 def test_neither_noise_nor_a_dear_week_of_training_takes_a_win_away(original: ss.Result) -> None:
     verdict = original.verdict
     assert (verdict.outcome, verdict.order, verdict.catastrophe < -25) == ("won", "unseeded", True)
@@ -113,6 +114,7 @@ def test_a_resume_keeps_the_other_lists_and_the_count_of_tests(won: Path) -> Non
     assert ss.resume(won, total_steps=14_000, scenarios=swapped, show="none").verdict.leaked_scenario == "week 4"
 
 
+@pytest.mark.slow
 def test_one_module_opens_the_files_of_a_delivery(won: Path) -> None:
     stacks = []
 
@@ -130,6 +132,7 @@ def test_one_module_opens_the_files_of_a_delivery(won: Path) -> None:
     assert all(delivery.__file__ in files for files in stacks)
 
 
+@pytest.mark.slow
 def test_two_tunings_of_one_class_are_two_players(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     limits = {"energy": "controller"}
     run = ss.train(House, base=Curve(), against=Curve(0), constraints=limits, total_steps=1_000, run=tmp_path, **QUICK)
@@ -147,6 +150,7 @@ def test_an_episode_that_only_the_time_has_cut_is_not_endless(steps: int, declar
     assert Control(has_no_end=True, episode_steps=steps).find_horizon(run) == horizon
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("door", ["train", "judge"])
 def test_a_declared_horizon_holds_for_the_verdict_and_for_eval(door: str, tmp_path: Path) -> None:
     options = {"env_kwargs": {"length": -1}, "time_limit": 10, "constraints": {"energy": 99}, "total_steps": 1_000}
@@ -189,6 +193,7 @@ def test_judge_refuses_a_horizon_that_would_hide_steps(horizon: int, message: st
         ss.judge(won, evaluate_time_limit=horizon)
 
 
+@pytest.mark.slow
 def test_a_damaged_proof_is_named_before_training_with_its_remedy(won: Path) -> None:
     (won / delivery.PROOF).write_bytes(b"cut")
     with pytest.raises(ss.ConfigError, match="move it away"):

@@ -45,7 +45,7 @@ def test_a_good_policy_beats_the_baselines_everywhere(tmp_path: Path, capsys: py
     assert str(verdict).splitlines()[2].partition(" Such")[0] in (result.directory / "report.html").read_text()
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_policy_below_a_constant_action_is_named(tmp_path: Path) -> None:
     verdict = train(Idle, tmp_path, **UNTRAINED).verdict
     assert "worse than the constant action 0 (10.0)" in str(verdict)
@@ -120,7 +120,7 @@ def test_the_trend_must_exceed_the_noise(tmp_path: Path, returns: Any, deviation
     assert find_trend(tmp_path, deviation)[0] == trend
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_the_printed_means_agree_with_the_comparison(tmp_path: Path) -> None:
     calm_training = {"env_kwargs": {"deviation": 0}, "evaluate_env_kwargs": {"deviation": 10}}
     verdict = train(Weather, tmp_path, total_steps=6_000, **calm_training).verdict
@@ -148,7 +148,7 @@ def test_a_rule_is_compared_without_being_cloned(tmp_path: Path) -> None:
     assert "raised ZeroDivisionError" in other.unmeasured[0]
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_the_export_is_offered_once_the_rule_is_beaten(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     weak = train(Match, tmp_path / "weak", algorithm="dqn", total_steps=300, verdict=False).directory
     options = ["--total-steps", "6000", "--workers", "1", "--run", str(tmp_path / "run"), "--against", str(weak)]
@@ -195,14 +195,14 @@ def test_players_meet_the_same_days(tmp_path: Path) -> None:
     assert "repeated these" in str(verdict)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_unseeded_episodes_are_paired_by_their_seeds(tmp_path: Path) -> None:
     verdict = train(Unseeded, tmp_path, **UNTRAINED).verdict
     assert (verdict.order, verdict.worst_seed) == ("unseeded", None)
     assert all(other.paired for other in verdict.comparisons)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_one_series_is_one_episode(tmp_path: Path) -> None:
     verdict = train(Calendar, tmp_path, env_kwargs={"days": 1}, total_steps=4_000).verdict
     assert (verdict.episodes, verdict.margin) == (1, None)
@@ -222,7 +222,7 @@ class Flood(Match):
         return super().pay(action) - 1_000 * (self.floods and self.obs[1] > 0.996)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.usefixtures("large_verdicts")
 def test_a_catastrophe_of_training_brings_more_episodes_and_a_wider_interval(tmp_path: Path) -> None:
     result = train(Flood, tmp_path, **UNTRAINED | {"total_steps": 5_000}, evaluate_env_kwargs={"floods": False})
@@ -245,7 +245,7 @@ class Wearing(Match):
         return super().pay(action) if self.life > 0 else (1 - super().pay(action)) / 2
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_better_checkpoint_is_named(tmp_path: Path) -> None:
     options = {"env_kwargs": {"life": 1_000}, "evaluate_env_kwargs": {"life": 1e9}, "evaluate_every": 4_000}
     hyper = {"entropy": 0.3, "entropy_schedule": "constant"}
@@ -254,7 +254,7 @@ def test_a_better_checkpoint_is_named(tmp_path: Path) -> None:
     assert "checkpoints/best" in verdict.advice
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_fresh_episodes_far_above_those_of_training_are_named(tmp_path: Path) -> None:
     class Curriculum(Match):
         episodes = 0
@@ -270,7 +270,7 @@ def test_fresh_episodes_far_above_those_of_training_are_named(tmp_path: Path) ->
     assert f"far above the {verdict.training_mean:.2f}" in str(verdict)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_sampled_actions_are_not_compared_with_the_episodes_of_a_search(tmp_path: Path) -> None:
     class Calm(gym.Env):
         observation_space = gym.spaces.Box(0, 1, (1,))

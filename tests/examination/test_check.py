@@ -74,14 +74,14 @@ def test_a_sound_environment_has_its_figures_and_the_configuration_of_train(tmp_
     assert found.config["algo"] == vars(ss.load(run).run.algo)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_environments_that_share_state_in_a_process_are_trained_one_in_each(tmp_path: Any) -> None:
     run = ss.load(ss.train(Shared, total_steps=600, run=tmp_path / "r", show="none")).run
     assert (run.copies, run.one_per_process, run.exclusive) == (1, True, False)
     assert ss.export(tmp_path / "r", "numpy").difference < 1e-4
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_environments_that_share_state_across_processes_are_trained_as_one(tmp_path: Any) -> None:
     run = ss.train(partial(ScratchFile, str(tmp_path)), total_steps=600, run=tmp_path / "r", show="none")
     assert ss.load(run).run.exclusive

@@ -160,7 +160,7 @@ def test_a_restored_collector_keeps_its_episodic_visits() -> None:
     assert (then.reward == 0).any(), "somebody has come back"
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("update", ["lock", *(pytest.param(r, marks=pytest.mark.slow) for r in ("server", "hogwild"))])
 def test_a_treasure_is_found_that_chance_does_not_find(update: str, tmp_path: Path) -> None:
     """In 2,500 episodes, where chance takes 4,096 on average for each time; and the run can be executed again."""

@@ -48,7 +48,7 @@ def test_it_trains_resumes_replays_and_exports(tmp_path: Path) -> None:
         policy.save(tmp_path / "policy.safetensors")
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_it_races(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
     options = OPTIONS | {"env_kwargs": {"max_episode_steps": 50}, "total_steps": 2_000}

@@ -23,8 +23,7 @@ DISCRETE = ["", "dqn", "nstep_q"]
 STEPS = {"sac": 1_800, "td3": 1_800, "tqc": 1_800, "dqn": 4_000, "": 4_000, "appo": 4_000}
 
 
-@pytest.mark.trains
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("algorithm", "discrete"), [*((a, False) for a in CONTINUOUS), *((a, True) for a in DISCRETE)], ids=str
 )

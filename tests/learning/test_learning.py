@@ -11,7 +11,7 @@ import slipstream as ss
 BUDGET = 500_000  # steps; the median need is about 90,000
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "backend"), [("lock", "process"), pytest.param("hogwild", "thread", marks=pytest.mark.slow)]
 )

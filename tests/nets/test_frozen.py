@@ -65,7 +65,7 @@ def push(obs: Any) -> Any:
     return np.clip(-obs[2:], -2, 2)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [
@@ -82,7 +82,7 @@ def test_a_pretrained_encoder_with_batch_normalization_is_kept(options: dict[str
     ss.export(run, "torchscript")
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_the_option_freezes_parts_of_a_policy_that_is_fine_tuned(tmp_path: Path) -> None:
     options = SHORT | {"algorithm": "ppo", "preset": False, "total_steps": 1_024, "normalize_horizon": 100}
     first = ss.train("CartPole-v1", run=tmp_path / "first", **options)

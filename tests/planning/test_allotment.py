@@ -39,6 +39,7 @@ def draw_costs(rng: random.Random) -> Costs:
         is_one_by_one=rng.random() < 0.1,
         start_seconds=draw_seconds(rng, 0.5, 20),
         saved_seconds=rng.choice([0.0, episode / 2]),
+        is_renewed=rng.random() < 0.1,
         has_question=has_question,
         has_opponents=bool(opponents),
         least=min(3, listed or 3) if opponents else 1,

@@ -51,7 +51,7 @@ def test_stated_layers_get_an_mlp() -> None:
     assert derive("dqn", BOARD, {"net.hidden": [512]}).options["net.torso"] == "mlp"
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("algorithm", ["ppo", "dqn"])
 def test_connect_four_is_resumed_replayed_and_exported(algorithm: str, tmp_path: Path) -> None:
     pytest.importorskip("pyspiel")

@@ -63,8 +63,7 @@ def draw_options(rng: random.Random) -> dict[str, object]:
     return {name: rng.choice(CHOICES[name]) for name in rng.sample(sorted(CHOICES), rng.randrange(5))}
 
 
-@pytest.mark.heavy
-@pytest.mark.exhaustive(keep=4)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3 * len(ENVIRONMENTS)))
 def test_stating_a_value_of_the_plan_changes_nothing(seed: int) -> None:
     rng, (env, facts) = random.Random(seed), ENVIRONMENTS[seed // 3]
@@ -80,8 +79,7 @@ def test_stating_a_value_of_the_plan_changes_nothing(seed: int) -> None:
         assert run == (replace(expected, keep_open=True) if is_kept_open else expected), stated
 
 
-@pytest.mark.trains
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_flag_file_keyword_and_alias_give_one_plan(seed: int, tmp_path: Path, capsys: pytest.CaptureFixture) -> None:
     env = ["CartPole-v1", "MountainCarContinuous-v0", "own_envs:Corridor"][seed % 3]

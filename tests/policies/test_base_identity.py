@@ -30,6 +30,7 @@ def write_rule(place: Path, offset: float = 55, limit: float = 5, parameter: str
     return f"{place / 'mine.py'}:rule"
 
 
+@pytest.mark.slow
 def test_a_retuned_controller_is_refused_by_every_command(tmp_path: Path) -> None:
     run = ss.train(Valve, base=write_rule(tmp_path), run=tmp_path / "run", **SHORT).directory
     file = ss.load(run, "last").save(tmp_path / "policy.safetensors")
@@ -107,6 +108,7 @@ def test_act_does_not_leave_out_what_the_controller_had_in_training(tmp_path: Pa
         assert policy.act(obs, env=Valve()) == 50
 
 
+@pytest.mark.slow
 def test_a_script_distils_and_compares_its_own_controller(tmp_path: Path) -> None:
     pair = ss.train(Valve, base=lambda obs: 55.0, run=tmp_path / "pair", **SHORT)
     alone = ss.train(Valve, init=pair, against=pair, run=tmp_path / "alone", **SHORT | {"verdict": True})

@@ -55,7 +55,7 @@ def test_a_file_acts_as_its_run_does(kind: str, tmp_path: Path) -> None:
     assert loaded.save(tmp_path / "b.safetensors").read_bytes() == file.read_bytes()
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["team", "hierarchy"])
 def test_policies_of_several_networks_evaluate_as_their_run_does(kind: str, tmp_path: Path) -> None:
     if kind == "team":
@@ -84,7 +84,7 @@ def test_the_arena_takes_a_file(tmp_path: Path) -> None:
     assert done.code == 0, done.err
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_custom_torso_and_environment_are_asked_for(tmp_path: Path) -> None:
     run = ss.train(Arm, torso=Normed, run=tmp_path / "r", **SMALL)
     file = ss.load(run).save(tmp_path / "p.safetensors")

@@ -129,15 +129,14 @@ def test_unrelated_registrations_need_not_reach_the_keeper(monkeypatch: pytest.M
     assert read_events() == ["open", "close"]
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("env", ["Game", pytest.param("'Game-v0'", marks=pytest.mark.slow)])
 def test_a_script_keeps_the_globals_that_its_constructor_has_set(env: str) -> None:
     subprocess.run([sys.executable, "-c", SCRIPT.replace("ENV", env)], check=True, timeout=120)
     assert read_events() == ["open"]
 
 
-@pytest.mark.trains
-@pytest.mark.exhaustive(keep=2)
+@pytest.mark.slow
 @pytest.mark.parametrize("fault_step", [5, 200], ids=["random play", "training"])
 @pytest.mark.parametrize("fault", ["raise", "crash", "hang"])
 def test_a_failed_environment_is_constructed_again(fault: str, fault_step: int) -> None:

@@ -134,8 +134,8 @@ def plant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     return __import__("patched_plant")
 
 
+@pytest.mark.slow
 @needs_fork
-@pytest.mark.trains
 def test_a_simulator_that_only_this_process_has_is_trained_and_judged_here(plant: Any, tmp_path: Path) -> None:
     plant._gain = 3.0
     with pytest.warns(UserWarning, match="other observations or rewards in a worker process"):
@@ -173,8 +173,8 @@ class Valve(gym.Env):
         return np.float32([0]), float(action[0]), True, False, {"digits": decimal.getcontext().prec}
 
 
+@pytest.mark.slow
 @needs_fork
-@pytest.mark.trains
 @pytest.mark.filterwarnings("ignore:the same seed gives other observations")
 @pytest.mark.parametrize(("setting", "backend"), [("GAIN", "process"), ("_gain", "thread")])
 def test_the_controller_and_the_metrics_are_judged_as_the_script_has_set_them(
@@ -202,7 +202,7 @@ def test_threads_have_the_decimal_context_of_the_caller(tmp_path: Path) -> None:
     assert seen == {6}
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_another_program_is_told_what_the_run_has_not_stored(
     plant: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -315,7 +315,7 @@ assert torch.get_default_dtype() is torch.float64 and not torch.is_grad_enabled(
 """
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_simulator_keeps_its_settings_of_torch_and_the_networks_do_without_them(tmp_path: Path) -> None:
     (tmp_path / "physics.py").write_text(PHYSICS)
     run_python(tmp_path, "-c", IN_DOUBLE_PRECISION)

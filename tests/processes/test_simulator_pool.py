@@ -87,6 +87,7 @@ def test_examination_training_and_verdict_share_their_copies() -> None:
     assert ss.replay(run).identical
 
 
+@pytest.mark.slow
 def test_the_trials_of_a_race_share_their_copies(monkeypatch: pytest.MonkeyPatch) -> None:
     candidates = {"default": {}, "short": {"algo.gamma": 0.9}, "shorter": {"algo.gamma": 0.5}}
     monkeypatch.setattr(budget, "list_candidates", lambda *_: candidates)
@@ -99,6 +100,7 @@ def test_the_trials_of_a_race_share_their_copies(monkeypatch: pytest.MonkeyPatch
     assert all(ss.replay(trial).identical for trial in Path("run/attempts").glob("[0-9]"))
 
 
+@pytest.mark.slow
 def test_a_worker_that_dies_with_its_copies_is_replaced() -> None:
     options = {"workers": 2, "copies": 2, "keep_open": True, "run": "run", "show": "none"}
     run = ss.train(SlowToOpen, env_kwargs={"crash_step": 12_000}, total_steps=60_000, **options)
@@ -114,8 +116,8 @@ def test_a_copy_that_remembers_its_use_is_not_lent_again() -> None:
     assert ss.replay(run).identical
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"time_budget": "10m", "algo": {"gamma": 0.9}, "algorithm": "ppo"}])
-@pytest.mark.exhaustive(keep=1)
 def test_a_run_goes_on_with_the_copies_that_can_be_opened(options: dict[str, Any]) -> None:
     with pytest.warns(UserWarning, match=r"goes on with at most \d+ environments \(max_envs\).*licences"):
         run = ss.train(Licensed, total_steps=2_000, run="run", show="none", **options)

@@ -258,7 +258,7 @@ def test_a_loop_of_ones_own_learns(name: str, tmp_path: Path) -> None:
         assert max(map(int, re.findall(r"policy lag (\d+)", printed))) > 0
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_own_learner(tmp_path: Path) -> None:
     script("own_learner.py", tmp_path)
     assert summary(tmp_path / "runs" / "random-search")["mean_return"] > 60  # random play has 22

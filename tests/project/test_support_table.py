@@ -65,8 +65,7 @@ def test_every_algorithm_has_a_row() -> None:
     assert sorted(TABLE) == sorted(list_built_in_names("algorithm"))
 
 
-@pytest.mark.trains
-@pytest.mark.exhaustive(keep=22)
+@pytest.mark.slow
 @pytest.mark.parametrize("feature", HEAD[1:])
 @pytest.mark.parametrize("algorithm", TABLE)
 def test_yes_runs_and_no_is_rejected(algorithm: str, feature: str, tmp_path: Path) -> None:

@@ -45,7 +45,7 @@ def children(pid: int) -> list[int]:
     return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split() if running(child)]
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_commands_have_launchers_of_one_process(room: Path, tmp_path: Path) -> None:
     """Also in other directories and at the same time; what waits holds nobody's output open, and outlives them all."""
     first = short("1", tmp_path)

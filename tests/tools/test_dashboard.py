@@ -70,7 +70,7 @@ def test_once(tmp_path: Path) -> None:
     assert done.json["bytes"] > 1000
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @in_a_browser
 def test_in_a_browser(tmp_path: Path) -> None:
     """The live page of a run up to its end by a button, then its report at both widths."""

@@ -49,6 +49,7 @@ def execute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Execute
     manager.shutdown_kernel(now=True)
 
 
+@pytest.mark.slow
 def test_a_console_gets_each_warning_and_each_figure_once(execute: Execute) -> None:
     messages = execute(TRAIN)
     updates = "".join(str(each["content"]) for each in messages if each["msg_type"] == "update_display_data")

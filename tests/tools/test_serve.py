@@ -47,7 +47,7 @@ def test_another_address_needs_a_token() -> None:
         tcp.listen("0.0.0.0", 0, "")
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_bad_clients_harm_nobody_and_a_stopped_run_continues(tmp_path: Path) -> None:
     env, command = gym.make("CartPole-v1"), ("--total-steps", 4_000, "--run", tmp_path, "--token", "sésame", "--wait")
     with serving(*command) as (server, port):
@@ -124,7 +124,7 @@ def test_an_endless_client_with_the_same_fields_in_every_line(tmp_path: Path, ca
     assert said.count("'done'") == said.count("client 2 has joined") == 1
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("start", ["random play", "policy", "resumed run", "controller"])
 def test_no_answer_waits_for_the_start_of_the_learner(
     start: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -153,7 +153,7 @@ def test_no_answer_waits_for_the_start_of_the_learner(
     assert service.agent.close().steps >= 400
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.skipif(not (shutil.which("cc") and shutil.which("node")), reason="needs a C compiler and Node.js")
 def test_clients_in_c_and_node_train_one_policy(tmp_path: Path) -> None:
     numbers(tmp_path, "cc", "-Wall", "-Werror", EXAMPLES / "client.c", "-o", "client")

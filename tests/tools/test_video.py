@@ -239,7 +239,7 @@ def test_atari_is_seen_in_colour(tmp_path: Path) -> None:
 # -- the command ---------------------------------------------------------------------------------------
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.skipif(find_library("EGL") is None, reason="MuJoCo draws by EGL where there is no display")
 def test_mujoco_is_rendered_without_a_display(tmp_path: Path) -> None:
     pytest.importorskip("mujoco")

@@ -86,8 +86,7 @@ def test_threads_train_a_normal_run(options: dict[str, Any], tmp_path: Path) -> 
             command(agent.result)
 
 
-@pytest.mark.trains
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("algorithm", ["ppo", "dqn"])
 def test_the_same_program_continues_and_each_step_counts_once(algorithm: str, tmp_path: Path) -> None:
     def program(episodes: int) -> ss.Agent:
@@ -106,7 +105,7 @@ def test_the_same_program_continues_and_each_step_counts_once(algorithm: str, tm
         agent_of(tmp_path, gym.make("CartPole-v1"), total_steps=9_000)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_act_waits_for_no_learner_and_silence_is_no_hang(tmp_path: Path) -> None:
     with agent_of(tmp_path, total_steps=4_000, wait=False, limits={"hang_seconds": 3, "lock_seconds": 99}) as agent:
         for _ in range(50):

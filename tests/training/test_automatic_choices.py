@@ -116,7 +116,7 @@ def test_a_search_refuses_a_network_that_it_would_ignore(options: dict[str, Any]
         ss.train("Pendulum-v1", algorithm="cmaes", backend="thread", run=tmp_path, **options)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_only_an_option_of_the_user_is_said_to_change_nothing(tmp_path: Path) -> None:
     options = {"init": lambda obs: 1, "net": {"window": 3}, "total_steps": 200, "show": "none", "verdict": False}
     run = ss.train(partial(Plant, VECTOR, CHOICE), run=tmp_path, **options)
@@ -134,7 +134,7 @@ def test_a_run_whose_weights_never_changed_says_so(tmp_path: Path) -> None:
     assert not ss.train("CartPole-v1", run=tmp_path / "gradients", **options).verdict.is_unchanged
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_budget_is_described_as_a_whole_also_after_a_move(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -106,7 +106,7 @@ def test_a_c_header_beside_the_controller_acts_as_the_policy(corrected: ss.Resul
     assert np.clip(advice + np.array(printed.split(), float), 0, 100) == pytest.approx(wanted, abs=1e-3)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_the_pair_is_distilled_into_a_network_that_stands_alone(corrected: ss.Result, tmp_path: Path) -> None:
     distilled = ss.train(Valve, init=corrected, total_steps=6_000, run=tmp_path / "run", **QUIET)
     assert distilled.verdict.fresh
@@ -137,7 +137,7 @@ def test_without_a_verdict_the_controller_is_delivered(tmp_path: Path) -> None:
     assert ss.load(run, "last").act(obs) != pytest.approx(open_too_far(obs))
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_limit_bounds_the_correction(tmp_path: Path) -> None:
     run = ss.train(
         Valve, base=open_too_far, residual={"limit": 0.02}, algorithm="cmaes", total_steps=20_000, run=tmp_path, **QUIET
@@ -147,7 +147,7 @@ def test_a_limit_bounds_the_correction(tmp_path: Path) -> None:
     assert high <= 2.001
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_correction_of_the_input_warns_and_shows_its_shifts(tmp_path: Path) -> None:
     options = {"residual": {"form": "input"}, "algorithm": "cmaes", "total_steps": 25_000}
     run = ss.train(Valve, base=open_too_far, run=tmp_path, **options, **QUIET)
@@ -165,12 +165,11 @@ def take_last_allowed(obs: np.ndarray, action_mask: np.ndarray) -> int:
     return int(np.flatnonzero(action_mask)[-1])
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("env", "controller", "algorithm"),
     [(Match, name_sign_late, "ppo"), (Match, name_sign_late, "dqn"), (Masked, take_last_allowed, "ppo")],
 )
-@pytest.mark.exhaustive(keep=1)
 def test_choices_are_overruled_where_that_pays(env: Any, controller: Any, algorithm: str, tmp_path: Path) -> None:
     run = ss.train(env, base=controller, algorithm=algorithm, total_steps=12_000, run=tmp_path, **QUIET)
     assert run.verdict.beats_base
@@ -178,7 +177,7 @@ def test_choices_are_overruled_where_that_pays(env: Any, controller: Any, algori
     assert "% of the controller's choices" in str(run.verdict)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_table_keeps_its_network_for_rows(tmp_path: Path) -> None:
     run = ss.train(Offers, base=lambda obs: 0, total_steps=8_000, run=tmp_path, **QUIET)
     assert ss.load(run).run.net.has_tables

@@ -62,6 +62,7 @@ def work_in_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.trains
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(("option", "value", "largest"), [("limit", 0.004, 0.4), ("noise", 0.001, 0.3)])
 def test_every_executed_action_keeps_to_the_option(option: str, value: float, largest: float) -> None:
     first = ss.train(Audited, base=open_too_far, run="first", **SHORT)
@@ -82,7 +83,7 @@ def test_every_executed_action_keeps_to_the_option(option: str, value: float, la
         assert tuned.as_module("parameters")(np.zeros((1, 3)))[0, 1].exp() * tuned.run.residual.span < 1.3 * value
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize(("option", "value", "largest"), [("limit", 0.004, 0.4), ("noise", 0.001, 0.3)])
 def test_every_trial_of_a_budget_keeps_to_it(
     option: str, value: float, largest: float, monkeypatch: pytest.MonkeyPatch
@@ -105,7 +106,7 @@ def test_every_trial_of_a_budget_keeps_to_it(
     assert take_corrections().max() < 1.001 * largest
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_learner_with_its_own_noise_refuses_less_of_it_with_init() -> None:
     options = QUIET | {"base": open_too_far, "algorithm": "sac", "total_steps": 100, "verdict": False}
     first = ss.train(Valve, residual={"noise": 0.1}, **options)
@@ -158,7 +159,7 @@ def give_insulin(obs: np.ndarray) -> np.ndarray:
     return np.clip(0.015 + 0.0003 * (obs - 130), 0, None)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_the_noise_follows_a_small_dose_and_starts_small(capsys: pytest.CaptureFixture[str]) -> None:
     returns: list[float] = []
     options = {"total_steps": 2_000, "workers": 1, "verdict": False, "show": "plain"}
@@ -175,7 +176,7 @@ class Subsidized(Valve):
         return obs, reward + 1e6, *rest
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("residual", [{}, {"noise": 0.05}])
 def test_a_guessed_noise_is_called_a_guess(residual: dict[str, float], capsys: pytest.CaptureFixture[str]) -> None:
     ss.train(Subsidized, base=open_too_far, residual=residual, verdict=False, **SHORT | {"show": "plain"})
@@ -194,7 +195,7 @@ class MaskedRig(DrawnMasked):
         return super().step(action)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize(("env", "base"), [(Rig, None), (Rig, open_too_far), (MaskedRig, None)])
 def test_no_command_steps_an_exclusive_environment_unannounced(
     env: type, base: Any, capsys: pytest.CaptureFixture[str]
@@ -215,7 +216,7 @@ def test_no_command_steps_an_exclusive_environment_unannounced(
         assert f"the environment is exclusive, and {name} now steps it" in capsys.readouterr().err
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_stored_limit_holds_in_check_and_distilling_says_that_it_ends() -> None:
     first = ss.train(Audited, base=open_too_far, residual={"limit": 0.004}, run="first", **SHORT)
     for start in ({"config": "first/config.yaml"}, {"init": first}):

@@ -46,7 +46,7 @@ def test_whitening_decorrelates_and_leaves_directions_without_variance() -> None
     assert compute_whitening(obs[:100]) is None
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_small_difference_of_two_features_is_copied(tmp_path: Path) -> None:
     result = train(Tracker, tmp_path, init=correct_error)
     clone = ss.load(result, "clone")
@@ -57,7 +57,7 @@ def test_a_small_difference_of_two_features_is_copied(tmp_path: Path) -> None:
     assert "the clone is poor" not in (result.directory / "log.jsonl").read_text()
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_the_noise_is_relative_to_the_controller_and_the_critic_gets_its_steps(tmp_path: Path) -> None:
     options = {"relative_noise": 0.1, "critic_steps": 10_000, "total_steps": 9_000}
     result = train(Valve, tmp_path, init=open_valve, **options)
@@ -69,7 +69,7 @@ def test_the_noise_is_relative_to_the_controller_and_the_critic_gets_its_steps(t
     assert final.act(obs) == pytest.approx(ss.load(result, "clone").act(obs), abs=0.5)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_controller_that_cannot_be_copied_is_reported(tmp_path: Path) -> None:
     rng = np.random.default_rng(0)
     result = train(Valve, tmp_path, init=lambda obs: rng.uniform(0, 100), total_steps=5_000)
@@ -115,7 +115,7 @@ def test_the_best_policy_of_training_is_delivered(tmp_path: Path, monkeypatch: p
     assert f"The policy of step {steps:,} is delivered" in str(result.verdict)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_rl_improves_on_a_constant_action(tmp_path: Path) -> None:
     result = train(Valve, tmp_path, init=lambda obs: 50.0, total_steps=25_000)
     assert ss.load(result, "clone").act([0.9, 0.9]) == pytest.approx(50, abs=1)

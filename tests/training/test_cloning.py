@@ -19,7 +19,7 @@ def train(env: type, place: Path, **options: Any) -> ss.Result:
     return ss.train(env, **{"run": place / "run", "show": "none", "workers": 1, "total_steps": 600, **options})
 
 
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("env", "controller", "options"),
     [
@@ -121,6 +121,7 @@ def write_arrays(file: Path, scale: float = 1.0, **changes: Any) -> Path:
     return file
 
 
+@pytest.mark.slow
 def test_arrays_of_offline_rl_are_cloned(tmp_path: Path) -> None:
     assert ss.evaluate(train(Match, tmp_path, init=write_arrays(tmp_path / "steps.npz")), 32).mean > 9
 
@@ -140,6 +141,7 @@ def test_a_log_in_other_units_is_refused(tmp_path: Path, option: str) -> None:
         train(Match, tmp_path, **{option: log})
 
 
+@pytest.mark.slow
 def test_a_log_that_sometimes_overshoots_gets_a_warning(tmp_path: Path) -> None:
     result = train(Match, tmp_path, init=write_arrays(tmp_path / "steps.npz", scale=1.05))
     assert "are outside its space's -1 to 1" in (result.directory / "log.jsonl").read_text()

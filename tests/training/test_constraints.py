@@ -47,8 +47,8 @@ def test_a_feasible_policy_replaces_a_controller_that_violates_the_limit(
     assert test.mean > 0.85 * OPTIMUM
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["base", "against"])
-@pytest.mark.exhaustive(keep=1)
 def test_an_infeasible_policy_is_not_advised(role: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     options = {role: lambda obs: np.float32([0]), "algorithm": "ppo", "total_steps": 2_000}
     verdict = ss.train(Turbine, constraints={"cost": ">= 101"}, run=tmp_path, show="none", **options).verdict
@@ -60,6 +60,7 @@ def test_an_infeasible_policy_is_not_advised(role: str, tmp_path: Path, capsys: 
     assert "its constraints. No feasible policy was found" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, pytest.param({"time_budget": 20}, marks=pytest.mark.slow)], ids=str)
 def test_only_the_verdict_plays_the_test(options: dict[str, Any], tmp_path: Path) -> None:
     log = tmp_path / "weeks.txt"
@@ -90,6 +91,7 @@ def test_only_the_verdict_plays_the_test(options: dict[str, Any], tmp_path: Path
     assert len(ss.evaluate(run, scenarios="validation").scenarios) == 3
 
 
+@pytest.mark.slow
 def test_the_verdict_says_which_lists_were_missing_and_whose_mean_is_the_limit(tmp_path: Path) -> None:
     options = {"scenarios": LISTS["train"], "constraints": {"power": "controller"}, "against": run_fully}
     run = ss.train(Plant, algorithm="ppo", total_steps=500, run=tmp_path, show="none", **options)
@@ -139,6 +141,7 @@ def test_each_kind_of_learner_ends_near_its_limit_in_any_unit(algorithm: str, st
     assert verdict.mean > 0.7 * OPTIMUM
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "message"),
     [

@@ -54,7 +54,7 @@ def test_a_trial_with_fewer_steps_has_the_algorithm_that_names_it(seconds: int) 
     assert resolve_trial(Mock(plan=plan, objects=objects), options, plan.machine.cores).run.algorithm == "ppo"
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_no_checkpoint_pauses_the_others_while_a_worker_starts(tmp_path: Path) -> None:
     def make(env_index: int = 0) -> gym.Env:
         while env_index == 2 and not (tmp_path / "go").exists():

@@ -201,7 +201,7 @@ def test_a_resume_reports_what_it_cannot_honour(tmp_path: Path) -> None:
     assert "derived for a budget of 200 steps" in (first.directory / "log.jsonl").read_text()
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_misjudged_cost_and_missing_updates_are_reported(tmp_path: Path) -> None:
     class SlowBeforeTraining(Corridor):
         def step(self, action):

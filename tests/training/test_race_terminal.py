@@ -37,7 +37,7 @@ def test_a_caution_stands_above_the_summary() -> None:
 
 @pytest.mark.trains
 @pytest.mark.skipif(sys.platform == "win32", reason="needs a pseudo-terminal")
-def test_a_race_shows_a_table_and_ends_with_six_rows(tmp_path: Path) -> None:
+def test_a_race_shows_a_table_and_ends_with_five_rows(tmp_path: Path) -> None:
     command = "train Pendulum-v1 --no-preset --time-budget 10m --total-steps 3000 --algo ppo --run r"
     ours, theirs = os.openpty()
     process = subprocess.Popen(
@@ -58,6 +58,12 @@ def test_a_race_shows_a_table_and_ends_with_six_rows(tmp_path: Path) -> None:
     assert re.search(r"trial +steps +validation return\n", text)
     assert "the best so far" not in text
     rows = text.rstrip().split("\n\n")[-1].splitlines()
-    assert [row.split()[0] for row in rows if not row.startswith(" ")] == ["policy", "return", "compared", "next"]
-    assert len(rows) <= 6
+    assert [row.split()[0] for row in rows if not row.startswith(" ")] == [
+        "policy",
+        "return",
+        "compared",
+        "time",
+        "next",
+    ]
+    assert len(rows) <= 9
     assert max(map(len, rows)) <= 80

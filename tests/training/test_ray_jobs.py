@@ -55,7 +55,7 @@ def write_project(folder: Path) -> Path:
     return folder
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_run_outlasts_the_cache_that_it_began_in(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A run that was uploaded with the project is continued in the lasting copy, and found by its old name."""
     project = write_project(tmp_path / "project")

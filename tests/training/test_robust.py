@@ -100,6 +100,7 @@ def _write_report(run: ss.Result) -> str:
     return (run.directory / "report.html").read_text(encoding="utf-8")
 
 
+@pytest.mark.slow
 def test_robust_tuning_bears_the_delay_and_is_replayed(tmp_path: Path, fragile: ss.Result) -> None:
     robust = {"delay": 1, "env_kwargs": {"effect": (0.4, 0.6), "steps": (39, 40)}}
     run = ss.train(Loop, run=tmp_path / "run", robust=robust, **TUNED)
@@ -111,12 +112,14 @@ def test_robust_tuning_bears_the_delay_and_is_replayed(tmp_path: Path, fragile: 
     assert ss.evaluate(run, verdict.played).mean == pytest.approx(verdict.mean)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{"residual": {"limit": 0.1}}, {"residual": {"noise": 0.05}}, {"stress": False}])
 def test_a_bounded_run_perturbs_nothing_unasked(tmp_path: Path, options: dict[str, Any]) -> None:
     run = ss.train(Loop, run=tmp_path / "run", algorithm="cmaes", total_steps=12_000, **QUICK, **options)
     assert (run.verdict.outcome, run.verdict.stresses) == ("won", ())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("constraints", [{}, {"travel": 1e6}])
 def test_only_training_without_limits_includes_the_unchanged_plant(tmp_path: Path, constraints: dict[str, Any]) -> None:
     returns: list[float] = []
@@ -146,8 +149,8 @@ def test_each_kind_of_learner_trains_on_the_perturbed_plant(tmp_path: Path, algo
     assert max(returns) < -1_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", ["numpy", "c", "torchscript", "onnx"])
-@pytest.mark.exhaustive(keep=2)
 def test_every_export_keeps_the_last_action(limited: ss.Result, tmp_path: Path, format: str) -> None:
     if format == "onnx":
         pytest.importorskip("onnxruntime")

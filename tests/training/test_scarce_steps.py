@@ -100,7 +100,7 @@ def test_an_off_policy_trial_learns_from_the_steps_of_the_others_and_replays(
     assert "Where the time went" in report([tmp_path]).read_text(encoding="utf-8")
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_the_trial_from_scratch_learns_from_the_executed_actions_of_corrections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

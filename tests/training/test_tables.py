@@ -97,7 +97,7 @@ def test_what_does_not_fit_is_named(env: Any, options: dict[str, Any], said: str
         ss.train(env, run=tmp_path / "run", backend="thread", **QUICK | options)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_policy_takes_more_and_fewer_rows(trained: Path, tmp_path: Path) -> None:
     policy = ss.load(ss.load(trained).save(tmp_path / "policy.safetensors"))
     assert policy.compiled or not ss.load(trained).compiled
@@ -124,7 +124,7 @@ def test_fine_tuning_takes_other_rows(trained: Path, tmp_path: Path) -> None:
     assert measure_accuracy(ss.load(run), Offers(20)) > 0.75
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_exports_take_tables(trained: Path, tmp_path: Path) -> None:
     for name in ("policy.onnx", "policy.h", "policy.npz"):
         assert ss.export(trained, out=tmp_path / name).difference < 1e-4

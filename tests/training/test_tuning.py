@@ -128,7 +128,7 @@ def test_a_policy_file_a_server_an_export_and_the_report_have_the_values(tuned: 
     assert "<td>0.2</td><td>1.0 (on its bound)</td>" in (tuned.directory / "report.html").read_text()
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("controller", "name"),
     [
@@ -138,7 +138,6 @@ def test_a_policy_file_a_server_an_export_and_the_report_have_the_values(tuned: 
         (heat, "kp"),
     ],
 )
-@pytest.mark.exhaustive(keep=2)
 def test_each_kind_of_controller_is_tuned(controller: Any, name: str, tmp_path: Path) -> None:
     before = repr(vars(getattr(controller, "func", controller)))
     run = ss.train(Room, base=controller, tune=[name], run=tmp_path, **QUICK | {"total_steps": 2_000})
@@ -147,7 +146,7 @@ def test_each_kind_of_controller_is_tuned(controller: Any, name: str, tmp_path: 
     assert repr(vars(getattr(controller, "func", controller))) == before
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize(("env", "controller"), [(Room, heat_or_fail), (Fragile, heat)])
 def test_unstable_candidates_end_no_run(env: Any, controller: Any, tmp_path: Path) -> None:
     run = ss.train(env, base=controller, tune=["kp"], limits={"max_env_failures": 2}, run=tmp_path, **QUICK)
@@ -163,7 +162,7 @@ def test_a_parameter_without_any_effect_gets_a_warning(tmp_path: Path, capsys: p
     assert "tune: kp has changed" not in said
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_limit_holds_and_no_value_is_tuned_unasked(tmp_path: Path) -> None:
     options = {"metrics": {"peak": "max(power)"}, "constraints": {"peak": 6.5}}
     limited = ss.train(Room, base=heat, tune="kp", run=tmp_path / "limited", **QUICK | options).verdict
@@ -224,7 +223,7 @@ def test_a_budget_tunes_first_and_its_correction_builds_on_that(tmp_path: Path) 
     assert ss.replay(run).identical
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_an_array_comes_back_as_an_array(tmp_path: Path) -> None:
     run = ss.train(Room, base=feed_back, tune="gains", run=tmp_path, **QUICK | {"total_steps": 2_000})
     assert run.verdict.outcome == "won"
@@ -235,7 +234,7 @@ def test_an_array_comes_back_as_an_array(tmp_path: Path) -> None:
         )
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_budget_with_discrete_actions_is_stopped_while_it_tunes_and_resumed(tmp_path: Path) -> None:
     signals = [signal.SIGINT]
 

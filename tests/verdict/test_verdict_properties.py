@@ -136,6 +136,7 @@ def decide_in_isolation(mode: str, count: int) -> Any:
     return json.loads(done.stdout)
 
 
+@pytest.mark.slow
 def test_a_decision_needs_no_file_clock_or_process_and_no_sentence() -> None:
     plain = decide_in_isolation("plain", 5_000)
     assert len([name for name in plain["modules"] if name.startswith("slipstream")]) <= 25

@@ -113,7 +113,7 @@ def test_mlflow_gets_the_curves_of_tensorboard(place: str, tmp_path: Path, monke
     assert sorted((m.step, m.value) for m in found) == [(100 * i, 1 / i) for i in range(1, 5)]
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_mlflow_takes_any_metric_name_and_knows_how_the_run_ended(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

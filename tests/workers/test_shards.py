@@ -63,7 +63,7 @@ def test_an_error_in_another_thread_is_raised(monkeypatch: pytest.MonkeyPatch) -
         learner.compute_gradient((data, columns, None), 0, dict, ())
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("env", [Valve, Masked])
 def test_the_record_is_the_same_on_any_cores_and_without_bursts(
     env: type, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -18,7 +18,7 @@ from slipstream.errors import SlipstreamError
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.opponents import Opponents
 from slipstream.evaluation.players import MakePlayer
-from slipstream.evaluation.protocol.control import MAX_REPLAY_SECONDS, PROCESS_SECONDS, Control
+from slipstream.evaluation.protocol.control import CHEAP_RENEWAL_SECONDS, MAX_REPLAY_SECONDS, PROCESS_SECONDS, Control
 from slipstream.evaluation.protocol.scenarios import CONTROL_SEEDS
 from slipstream.evaluation.scheduler import Scheduler
 from slipstream.examination.step_cost import MIN_TIMED_STEPS, StepCost
@@ -107,6 +107,7 @@ def _follow_control(test: TestCosts, run: Run, control: Control, policy: Episode
         player_seconds=tuple(each + control.renewal_seconds if own else 0.0 for each in players),
         processes=1 if staging.is_serial else test.processes,
         is_one_by_one=staging.renewal == "player",
+        is_renewed=control.renewal_seconds > CHEAP_RENEWAL_SECONDS,
         start_seconds=start,
         saved_seconds=seconds if control.episodes and (test.has_opponents or staging.is_alone) else 0.0,
     )

@@ -108,6 +108,7 @@ TEST_STEPS = {CostClass.NEGLIGIBLE: 120_000, CostClass.CHEAP: 6_000, CostClass.E
 MIN_PREPARATION_STEPS = 1_000  # beyond these, no preparation takes more steps than training
 QUESTION_FACTOR = 4  # times `TEST_STEPS`, up to which a question gets as many steps as training had
 STEPS_PER_TEST_STEP = 10
+RENEWED_SCENARIOS = 30  # the most, where the start of an episode costs more than its steps
 MAX_CONTROL_STEPS = 15_000  # of a policy's own control experiment, unless training has seen long episodes
 
 POLICY_EPISODES = 100
@@ -388,6 +389,11 @@ def count_untimed_steps(total_steps: int, cost_class: CostClass, test: TestCosts
     return max(share, least)
 
 
+def _count_untimed_scenarios(steps: int, test: TestCosts) -> int:
+    scenarios = steps // (len(test.player_seconds) * test.episode_steps) if test.episode_steps else 0
+    return min(scenarios, RENEWED_SCENARIOS) if test.is_renewed else scenarios
+
+
 def count_test(seconds: float, is_budget: bool, total_steps: int, costs: Costs) -> TestCounts:
     """Count the episodes of a test that has so much time left. Only a budget gives it more than its steps."""
     test = costs.test
@@ -395,7 +401,7 @@ def count_test(seconds: float, is_budget: bool, total_steps: int, costs: Costs) 
         return TestCounts()
     players = len(test.player_seconds)
     steps = count_untimed_steps(total_steps, costs.cost_class, test)
-    affordable = steps // (players * test.episode_steps) if test.episode_steps else 0
+    affordable = _count_untimed_scenarios(steps, test)
     if test.is_trial and not (affordable or is_budget):
         return TestCounts()
     affordable = max(affordable, test.most if test.is_fixed and test.has_question else test.decisive)
@@ -448,7 +454,7 @@ def count_stresses(seconds: float, is_budget: bool, total_steps: int, costs: Cos
     stress = _describe_stress(test)
     least = test.most if test.is_fixed else test.decisive
     steps = count_untimed_steps(total_steps, costs.cost_class, replace(test, is_trial=False))
-    scenarios = steps // (len(stress.player_seconds) * test.episode_steps)
+    scenarios = _count_untimed_scenarios(steps, stress)
     if test.is_robust:
         scenarios = max(scenarios, test.stresses * least)
     if math.isfinite(seconds):

@@ -62,6 +62,7 @@ class TestCosts:
         processes: that play at the same time; with `is_one_by_one` each plays whole players, and not scenarios.
         start_seconds: before the first episode and after the last.
         saved_seconds: of an episode that the control experiment has played already.
+        is_renewed: each episode needs a new process, or an environment that is slow to construct.
         played: the scenarios that all tested players have completed.
         has_question: the user has named a player, scenarios or limits, of which the test is to decide something.
         has_opponents: it is a player.
@@ -82,6 +83,7 @@ class TestCosts:
     is_one_by_one: bool = False
     start_seconds: float = 0.0
     saved_seconds: float = 0.0
+    is_renewed: bool = False
     played: int = 0
     has_question: bool = False
     has_opponents: bool = False

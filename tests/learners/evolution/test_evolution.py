@@ -107,7 +107,7 @@ def trained(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return run
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_the_linear_weights_are_in_the_users_units(trained: Path) -> None:
     (block,) = list_linear_weights(ss.load(trained))
     assert (block.inputs, block.outputs) == (["load", "temperature", "constant"], ["action"])
@@ -180,7 +180,7 @@ def test_a_server_acts_alike(trained: Path) -> None:
         assert Client(port, env).episode().act(obs, None) == pytest.approx(policy.act(obs), abs=1e-4)
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_ppo_clones_it_instead_of_taking_its_weights(trained: Path, tmp_path: Path) -> None:
     options = QUICK | {"algorithm": "ppo", "workers": 1, "total_steps": 1_500}
     for name, start in (("run", trained), ("method", ss.load(trained).act)):
@@ -189,7 +189,7 @@ def test_ppo_clones_it_instead_of_taking_its_weights(trained: Path, tmp_path: Pa
     assert "as its weights do not fit" in (tmp_path / "run/log.jsonl").read_text()
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_it_refines_a_policy_of_ppo(tmp_path: Path) -> None:
     start = ss.train(Oven, run=tmp_path / "ppo", **QUICK | {"algorithm": "ppo", "workers": 1, "total_steps": 3_000})
     refined = ss.train(Oven, init=start, run=tmp_path / "refined", **QUICK)
@@ -231,7 +231,7 @@ def test_endless_episodes_are_cut_and_the_run_says_so(tmp_path: Path) -> None:
     assert set(outcome.state["lengths"]) == {7}
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_a_custom_search_is_one_file(tmp_path: Path) -> None:
     (tmp_path / "best_of.py").write_text(
         "from slipstream.algos.cmaes import Hyperparameters\n"
@@ -301,7 +301,7 @@ def test_a_table_needs_no_option_and_gets_no_warning_of_one(tmp_path: Path) -> N
     assert not outcome.log("changes nothing")
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_it_stops_at_the_target_of_the_preset(tmp_path: Path) -> None:
     result = ss.train("CartPole-v1", algorithm="cmaes", run=tmp_path / "r", show="none", verdict=False)
     assert result.solved_at is not None

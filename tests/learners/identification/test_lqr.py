@@ -107,7 +107,7 @@ def test_a_fine_tuned_regulator_keeps_its_model(cart: ss.Result, tmp_path: Path)
     assert "before it was fine-tuned" in model.description
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_with_a_controller_the_model_says_that_it_is_the_closed_loop(tmp_path: Path) -> None:
     run = ss.train(Cart, base=push_gently, total_steps=20_000, run=tmp_path, **OPTIONS)
     assert run.verdict.beats_base
@@ -117,7 +117,7 @@ def test_with_a_controller_the_model_says_that_it_is_the_closed_loop(tmp_path: P
     assert model.states[:3] == ["observation[0] (t)", "observation[1] (t)", "base_action (t)"]
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 def test_the_projection_of_many_sensors_gives_the_policys_actions(tmp_path: Path) -> None:
     run = ss.train(Mirrored, total_steps=20_000, verdict=False, run=tmp_path, **OPTIONS)
     model, policy, env = ss.linear_model(run), ss.load(run), Mirrored()
@@ -153,20 +153,18 @@ def test_the_report_shows_gains_poles_and_a_step_response(cart: ss.Result, tmp_p
         assert words in text
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("env", "steps", "least"), [(Runaway, 10_000, -6), (Mirrored, 15_000, -6), (Delayed, 60_000, -70)]
 )
-@pytest.mark.exhaustive(keep=1)
 def test_unbounded_actions_many_sensors_and_a_long_dead_time(
     env: Any, steps: int, least: float, tmp_path: Path
 ) -> None:
     assert ss.train(env, total_steps=steps, run=tmp_path, **OPTIONS).verdict.mean > least
 
 
-@pytest.mark.trains
+@pytest.mark.slow
 @pytest.mark.parametrize("option", ["base", "init"])
-@pytest.mark.exhaustive(keep=1)
 def test_it_improves_on_a_controller_that_keeps_the_plant_stable(option: str, tmp_path: Path) -> None:
     verdict = ss.train(Cart, total_steps=20_000, run=tmp_path, **{option: push_gently}, **OPTIONS).verdict
     assert verdict.comparisons[0].name == "the controller push_gently"

@@ -79,12 +79,14 @@ def test_the_defaults_beat_a_controller_and_name_the_weather(
     assert all(text in page for text in ("Imagined and real return", "prediction-0", "the data: weather"))
 
 
+@pytest.mark.slow
 def test_it_corrects_a_controller(tmp_path: Path) -> None:
     run = ss.train(Room, base=heat_gently, total_steps=3_000, run=tmp_path, show="none", **QUICK)
     assert run.verdict.beats_base
     assert ss.replay(tmp_path).identical
 
 
+@pytest.mark.slow
 def test_it_learns_actions_without_bounds_from_a_sensor_that_fails(tmp_path: Path) -> None:
     env = partial(Room, is_bounded=False, is_faulty=True)
     run = ss.train(env, total_steps=4_000, run=tmp_path, show="none", verdict=False, preset=False, **QUICK)
@@ -133,6 +135,7 @@ def test_a_step_of_muon_is_adams_outside_the_hidden_matrices() -> None:
         np.testing.assert_allclose(muon, expected, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_a_copy_of_its_file_trains_by_its_own_losses(tmp_path: Path) -> None:
     file = tmp_path / "contrary.py"
     source = Path(mbpg.__file__).read_text(encoding="utf-8")
@@ -142,6 +145,7 @@ def test_a_copy_of_its_file_trains_by_its_own_losses(tmp_path: Path) -> None:
     assert ss.evaluate(run, 5).mean < -250
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("env", "options", "message"),
     [
@@ -178,6 +182,7 @@ class Exits(gym.Env):
         return np.float32([self.x]), reward, has_left, self.time == 30, {}
 
 
+@pytest.mark.slow
 def test_it_tells_a_good_termination_from_a_bad_one_with_an_action_that_has_one_bound(tmp_path: Path) -> None:
     algo = QUICK["algo"] | {"action_limit": 2.0, "warmup_steps": 1_000, "model_updates": 100, "horizon": 16}
     options = {"algorithm": "mbpg", "algo": algo, "total_steps": 3_000, "show": "none", "verdict": False}
@@ -208,6 +213,7 @@ class Visit(Room):
         return obs, reward - 100, self.time == self.length, False, info | {"offset": -reward}
 
 
+@pytest.mark.slow
 def test_an_end_that_no_action_causes_does_not_distract_the_policy(tmp_path: Path) -> None:
     run = ss.train(Visit, total_steps=3_000, workers=1, run=tmp_path, show="none", verdict=False, **QUICK)
     errors = [ss.evaluate(player, 30, env=Visit, metrics={"offset": "mean"}) for player in (run, heat_gently)]
