@@ -119,6 +119,14 @@ def test_training_gets_the_time_of_a_test_that_cannot_fit() -> None:
     assert (allotment.holds_test, allotment.end_of_training) == (False, 120)
 
 
+def test_the_first_episode_of_a_plain_test_may_need_the_tolerance() -> None:
+    test = TestCosts(60, (3.0,), 8, start_seconds=7.5, most=1_000)
+    costs = Costs(CostClass.EXPENSIVE, 0.05, test=test)
+    end = allot(Limit(25, True, 2, Phase.TRAINING), 10**6, costs).end_of_training
+    assert end == pytest.approx(25 - 0.4 * 23)
+    assert allot(Limit(25, True, end, Phase.TEST), 10**6, costs)[Phase.TEST].seconds == pytest.approx(1.15 * 3 + 7.5)
+
+
 def test_training_that_ends_late_takes_nothing_from_the_test() -> None:
     costs = describe_plant(0.2)
     planned = allot(Limit(120, True, 2, Phase.TRAINING), 10**6, costs)

@@ -60,13 +60,12 @@ def use_step_clock(place: Path) -> Iterator[None]:
 class Slowed(gym.Wrapper):
     """Each step takes `seconds` of the clock."""
 
-    def __init__(self, env: gym.Env, seconds: float, speed_up: float = SPEED_UP) -> None:
+    def __init__(self, env: gym.Env, seconds: float) -> None:
         super().__init__(env)
         self.seconds = seconds
-        self.speed_up = speed_up
 
     def step(self, action: Any) -> Any:
-        spend(self.seconds, self.seconds / self.speed_up)
+        spend(self.seconds)
         return super().step(action)
 
 

@@ -216,7 +216,7 @@ from step_clock import TrainingClock
 
 import slipstream as ss
 
-options = {"time_budget": 70, "against": "plants:name_sign", "callbacks": TrainingClock(1e-3)}
+options = {"time_budget": 70, "against": "plants:name_sign", "callbacks": TrainingClock(1e-4)}
 ss.train("plants:Match", run=sys.argv[1], show="none", **options)
 """
 
@@ -237,7 +237,7 @@ def test_a_race_that_is_killed_near_its_end_is_resumed(tmp_path: Path) -> None:
     finish(process)
     before = read_ledger(run)
     assert ss.evaluate(run, 32).mean > 9
-    result = ss.resume(run, callbacks=TrainingClock(1e-3), show="none")
+    result = ss.resume(run, callbacks=TrainingClock(1e-4), show="none")
     after = read_ledger(run)
     assert after.finished
     assert len(after.trials) == len(before.trials)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from harness import finish, start, until
 from plants import Logged, Match, name_sign
-from step_clock import Slowed, TrainingClock
+from step_clock import TrainingClock
 
 import slipstream as ss
 from slipstream.cli import main as cli
@@ -218,17 +218,14 @@ def test_a_verdict_has_the_time_to_start_many_simulators_that_wait(monkeypatch: 
 
 @pytest.mark.trains
 @pytest.mark.quiet
-@pytest.mark.usefixtures("step_clock")
 def test_a_verdict_has_whole_episodes_whose_length_only_training_has_shown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {})
     monkeypatch.setattr(Trainer, "_can_correct_schedules", lambda *_: False)  # as if the first estimate were right
     monkeypatch.setattr(timetable, "SAFETY", 2.0)
-    run = ss.train(
-        lambda: Slowed(Match(60), 0.05, speed_up=4), time_budget=25, algorithm="ppo", run=tmp_path, show="none"
-    )
-    assert run.verdict.played >= 8
+    options = {"env_kwargs": {"length": 60, "wait": 0.05}, "algorithm": "ppo", "show": "none"}
+    assert ss.train(Match, time_budget=25, run=tmp_path, **options).verdict.played >= 8
 
 
 def test_an_error_in_one_trial_stops_the_others() -> None:

@@ -290,10 +290,10 @@ def _reserve_test(limit: Limit, test: TestCosts, cost_class: CostClass) -> float
     if test.has_question:
         usual = test.estimate_seconds(min(POLICY_EPISODES, test.most))
         wanted = max(wanted, min(usual, QUESTION_TEST * budget - test.saved_seconds))
-    largest = room + limit.overrun if test.has_opponents else min(room, MAX_PLAIN_TEST * limit.left)
+    largest = room if test.has_opponents else min(room, MAX_PLAIN_TEST * limit.left)
     needs = (test.estimate_seconds(test.least), _estimate_list_seconds(test))
-    least = max((seconds for seconds in needs if seconds <= largest), default=0.0)
-    return max(min(wanted, most), min(least, room))
+    least = max((seconds for seconds in needs if seconds <= largest + limit.overrun), default=0.0)
+    return max(min(wanted, most), min(least, largest))
 
 
 def _estimate_list_seconds(test: TestCosts) -> float:
