@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import threading
 from dataclasses import dataclass, field
 from functools import partial
@@ -15,7 +16,8 @@ from slipstream.cli.train_options import parse_train_arguments
 from slipstream.config.request import read_request
 from slipstream.config.tuning import normalize_tune
 from slipstream.envs import controller_parameters
-from slipstream.envs.controllers import make_episode_controller
+from slipstream.envs.controller_dependents import Setting, choose_setting
+from slipstream.envs.controllers import is_factory, make_episode_controller
 from slipstream.envs.residual.parameters import Parameter, Parameters
 from slipstream.errors import ConfigError
 
@@ -123,10 +125,92 @@ def test_a_value_outlasts_a_reset_that_makes_a_new_part() -> None:
     assert make_episode_controller(Renewed, parameters={"inner.kp": 5.0})(3.0) == 15
 
 
-def test_an_attribute_from_which_the_constructor_computes_others_is_recognized() -> None:
-    assert controller_parameters.find_attribute(Derived(), "kp").has_dependents
-    assert not controller_parameters.find_attribute(Gain(), "kp").has_dependents
-    assert not controller_parameters.find_attribute(simple_pid.PID(), "Kp").has_dependents
+class Constant:
+    KP = 2.0
+
+    def __call__(self, obs: float) -> float:
+        return self.KP * obs
+
+
+class ReadInConstructor(Constant):
+    def __init__(self, scale: float = 1.0) -> None:
+        self.design(scale)
+
+    def design(self, scale: float) -> None:
+        gain = scale * self.KP
+        self.law = lambda obs: gain * obs
+
+    def __call__(self, obs: float) -> float:
+        return self.law(obs)
+
+
+def halve_gain(controller: Constant) -> float:
+    return controller.KP / 2
+
+
+class ReadByHelper(Constant):
+    def __init__(self) -> None:
+        self._half = halve_gain(self)
+        self.serial_number = random.random()
+
+    def __call__(self, obs: float) -> float:
+        return 2 * self._half * obs
+
+
+class ReadByHelperFromClass(Constant):
+    def __init__(self) -> None:
+        self._half = halve_gain(Constant)
+
+
+class ReadFromClass(Constant):
+    def __call__(self, obs: float) -> float:
+        return (self.KP + ReadFromClass.KP) * obs
+
+
+class ReadInBody(Constant):
+    KP = 2.0
+    KI = KP / 2
+
+
+class ReadLiteral(Constant):
+    def __init__(self) -> None:
+        self.gains = {"kp": 2.0, "kd": 1.0}
+        self.ki = self.gains["kp"] / 2
+        self.inner = ReadByHelper()
+
+
+@pytest.mark.parametrize(
+    ("controller", "name", "setting"),
+    [
+        (Gain(), "kp", Setting.AS_ATTRIBUTE),
+        (simple_pid.PID(), "Kp", Setting.AS_ATTRIBUTE),
+        (Cascade, "inner.kp", Setting.AS_ATTRIBUTE),
+        (Renewed, "inner.kp", Setting.AS_ATTRIBUTE),
+        (Constant, "KP", Setting.AS_ATTRIBUTE),
+        (Constant(), "KP", Setting.AS_ATTRIBUTE),
+        (ReadLiteral, "gains.kd", Setting.AS_ATTRIBUTE),
+        (ReadInConstructor, "KP", Setting.AS_CLASS_CONSTANT),
+        (partial(ReadInConstructor, 1.0), "KP", Setting.AS_CLASS_CONSTANT),
+        (ReadByHelper, "KP", Setting.AS_CLASS_CONSTANT),
+        (Derived(), "kp", Setting.IMPOSSIBLE),
+        (ReadInConstructor(), "KP", Setting.IMPOSSIBLE),
+        (ReadByHelperFromClass, "KP", Setting.IMPOSSIBLE),
+        (ReadFromClass, "KP", Setting.IMPOSSIBLE),
+        (ReadInBody, "KP", Setting.IMPOSSIBLE),
+        (ReadLiteral, "gains.kp", Setting.IMPOSSIBLE),
+        (ReadLiteral, "inner.KP", Setting.IMPOSSIBLE),
+    ],
+)
+def test_a_value_acts_as_if_it_were_typed_in_or_that_is_known_to_be_impossible(
+    controller: Any, name: str, setting: Setting
+) -> None:
+    def make(values: Any, constants: Any) -> Any:
+        return make_episode_controller(controller, parameters=values, constants=constants)
+
+    assert choose_setting(make, name, 2.5, is_factory(controller)) is setting
+    assert Constant.KP == 2
+    if setting is Setting.AS_CLASS_CONSTANT:
+        assert (make({name: 5.0}, [name])(3.0), make({}, [name])(3.0)) == (15, 6)
 
 
 def test_an_object_that_cannot_be_copied_is_not_changed() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import gymnasium as gym
@@ -11,9 +12,10 @@ from loops import STEPS, Loop, compute_response, regulate
 
 from slipstream.config.robust import normalize_robust
 from slipstream.envs.plant_scales import measure_scales
+from slipstream.envs.wrappers.global_seeds import GlobalSeeds
 from slipstream.envs.wrappers.perturbed import Perturber, check_perturbations
 from slipstream.errors import ConfigError
-from slipstream.verdict.perturbations import USUAL_RANGES
+from slipstream.verdict.perturbations import USUAL_RANGES, Stress
 
 SCALES = (0.0, 20.0, 2.0, 0.0, 0.0)  # the action's centre and range, and the deviations of three features
 
@@ -46,6 +48,69 @@ def test_a_gain_acts_about_the_mean_action_and_an_offset_has_the_right_unit() ->
     assert play({"offset": 0.02})[0].executed[0] == pytest.approx(0.4)
     assert play({"offset": 0.02, "offset.0": -3.0})[0].executed[0] == -3
     assert play({"offset.action_0": 50.0})[0].executed[0] == 10
+
+
+class Wheels(gym.Env):
+    observation_space = gym.spaces.Box(-9, 9, (2,))
+    action_space = gym.spaces.Box(-9, 9, (2,))
+
+    def reset(self, *, seed: int | None = None) -> Any:
+        return np.zeros(2, np.float32), {}
+
+    def step(self, action: np.ndarray) -> Any:
+        return action, 0.0, False, False, {}
+
+
+def list_executed(perturber: Perturber) -> np.ndarray:
+    """List what two actuators make of the action 1, in 200 episodes."""
+    env = perturber.wrap(Wheels())
+    return np.array([env.reset(seed=seed) and env.step(np.ones(2, np.float32))[0] for seed in range(200)], float)
+
+
+OF_WHEELS = (0.0, 0.0, 10.0, 10.0, 1.0, 1.0)
+
+
+@pytest.mark.parametrize("ranges", [{"offset": (-0.05, 0.1)}, {"gain": (0.5, 2.0)}])
+def test_each_actuator_draws_its_own_error_but_not_in_a_run_of_release_0_9(ranges: Any) -> None:
+    executed = list_executed(Perturber(ranges, OF_WHEELS))
+    assert abs(np.corrcoef(executed.T)[0, 1]) < 0.2
+    assert (executed.min(), executed.max()) == pytest.approx((0.5, 2), abs=0.03)
+    np.testing.assert_array_equal(*list_executed(Perturber(ranges, OF_WHEELS, shares_errors=True)).T)
+
+
+@pytest.mark.parametrize(
+    ("stress", "bounds", "sizes"),
+    [
+        (Stress("offset", 0.05), (-0.1, 0.1), (1.5, 0.5)),
+        (Stress("offset", 0.05), (0.0, 0.1), (1.5, 1.0)),
+        (Stress("gain", 0.5), (0.25, 4.0), (0.5, 2.0)),
+    ],
+)
+def test_under_a_stress_one_actuator_has_its_size_and_the_other_either(stress: Stress, bounds: Any, sizes: Any) -> None:
+    perturber = Perturber({}, OF_WHEELS)
+    perturber.apply_stress(stress, {stress.name: bounds})
+    assert set(map(tuple, list_executed(perturber).tolist())) == {(sizes[0],) * 2, sizes, sizes[::-1]}
+
+
+@pytest.mark.parametrize(
+    ("sizes", "is_unperturbed"),
+    [({"delay": 1}, True), ({"lag": 0.5}, True), ({"noise": 0.1}, True), ({"gain": 2}, False), ({"bias.0": 1}, False)],
+)
+def test_an_episode_knows_whether_its_errors_have_changed_anything(sizes: Any, is_unperturbed: bool) -> None:
+    env = Perturber({name: (size, size) for name, size in sizes.items()}, (*OF_WHEELS[:4], 0.0, 0.0)).wrap(Wheels())
+    env.reset(seed=0)
+    for _ in range(3):
+        env.step(np.float32([0.1, 0.3]))
+    assert env.is_unperturbed == is_unperturbed
+
+
+def test_no_global_generator_repeats_one_that_has_the_seed_of_the_episode() -> None:
+    env = GlobalSeeds(Wheels())
+    for seed in range(50):
+        env.reset(seed=seed)
+        drawn = random.random(), np.random.random()  # noqa: NPY002
+        of_seed = (each(seed).random() for each in (random.Random, np.random.RandomState, np.random.default_rng))
+        assert len({*drawn, *of_seed}) == 5
 
 
 def test_noise_follows_the_seed_and_has_its_size() -> None:

@@ -169,3 +169,24 @@ def test_controllers_play_in_the_arena() -> None:
     pytest.importorskip("pyspiel", reason="extra openspiel")
     standings = arena([lambda obs, env: env.legal_actions()[0], "perfect"], 20, "openspiel:tic_tac_toe")
     assert standings.counts(0)[0] == 0 < standings.counts(1)[0]
+
+
+@pytest.mark.parametrize(
+    ("make", "shared"),
+    [(random.Random, random), (np.random.RandomState, np.random)],
+)
+def test_a_player_does_not_draw_the_numbers_of_the_game(make: Any, shared: Any) -> None:
+    hidden, guessed = set(), set()
+
+    class Hides(Race):
+        def reset(self, seed: int | None = None, options: Any = None) -> None:
+            super().reset(seed)
+            hidden.add(make(seed).random())
+
+    def guess(obs: object) -> int:
+        guessed.add(shared.random())
+        return add_one(obs)
+
+    play(Hides, add_one, guess, 8)
+    assert len(hidden) >= 8 <= len(guessed)
+    assert hidden.isdisjoint(guessed)

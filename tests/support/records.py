@@ -12,6 +12,7 @@ from benchmarks.learning.false_wins import HORIZON, PID, make_episodes
 from slipstream.verdict.decide import decide
 from slipstream.verdict.decision import Decision
 from slipstream.verdict.metrics import Constraint, Metric, Yardstick
+from slipstream.verdict.perturbations import Stress
 from slipstream.verdict.record import (
     CLONE,
     FINAL,
@@ -69,6 +70,14 @@ def change_episodes(record: TestRecord, player: PlayerId, part: slice, **fields:
     return change_play(record, player, episodes=episodes)
 
 
+def add_stresses(record: TestRecord, stressed: dict[Stress, TestRecord | None]) -> TestRecord:
+    """Take each player's episodes under a stress from another record; None stands for a stress that was not played."""
+    for player in record.plays:
+        plays = {stress: own.plays[player] for stress, own in stressed.items() if own and player in own.plays}
+        record = change_play(record, player, stressed=plays)
+    return replace(record, stresses=tuple(stressed))
+
+
 def pick(rng: np.random.Generator, *values: Any) -> Any:
     return values[rng.integers(len(values))]
 
@@ -98,9 +107,9 @@ def draw_question(rng: np.random.Generator) -> TestRecord:
     )
 
 
-def draw_episodes(question: TestRecord, rng: np.random.Generator) -> TestRecord:
+def draw_episodes(question: TestRecord, rng: np.random.Generator, count: int = 0) -> TestRecord:
     """Draw a complete test of new weights, with many wins, losses and close results."""
-    levels = rng.normal(0, 2, pick(rng, 2, 4, 6, 12, 12, 20))
+    levels = rng.normal(0, 2, count or pick(rng, 2, 4, 6, 12, 12, 20))
     plays = {}
     for player in question.plays:
         lead = 0 if player.is_opponent else pick(rng, -3, 0, 1, 3, 3)

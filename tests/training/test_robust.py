@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -15,6 +16,7 @@ from loops import EFFECT, Loop, compute_response, regulate
 
 import slipstream as ss
 from slipstream.cli import main as cli
+from slipstream.planning.allotment import StressCounts
 
 QUICK = {"show": "none", "workers": 1, "backend": "thread", "base": regulate}
 TUNED = QUICK | {"tune": {"kp": (0.1, 3.0)}, "total_steps": 8_000}
@@ -31,7 +33,7 @@ class Odometer(Loop):
 @pytest.fixture(scope="module", autouse=True)
 def few_scenarios() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("slipstream.planning.allotment.MAX_STRESS_SCENARIOS", 6)
+        patch.setattr("slipstream.planning.allotment.SURVIVED_SCENARIOS", 6)
         yield
 
 
@@ -95,6 +97,18 @@ def test_no_margin_is_claimed_that_was_not_played(fragile: ss.Result) -> None:
     assert "No size of env_kwargs.unused changes an episode" in str(hidden)
 
 
+def test_a_loss_stays_known_to_later_tests_that_cannot_find_it(fragile: ss.Result, tmp_path: Path) -> None:
+    run = shutil.copytree(fragile.directory, tmp_path / "run")
+    found = ss.stress(run, {"gain": (1, 4)}, episodes=6, show="none").edges[0]
+    assert found.outcome == "lost"
+    assert found in ss.stress(run, {"gain": (1, 3.9)}, episodes=6, show="none").results
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("slipstream.evaluation.stress.after_win.count_stresses", lambda *_: StressCounts())
+        later = ss.judge(run, show="none")
+    assert [(each.outcome, each.is_earlier) for each in later.stresses[:2]] == [("lost", True), ("not played", False)]
+    assert "with one step of delay" in str(later)
+
+
 def _write_report(run: ss.Result) -> str:
     assert cli.run(["report", str(run.directory)]) == 0
     return (run.directory / "report.html").read_text(encoding="utf-8")
@@ -106,7 +120,7 @@ def test_robust_tuning_bears_the_delay_and_is_replayed(tmp_path: Path, fragile: 
     run = ss.train(Loop, run=tmp_path / "run", robust=robust, **TUNED)
     verdict = run.verdict
     assert verdict.outcome == "won"
-    assert [each.outcome for each in verdict.stresses] == ["survived"] * 5 + ["no effect"]  # 40 steps are the default
+    assert [each.outcome for each in verdict.stresses] == ["no loss seen"] * 5 + ["not tested"]  # 40 is the default
     assert 0.3 < verdict.parameters["kp"] < 0.75 * fragile.verdict.parameters["kp"]
     assert ss.replay(run).identical
     assert ss.evaluate(run, verdict.played).mean == pytest.approx(verdict.mean)

@@ -7,7 +7,7 @@ import re
 from dataclasses import replace
 
 import pytest
-from records import COST, change_episodes, change_play, limit_cost, make_record
+from records import COST, FAIR, MPC, add_stresses, change_episodes, change_play, limit_cost, make_record
 
 from benchmarks.learning.false_wins import PID
 from slipstream.config.metrics import normalize_constraints
@@ -24,41 +24,44 @@ DELAY, NOISE = Stress("delay", 1), Stress("noise", 0.02)
 RANGES = {"delay": [0, 1]}
 
 
-def add_stresses(record: TestRecord, stressed: dict[Stress, TestRecord | None]) -> TestRecord:
-    for player in record.plays:
-        plays = {stress: own.plays[player] for stress, own in stressed.items() if own and player in own.plays}
-        record = change_play(record, player, stressed=plays)
-    return replace(record, stresses=tuple(stressed))
-
-
-def lead(by: float, count: int = 12, others: dict[PlayerId, float] | None = None, **fields: object) -> TestRecord:
+def lead(by: float, count: int = 24, others: dict[PlayerId, float] | None = None, **fields: object) -> TestRecord:
     return make_record({FINAL: by, PID: 0} | (others or {}), count, **fields)
+
+
+def mark_unperturbed(record: TestRecord) -> TestRecord:
+    for player in record.plays:
+        record = change_episodes(record, player, slice(None), is_unperturbed=True)
+    return record
+
+
+def cost(amount: float, by: float = 5, of_controller: float = 1, **fields: object) -> TestRecord:
+    return lead(by, costs={FINAL: [amount, amount + 1], PID: [of_controller]}, yardstick=limit_cost(5), **fields)
 
 
 def test_a_loss_under_stress_is_named_and_leaves_the_outcome() -> None:
     record = add_stresses(lead(5), {DELAY: lead(-20), NOISE: lead(4)})
     _, verdict = judge_case(decode(Case, json.loads(json.dumps(encode(Case(record))))))
     assert (verdict.outcome, verdict.delivery) == ("won", "final")
-    loss = f"it loses to {PID.name} with one step of delay (35.0 against 55.0)"
-    assert f"{loss}; it still wins under 1 of 2" in str(verdict)
+    loss = f"it loses to {PID.name} with one step of delay (95.0 against 115.0)"
+    assert f"{loss}; it still wins with sensor noise of 2 %" in str(verdict)
     assert "`slipstream stress run` finds its margins; a new run with --robust trains" in str(verdict)
     assert Verdict.from_dict(json.loads(json.dumps(verdict.to_dict()))) == verdict
 
 
 @pytest.mark.parametrize(
-    ("under_delay", "under_noise", "episodes"),
+    ("under_delay", "under_noise", "evidence"),
     [
-        (lead(-20), lead(4, count=8), "12"),
-        (lead(-20), lead(0.1, count=8), "8 to 12"),
-        (lead(4), None, None),
+        (lead(-20), None, "24 episodes"),
+        (lead(-20), lead(0.1, count=8), "8 to 24 episodes"),
+        (lead(4), None, "24 episodes, which cannot exclude a failure in 12 % of all episodes"),
+        (lead(4), lead(4, count=6), "6 to 24 episodes, which cannot exclude a failure in 39 % of all episodes"),
     ],
 )
-def test_returns_under_stress_come_with_their_number_of_episodes(
-    under_delay: TestRecord, under_noise: TestRecord | None, episodes: str | None
+def test_results_under_stress_come_with_their_evidence(
+    under_delay: TestRecord, under_noise: TestRecord | None, evidence: str
 ) -> None:
     _, verdict = judge_case(Case(add_stresses(lead(5), {DELAY: under_delay, NOISE: under_noise})))
-    counts = re.findall("each return is a mean of (.*?) episodes", str(verdict))
-    assert counts == ([episodes] if episodes else [])
+    assert re.findall("each stress had (.*?)[;.]", str(verdict)) == [evidence]
 
 
 def test_only_a_loss_under_stress_suggests_robust_training() -> None:
@@ -70,7 +73,10 @@ def test_only_a_loss_under_stress_suggests_robust_training() -> None:
     ("stressed", "outcome"),
     [
         (lead(4), "survived"),
-        (lead(5), "no effect"),
+        (lead(4, count=23), "no loss seen"),
+        (lead(5), "not tested"),
+        (change_episodes(lead(4), FINAL, slice(None), is_unperturbed=True), "survived"),
+        (mark_unperturbed(lead(4)), "not tested"),
         (None, "not played"),
         (lead(50, count=4), "not played"),
         (lead(0.1), "undecided"),
@@ -139,11 +145,53 @@ def test_spellings_of_a_multiple() -> None:
 
 
 def test_a_violation_under_stress_is_not_survived_and_an_infeasible_policy_needs_no_stress() -> None:
-    def cost(amount: float, by: float = 5, **fields: object) -> TestRecord:
-        return lead(by, costs={FINAL: [amount, amount + 1], PID: [1]}, yardstick=limit_cost(5), **fields)
-
     _, verdict = judge_case(Case(add_stresses(cost(1), {DELAY: cost(30, 4)})))
     assert (verdict.outcome, verdict.stresses[0].outcome) == ("won", "infeasible")
     assert "it violates a limit with one step of delay (cost is 30.5)" in str(verdict)
     _, verdict = judge_case(Case(add_stresses(cost(30, robust=RANGES), {DELAY: None})))
     assert (verdict.outcome, verdict.is_incomplete, verdict.stresses) == ("lost", False, ())
+
+
+def test_a_limit_is_survived_only_where_it_is_shown_and_a_loss_hides_no_violation() -> None:
+    _, verdict = judge_case(Case(add_stresses(cost(1), {DELAY: cost(4.5, 4), NOISE: cost(30, -9)})))
+    assert [each.outcome for each in verdict.stresses] == ["undecided", "lost"]
+    assert "cost is not shown to meet its limit" in str(verdict)
+    assert "it violates a limit with sensor noise of 2 % (cost is 30.5)" in str(verdict)
+
+
+@pytest.mark.parametrize(("at_end", "outcome"), [(1, "survived"), (30, "infeasible")])
+def test_a_win_by_feasibility_has_its_limit_stressed_and_not_its_return(at_end: float, outcome: str) -> None:
+    record = cost(1, -5, of_controller=9, robust=RANGES)
+    _, verdict = judge_case(Case(add_stresses(record, {DELAY: cost(at_end, -7, of_controller=9)})))
+    assert (verdict.outcome, [each.outcome for each in verdict.stresses]) == ("won", [outcome])
+    assert "still beats" not in str(verdict)
+    assert decide(add_stresses(record, {DELAY: None})).outcome.word == "undecided"
+
+
+def test_a_loss_to_the_second_controller_is_named_and_costs_a_robust_win_but_not_the_delivery() -> None:
+    under_delay = {DELAY: lead(4, others={MPC: 9})}
+    _, verdict = judge_case(Case(add_stresses(lead(5, others={MPC: 1}), under_delay)))
+    assert verdict.outcome == "won"
+    assert f"it still beats {PID.name} with one step of delay; it loses to {MPC.name} with one" in str(verdict)
+    assert Verdict.from_dict(json.loads(json.dumps(verdict.to_dict()))) == verdict
+    _, verdict = judge_case(Case(add_stresses(lead(5, others={MPC: 1}, robust=RANGES), under_delay)))
+    assert (verdict.outcome, verdict.delivery) == ("lost", "final")
+    assert f"worse than {MPC.name} with one step of delay" in verdict.outcome_reason
+
+
+def test_noise_that_a_controller_escapes_is_not_tested() -> None:
+    noisy = change_episodes(lead(5), PID, slice(1), checksum=-1)
+    record = add_stresses(lead(5), {NOISE: noisy})
+    assert decide(record).findings.stresses[0].outcome == "survived"
+    escaping = replace(record, labels=replace(record.labels, reads_environment=True))
+    assert decide(escaping).findings.stresses[0].outcome == "not tested"
+
+
+def test_the_repeats_of_few_listed_scenarios_are_little_evidence() -> None:
+    listed = lead(4, checks=replace(FAIR, listed=24))
+    for player, play in listed.plays.items():
+        listed = change_play(
+            listed, player, episodes=[replace(each, unit=n % 6) for n, each in enumerate(play.episodes)]
+        )
+    (result,) = decide(add_stresses(lead(5, checks=listed.checks), {DELAY: listed})).findings.stresses
+    assert (result.outcome, result.unseen_rate) == ("no loss seen", pytest.approx(1 - 0.05 ** (1 / 6)))

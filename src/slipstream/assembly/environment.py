@@ -34,6 +34,7 @@ from slipstream.envs.wrappers.delegate import strip_wrappers
 from slipstream.envs.wrappers.divergence import DivergenceLimit
 from slipstream.envs.wrappers.global_seeds import GlobalSeeds
 from slipstream.envs.wrappers.metrics import EpisodeMeter
+from slipstream.envs.wrappers.scenarios import Vary
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
 from slipstream.nets.torsos.kind import list_image_torsos
@@ -46,6 +47,8 @@ if TYPE_CHECKING:
     from slipstream.envs.wrappers.perturbed import Perturber
 
 Described = Environment | Description
+# In an environment's data. Reaching one takes as many resets, so training begins again after more than a year of days.
+TRAINING_POSITIONS, TEST_POSITIONS = 400, 2**31
 
 
 def build_request(
@@ -129,7 +132,7 @@ def make_environment(
     perturber = _make_perturber(run, training)
     if objects.stand_in is None:
         wrappers = _list_wrappers(run, objects, training, meter, perturber)
-        asked = replace(asked, wrappers=wrappers, vary=None if perturber is None else perturber.draw_arguments)
+        asked = replace(asked, wrappers=wrappers, vary=_make_variation(run, perturber, training))
     if training and objects.stand_in is not None:
         asked = replace(asked, env=objects.stand_in, kwargs={})
     family = registry.find_family(asked.env)
@@ -180,7 +183,15 @@ def _make_perturber(run: Run, training: bool) -> Perturber | None:
         raise ConfigError("robust: only train measures the scales of its perturbations")
     from slipstream.envs.wrappers.perturbed import Perturber, includes_unchanged_plant
 
-    return Perturber(run.robust, run.plant_scales, training and includes_unchanged_plant(run))
+    includes_unchanged = training and includes_unchanged_plant(run)
+    return Perturber(run.robust, run.plant_scales, includes_unchanged, shares_errors=not run.independent_draws)
+
+
+def _make_variation(run: Run, perturber: Perturber | None, training: bool) -> Vary | None:
+    if perturber is None:
+        return None
+    positions = TRAINING_POSITIONS if training else TEST_POSITIONS
+    return Vary(perturber.draw_arguments, positions if run.walks_data else 0)
 
 
 def _list_wrappers(
@@ -188,7 +199,7 @@ def _list_wrappers(
 ) -> dict[str, Callable[[Any], Any]]:
     wrappers: dict[str, Callable[[Any], Any]] = {}
     if run.seed_globals:
-        wrappers["seed_globals"] = GlobalSeeds
+        wrappers["seed_globals"] = partial(GlobalSeeds, shares_seed=training and not run.independent_draws)
     if training and run.divergence_limit:
         wrappers["divergence_limit"] = partial(DivergenceLimit, limit=run.divergence_limit)
     if perturber is not None:

@@ -19,7 +19,7 @@ class Stress:
     sizes: str | None = None
     """The perturbations to try instead, with their ranges in YAML: '{delay: 5, env_kwargs: {mass: [0.8, 1.3]}}'."""
     episodes: int | None = None
-    """Number of episodes of each player at each size; default: 20."""
+    """Number of episodes of each player at each size; default: 24."""
     against: str | None = None
     """The controller (`file.py:NAME`), run or policy file to compare with; default: the run's own."""
     env: str | None = None

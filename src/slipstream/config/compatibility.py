@@ -32,3 +32,5 @@ class Compatibility:
     """MBPG's probability of termination depends on what the policy controls only if a test shows that it does."""
     autograd: bool | None = on_in_new_runs(in_policy=True)
     """What the kernels do not cover is differentiated by autograd, not by the derivatives in NumPy."""
+    independent_draws: bool | None = on_in_new_runs()
+    """Each actuator has errors of its own, and `numpy.random` has another seed than the episode."""

@@ -180,7 +180,7 @@ class Run(Compatibility):
     )
     """Truncate training episodes after this many steps; evaluation episodes stay whole. 0: no limit."""
     seed_globals: bool = option(False, group="environment", kw_only=True)
-    """Seed `random` and `numpy.random` with each episode's seed. Default: yes if the environment draws from them."""
+    """Seed `random` and `numpy.random` from each episode's seed. Default: yes if the environment draws from them."""
     divergence_limit: float = option(0.0, NOT_NEGATIVE, group="environment", kw_only=True)
     """Truncate a training episode once a component of its Box observation exceeds this size. Default: measured, for a
     plant that diverges under random actions. 0: no limit."""
@@ -287,9 +287,11 @@ class Run(Compatibility):
     which each episode draws its perturbations. true: those of the stress test. A policy must then win over them."""
     plant_scales: tuple[float, ...] | None = option(None, documented=False, kw_only=True)
     """The sizes of the plant's signals, to which relative perturbations refer."""
+    walks_data: bool | None = option(None, documented=False, kw_only=True)
+    """Each reset advances the environment's data, which a drawn argument must not rewind. None: not examined."""
     stress: bool | None = on_in_new_runs(documented=True, group="evaluation")
-    """Let a short stress test follow a win over your controller, with continuous actions. Default: yes, but not if
-    residual.limit or residual.noise is given, or the environment is exclusive."""
+    """Let a short stress test follow a win over your controller or met limits, with continuous actions. Default:
+    yes, but not if residual.limit or residual.noise is given, or the environment is exclusive."""
     controller_means: tuple[float, ...] = option((), documented=False, kw_only=True)
     """The controller's mean of each constrained metric on the training data."""
     test_scenarios: int = option(0, documented=False, kw_only=True)

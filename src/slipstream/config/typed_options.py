@@ -342,12 +342,14 @@ class TrainOptions(TypedDict, total=False):
     revised_search: bool | None
     uncaused_ends: bool | None
     autograd: bool | None
+    independent_draws: bool | None
     keep_workers: bool
     one_per_process: bool
     processes_per_worker: int
     teacher: Literal["controller", "log"] | None
     cloning_steps: int
     plant_scales: Sequence[float] | None
+    walks_data: bool | None
     controller_means: Sequence[float]
     test_scenarios: int
     observation_offset: Sequence[float]

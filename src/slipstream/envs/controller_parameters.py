@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import copy
 import dataclasses
-import dis
 import functools
 import inspect
+import itertools
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -28,12 +28,10 @@ class Found(NamedTuple):
 
     Attributes:
         is_float: its annotation says so, whatever its literal.
-        has_dependents: it is an attribute, from which its owner's constructor computes something.
     """
 
     value: Any
     is_float: bool = False
-    has_dependents: bool = False
 
 
 def is_numeric(value: object) -> bool:
@@ -88,7 +86,7 @@ def suggest_parameters(controller: Any) -> list[str]:
 def bind_arguments(controller: Any, values: Mapping[str, object]) -> tuple[Any, dict[str, object]]:
     """Return the controller with those of the values that are arguments, and the other values."""
     known = list_arguments(controller) if values else {}
-    bound = {name: _convert_like(known[name].value, value) for name, value in values.items() if name in known}
+    bound = {name: convert_like(known[name].value, value) for name, value in values.items() if name in known}
     others = {name: value for name, value in values.items() if name not in known}
     if not bound:
         return controller, others
@@ -98,13 +96,24 @@ def bind_arguments(controller: Any, values: Mapping[str, object]) -> tuple[Any, 
     return functools.partial(function, *replaced, *positional[len(replaced) :], **keywords | bound), others
 
 
-def _convert_like(current: object, value: object) -> object:
+def bind_constants(controller: Any, values: Mapping[str, object]) -> Any:
+    """Replace a class, also within a partial, by a subclass with these constants, which its constructor then reads."""
+    if not values:
+        return controller
+    kind, positional, keywords = _split_partial(controller)
+    constants = {name: convert_like(inspect.getattr_static(kind, name, None), value) for name, value in values.items()}
+    subclass = type(kind)(kind.__name__, (kind,), constants | {"__module__": kind.__module__})
+    return subclass if kind is controller else functools.partial(subclass, *positional, **keywords)
+
+
+def convert_like(current: object, value: object) -> object:
+    """Give a value the type of the `current` one."""
     if isinstance(current, np.ndarray):
         return np.array(value, current.dtype if current.dtype.kind == "f" else None)
     if isinstance(current, np.floating):
         return type(current)(value)  # type: ignore[arg-type]
     if isinstance(current, list | tuple) and isinstance(value, list):
-        members = [_convert_like(*pair) for pair in zip(current, value, strict=False)]
+        members = [convert_like(*pair) for pair in zip(current, value, strict=False)]
         return _make_sequence(current, members)
     return value
 
@@ -174,38 +183,37 @@ def find_attribute(instance: object, name: str) -> Found | None:
         return None
     annotations = (inspect.get_annotations(kind).get(last) for kind in type(holder).__mro__)
     is_float = any(annotation in (float, "float") for annotation in annotations)
-    return Found(value, is_float, _count_reads_in_constructor(type(holder), last) > 1)
+    return Found(value, is_float)
 
 
-def _count_reads_in_constructor(kind: type, name: str) -> int:
-    """Count how often it reads an argument, or the attribute of that name. Storing the argument takes one read."""
-    reads = 0
-    for method in ("__init__", "__post_init__"):
-        function = inspect.getattr_static(kind, method, None)
-        if inspect.isfunction(function) and name in _read_signature(kind):
-            steps = [
-                step for step in dis.get_instructions(function) if step.opname.startswith(("LOAD_FAST", "LOAD_ATTR"))
-            ]
-            names = [each for step in steps for each in np.ravel(step.argval)]  # one instruction may load two
-            reads += names.count(name)
-    return reads
+def find_holders(instance: object, name: str) -> tuple[list[object], str]:
+    """Return the objects on the way to a dotted attribute, and its last name that is no index."""
+    path = name.split(".")
+    while len(path) > 1 and path[-1].isdecimal():
+        path.pop()
+    return list(itertools.accumulate(path[:-1], _read_member, initial=_find_root(instance, name))), path[-1]
 
 
 def list_attributes(instance: object) -> list[str]:
     """List the dotted names of the public numbers of an episode's controller."""
-    return [name for root in _list_roots(instance) for name in _walk_members(root, MAX_LISTED_DEPTH)]
+    return [name for root in _list_roots(instance) for name, _ in _walk_members(root, MAX_LISTED_DEPTH, "_")]
 
 
-def _walk_members(holder: object, depth: int) -> Iterator[str]:
+def list_numbers(instance: object) -> dict[str, Any]:
+    """Return the numbers of an episode's controller by their dotted names, also the private ones."""
+    return dict(each for root in _list_roots(instance) for each in _walk_members(root, MAX_LISTED_DEPTH, "__"))
+
+
+def _walk_members(holder: object, depth: int, hidden_prefix: str) -> Iterator[tuple[str, Any]]:
     names = dir(holder)
     if isinstance(holder, dict | list | tuple):
         names = list(map(str, holder if isinstance(holder, dict) else range(len(holder))))
-    for name in [name for name in names if not name.startswith("_")][:MAX_LISTED_MEMBERS]:
+    for name in [name for name in names if not name.startswith(hidden_prefix)][:MAX_LISTED_MEMBERS]:
         member = _read_member(holder, name)
         if is_numeric(member):
-            yield name
+            yield name, member
         elif depth > 1 and not inspect.isroutine(member) and _has_members(member):
-            yield from (f"{name}.{inner}" for inner in _walk_members(member, depth - 1))
+            yield from ((f"{name}.{inner}", each) for inner, each in _walk_members(member, depth - 1, hidden_prefix))
 
 
 def _has_members(value: object) -> bool:
@@ -239,7 +247,7 @@ def _assign(holder: object, twin: object, path: list[str], value: object) -> obj
     if member is MISSING:
         raise AttributeError("the controller has no such argument or attribute")
     if not rest:
-        return _write_member(holder, name, _convert_like(member, value))
+        return _write_member(holder, name, convert_like(member, value))
     other = _read_member(twin, name)
     own = _assign(copy.deepcopy(member) if member is other else member, other, rest, value)
     return holder if own is member else _write_member(holder, name, own)

@@ -9,7 +9,7 @@ import functools
 import inspect
 import os
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -21,7 +21,7 @@ from slipstream.envs import factories
 from slipstream.envs.columns import split_leaves
 from slipstream.envs.controller_calls import Call
 from slipstream.envs.controller_copies import copy_controller, is_environment, list_owners
-from slipstream.envs.controller_parameters import bind_arguments, set_attributes
+from slipstream.envs.controller_parameters import bind_arguments, bind_constants, set_attributes
 from slipstream.envs.core.instances import Instance
 from slipstream.envs.core.spaces import Actions, is_integer_box, nest_values
 from slipstream.envs.episode_context import CONTROLLED, bind_to_episodes
@@ -88,7 +88,7 @@ def import_controller(controller: Controller) -> Callable[..., Any]:
 def is_copyable(controller: Controller) -> bool:
     """Tell whether parallel episodes can each have their own instance of a controller."""
     try:
-        if not (isinstance(controller, str) or _is_factory(controller)):
+        if not (isinstance(controller, str) or is_factory(controller)):
             copy_controller(controller)
     except Exception:  # such as a lock, a socket or the handle of a solver
         return False
@@ -107,7 +107,8 @@ def bind_controller(controller: Any, env: object) -> Any:
     return controller
 
 
-def _is_factory(controller: object) -> bool:
+def is_factory(controller: object) -> bool:
+    """Tell whether a controller is a class, or a partial of one."""
     return inspect.isclass(controller.func if isinstance(controller, functools.partial) else controller)
 
 
@@ -147,12 +148,17 @@ def check_controller(controller: Controller) -> None:
 
 
 def make_episode_controller(
-    controller: Any, values: Mapping[str, object] = {}, must_reset: bool = False, parameters: Mapping[str, object] = {}
+    controller: Any,
+    values: Mapping[str, object] = {},
+    must_reset: bool = False,
+    parameters: Mapping[str, object] = {},
+    constants: Collection[str] = (),
 ) -> Callable[..., Any]:
     """Construct or copy a controller, call its `reset` if it has one, and return what computes its actions.
 
     Any object with `act` will do. Constructor and `reset` get those `values` that their parameters name. An object that
-    cannot be copied is reset and used itself; `is_copyable` tells whether that is so. `parameters` are tuned values.
+    cannot be copied is reset and used itself; `is_copyable` tells whether that is so. `parameters` are tuned values,
+    of which the constructor already reads the class `constants`.
 
     Raises:
         ConfigError: its constructor or its `reset` raises, a `reset` that `must_reset` lacks `env` or `info`, or
@@ -160,11 +166,13 @@ def make_episode_controller(
     """
     name = name_controller(controller)
     controller, attributes = bind_arguments(controller, parameters)
+    if is_factory(controller):
+        controller = bind_constants(controller, {key: attributes.pop(key) for key in constants if key in attributes})
     instance, owners = _make_instance(controller, values)
     if not callable(instance) and not hasattr(instance, "act"):
         raise ConfigError(f"controller: the class {name} needs a method __call__(self, obs) or act")
     other = controller
-    if _is_factory(controller) and any("." in attribute for attribute in attributes):
+    if is_factory(controller) and any("." in attribute for attribute in attributes):
         other, _ = _make_instance(controller, values)  # it shows which parts all instances share
     if attributes and instance is controller:
         raise ConfigError(f"tune: {name} cannot be copied, and your own object is never changed; give its class")
@@ -182,7 +190,7 @@ def make_episode_controller(
 
 def _make_instance(controller: Any, values: Mapping[str, object]) -> tuple[Any, list[object]]:
     """Return it with the objects that hold its state."""
-    if not _is_factory(controller):
+    if not is_factory(controller):
         try:
             return copy_controller(controller)
         except Exception:
@@ -237,8 +245,10 @@ class ControlledEpisode:
         decoder: Actions,
         must_reset: bool = False,
         parameters: Mapping[str, object] = {},
+        constants: Collection[str] = (),
     ) -> None:
-        """For `must_reset` and `parameters`, see `make_episode_controller`."""
+        """For the last three, see `make_episode_controller`."""
+        self.constants = constants
         self.parameters = parameters
         self.controller = controller
         self.must_reset = must_reset
@@ -261,7 +271,7 @@ class ControlledEpisode:
     def begin(self, situation: Situation) -> Callable[..., Any]:
         """Make the episode's instance, and return what computes its actions; raises as `make_episode_controller`."""
         values = {"obs": situation.obs, "info": situation.info, "env": situation.env, "action_mask": None}
-        function = make_episode_controller(self.controller, values, self.must_reset, self.parameters)
+        function = make_episode_controller(self.controller, values, self.must_reset, self.parameters, self.constants)
         self.call = Call(function, is_action=True, has_masks=bool(self.decoder.head.choices))
         self.takes_mask = "action_mask" in self.call.names
         return function

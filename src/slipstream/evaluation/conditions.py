@@ -11,6 +11,7 @@ from slipstream.config.values import Json
 from slipstream.envs.controller_fingerprint import compute_controller_fingerprint
 from slipstream.envs.controllers import import_controller, name_controller
 from slipstream.errors import ConfigError
+from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.opponents import Opponents
 from slipstream.verdict.episode import list_completed
 from slipstream.verdict.record import Play
@@ -39,6 +40,13 @@ def list_checksums(run: Run, objects: UserObjects, parts: Json) -> dict[str, str
     with suppress(ConfigError):
         checksums["data"] = identify_value(sorted(_list_test_data(run, objects)))
     return checksums | label_fingerprint("simulator", parts.get("fingerprint"))
+
+
+def list_test_checksums(finished: FinishedRun) -> dict[str, str]:
+    """Return those of a test of a finished run, with its controllers'."""
+    return list_checksums(finished.run, finished.objects, finished.state["parts"]) | fingerprint_controllers(
+        finished.rules
+    )
 
 
 def label_fingerprint(subject: str, fingerprint: str | None) -> dict[str, str]:

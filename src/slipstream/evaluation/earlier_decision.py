@@ -12,9 +12,11 @@ from slipstream.config.values import Json
 from slipstream.evaluation.conditions import identify_scenarios, label_fingerprint, list_checksums
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.last_test import read_declared_horizon
+from slipstream.evaluation.stress.stored_losses import read_stored_losses
 from slipstream.store import delivery
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.verdict.decision import Decision, Findings, Proof
+from slipstream.verdict.perturbations import list_stresses
 from slipstream.verdict.record import Conditions, Role
 from slipstream.verdict.result import Verdict
 
@@ -24,7 +26,9 @@ def read_earlier_decision(finished: FinishedRun) -> Decision:
     decision = delivery.read_decision(finished.directory) or _recover_decision(finished)
     proven = finished.proof
     proof = None if proven is None else _read_evidence(proven, finished.objects)
-    return replace(decision, proof=proof)
+    stresses = list_stresses(finished.run.robust, bool(finished.run.stress))
+    of_margins = [each for each in read_stored_losses(finished.directory) if each.result.stress in stresses]
+    return replace(decision, proof=proof, losses=(*decision.losses, *of_margins))
 
 
 def suspend_outdated_proof(directory: Path, run: Run, objects: UserObjects, parts: Json) -> bool:

@@ -210,6 +210,8 @@ class EpisodeLoop:
             episode.metrics = self.env.envs[copy].measure_episode()
             if errors := self.env.envs[copy].metric_errors:  # the info of an episode that is cut here lacks them
                 episode.last_info = episode.last_info | {METRIC_ERRORS_KEY: dict(errors)}
+        if "perturber" in vars(self.env):
+            episode.is_unperturbed = self.env.envs[copy].is_unperturbed
         if not math.isfinite(episode.total):
             episode.error = NOT_FINITE
         episode.corrections = self.player.get_corrections(copy)

@@ -77,7 +77,7 @@ from slipstream.watch.wrong_behaviour import explain_evaluation_gap
 
 FIRST_PROGRESS_SECONDS = 5.0
 PROGRESS_SECONDS = 10.0
-OF_PLANT = ("env", "env_kwargs", "robust", "plant_scales")
+OF_PLANT = ("env", "env_kwargs", "robust", "plant_scales", "walks_data", "independent_draws")
 SHARED_OPTIONS = (*OF_PLANT, "scenarios", "metrics", "constraints", "seed", "exclusive", "backend")
 Subject = str | os.PathLike[str] | Policy | Controller
 Arguments = ParamSpec("Arguments")

@@ -19,7 +19,7 @@ from slipstream.assembly.architecture import is_value_based
 from slipstream.config.files import run_from_dict
 from slipstream.config.scenario_lists import Split, count_listed_episodes, select_split
 from slipstream.config.step_cost import CostClass
-from slipstream.errors import ConfigError, SlipstreamError
+from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.evaluation import players
 from slipstream.evaluation.costs import Episode, classify_steps, describe_test, estimate_start_seconds, is_trial
 from slipstream.evaluation.finished_run import FinishedRun
@@ -36,6 +36,7 @@ from slipstream.evaluation.progress import Progress
 from slipstream.evaluation.protocol.control import Control, join_controls, mend_leak, run_control
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
+from slipstream.evaluation.stress.data_walk import examine_data_walk
 from slipstream.planning import allotment
 from slipstream.planning.allotment import POLICY_EPISODES, allot_control_seconds, count_asked_test, count_test
 from slipstream.planning.costs import Costs, Phase, TestCosts, classify_action_cost, classify_player_steps
@@ -44,8 +45,9 @@ from slipstream.store.checkpoint import SavedPolicy
 from slipstream.system.clock import read_clock
 from slipstream.system.processes import START_SECONDS
 from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.perturbations import draws_arguments
 from slipstream.verdict.record import Role
-from slipstream.verdict.statistics.claims import CHANGED, MIN_EQUAL_EPISODES, Checks
+from slipstream.verdict.statistics.claims import CHANGED, MIN_EQUAL_EPISODES, NO_CONTROL, Checks
 
 # A scheduler knows the run's own players by their roles.
 DETERMINISTIC = Role.FINAL.value
@@ -286,6 +288,8 @@ class FreshEpisodes:
             SlipstreamError: the environment or the policy has failed.
         """
         run = self.finished.run
+        if draws_arguments(run.robust):
+            self.follow_data_walk("robust")
         self.control = control = self._complete_control()
         self.horizon = control.find_horizon(run)
         if control.has_no_end and run.time_limit and not (run.evaluate_time_limit or self.test_costs.has_question):
@@ -322,6 +326,15 @@ class FreshEpisodes:
         if not is_policy or self.finished.rules:
             affordable //= len(self.quotas)
         return min(self.horizon, max(LONG_EPISODE_FACTOR * self.longest, affordable))
+
+    def follow_data_walk(self, option: str) -> None:
+        """Keep drawn arguments from rewinding the data, unless training has examined that; raises as `stage`."""
+        if self.scheduler.run.walks_data is None:
+            seconds = allot_control_seconds(max(self.left, self.scheduler.least_seconds))
+            walks = examine_data_walk(self.scheduler, self.makers[DETERMINISTIC], option, seconds)
+            if walks is None:
+                raise RunFailed(NO_CONTROL)
+            self.scheduler = replace(self.scheduler, run=replace(self.scheduler.run, walks_data=walks))
 
     def _complete_control(self) -> Control:
         """Take the control experiment from before training if it still holds, or let a rule or the policy play it."""

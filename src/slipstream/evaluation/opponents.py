@@ -8,7 +8,7 @@ from pathlib import Path
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.controllers import Controller, is_controller, name_controller
-from slipstream.envs.residual.parameters import read_own_values, read_tuned_values
+from slipstream.envs.residual.parameters import list_class_constants, read_own_values, read_tuned_values
 from slipstream.evaluation import players
 from slipstream.policies.policy import Policy
 from slipstream.verdict.record import Role
@@ -49,7 +49,9 @@ class Opponents(dict[str, Opponent]):
         elif run.teacher == "controller" and teacher != against:
             self._add_controller(Role.INIT, run.init, teacher)
         if (values := read_tuned_values(run.residual)) and values != read_own_values(run.residual):
-            self[TUNED_NAME] = Opponent(Role.TUNED, partial(players.ControllerPlayer, base, parameters=values))
+            constants = list_class_constants(run.residual)
+            make = partial(players.ControllerPlayer, base, parameters=values, constants=constants)
+            self[TUNED_NAME] = Opponent(Role.TUNED, make)
 
     def _add_policy(self, role: Role, path: str, make: players.MakePlayer) -> None:
         self[f"the policy {path}"] = Opponent(role, make)

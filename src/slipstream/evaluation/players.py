@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pickle
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
 import numpy as np
@@ -131,11 +131,17 @@ class ControllerPlayer(Player):
     """The user's controller, which sees and acts in the environment's own spaces."""
 
     def __init__(
-        self, controller: Controller, env: Environment, rng: np.random.Generator, parameters: Mapping[str, object] = {}
+        self,
+        controller: Controller,
+        env: Environment,
+        rng: np.random.Generator,
+        parameters: Mapping[str, object] = {},
+        constants: Collection[str] = (),
     ) -> None:
-        """`parameters` are tuned values."""
+        """`parameters` are tuned values, some of which are class `constants`."""
         super().__init__(env, rng)
         self.parameters = parameters
+        self.constants = constants
         self.decoder = _describe_single_agent(env, "controller").decoder
         self.controller = import_controller(controller)
         if env.copies > 1 and not is_copyable(self.controller):
@@ -160,7 +166,9 @@ class ControllerPlayer(Player):
         raw = np.zeros((len(obs), *self.head.action_shape), self.head.action_dtype)
         for row in np.flatnonzero(acting).tolist():
             if row not in self.episodes:
-                self.episodes[row] = ControlledEpisode(self.controller, self.decoder, parameters=self.parameters)
+                self.episodes[row] = ControlledEpisode(
+                    self.controller, self.decoder, parameters=self.parameters, constants=self.constants
+                )
             episode = self.episodes[row]
             action = episode.ask(self.values.get_situation(row, obs, mask))
             raw[row] = episode.encode(action)

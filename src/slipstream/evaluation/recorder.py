@@ -177,8 +177,7 @@ def _may_agents_compete(finished: FinishedRun, play: Play) -> bool:
 
 
 def _describe_conditions(record: TestRecord, finished: FinishedRun) -> Conditions:
-    checksums = conditions.list_checksums(finished.run, finished.objects, finished.state["parts"])
-    checksums |= conditions.fingerprint_controllers(finished.rules)
+    checksums = conditions.list_test_checksums(finished)
     staging = record.checks.staging
     if staging is None or not staging.repeats_by_seed or staging.takes_turns:
         return Conditions(checksums)

@@ -54,7 +54,7 @@ from slipstream.processes.simulator_pool import find_open_pool
 from slipstream.rollout import Environment
 from slipstream.system.clock import read_clock
 from slipstream.verdict.episode import PlayedEpisode
-from slipstream.verdict.perturbations import Stress
+from slipstream.verdict.perturbations import Ranges, Stress
 from slipstream.verdict.staging import Staging
 
 Item = TypeVar("Item")
@@ -73,6 +73,7 @@ class Quota:
         known: the scenarios that it has played already.
         closing_check: what its controller must repeat after all its episodes.
         stress: replaces the run's perturbations. A player that fails under it ends no test.
+        stress_bounds: the ranges of all stresses of its test.
     """
 
     make: MakePlayer
@@ -84,6 +85,7 @@ class Quota:
     stress: Stress | None = None
     steps: int = 0
     least: int = 1
+    stress_bounds: Ranges = field(default_factory=dict)
 
 
 @dataclass
@@ -516,7 +518,7 @@ class Scheduler:
         """Play one share in each copy, and yield the episodes with their copies."""
         self.scenarios.seed_copies(env, own)
         if quota.stress is not None:
-            vars(env)["perturber"].ranges = quota.stress.to_ranges()
+            vars(env)["perturber"].apply_stress(quota.stress, quota.stress_bounds)
         if "perturber" in vars(env):
             is_validation = bool(self.scenarios.validation_width)
             vars(env)["perturber"].includes_unchanged = is_validation and includes_unchanged_plant(self.run)

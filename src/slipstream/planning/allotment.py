@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from slipstream.config.step_cost import CostClass
 from slipstream.planning.costs import SAFETY, Costs, Phase, TestCosts
+from slipstream.verdict.stress_results import SURVIVED_SCENARIOS
 
 
 class Share(NamedTuple):
@@ -116,7 +117,6 @@ MANY_EPISODES = 1_000  # these show a catastrophe that happens once in 300 with 
 BASELINE_EPISODES = 32  # random play and constant actions are far from a useful policy
 MIN_FURTHER_EPISODES = 3  # with fewer, a further player is left out
 UNSHARED_SCENARIOS = 12  # the tested players share only the time beyond these with the further ones
-STRESS_SCENARIOS, MAX_STRESS_SCENARIOS = 12, 24  # under each stress: reserved, and played if they fit
 
 
 @dataclass(frozen=True)
@@ -312,7 +312,7 @@ def _estimate_stress_seconds(limit: Limit, test: TestCosts) -> float:
     if not (test.stresses and test.is_measured):
         return 0.0
     stress = _describe_stress(test)
-    scenarios = test.most if test.is_fixed else STRESS_SCENARIOS
+    scenarios = test.most if test.is_fixed else SURVIVED_SCENARIOS
     seconds = min(stress.estimate_seconds(test.stresses * scenarios), STRESS * limit.seconds)
     if test.is_robust:  # no policy wins without it
         least = SAFETY * stress.estimate_seconds(test.stresses * (test.most if test.is_fixed else test.decisive))
@@ -321,9 +321,8 @@ def _estimate_stress_seconds(limit: Limit, test: TestCosts) -> float:
 
 
 def _describe_stress(test: TestCosts) -> TestCosts:
-    """Without `robust`, only the winner meets the user's first player."""
-    players = test.player_seconds if test.is_robust else test.player_seconds[:2]
-    return replace(test, player_seconds=players, saved_seconds=0.0, played=0)
+    """The players of the test meet each stress from its first scenario on."""
+    return replace(test, saved_seconds=0.0, played=0)
 
 
 def _split_test(seconds: float, test: TestCosts, phases: list[Phase]) -> dict[Phase, float]:
@@ -446,15 +445,18 @@ def count_pairs(steps: int, game_steps: int, least: int, most: int) -> int:
     return min(most, max(least, steps // (2 * game_steps) if game_steps else 0))
 
 
-def count_stresses(seconds: float, is_budget: bool, total_steps: int, costs: Costs) -> StressCounts:
-    """Leave out the last stresses rather than play all of them too seldom. A win with `robust` needs them all."""
+def count_stresses(seconds: float, is_budget: bool, total_steps: int, costs: Costs, asked: int = 0) -> StressCounts:
+    """Leave out the last stresses rather than play all of them too seldom. A win with `robust` needs them all.
+
+    A test of which the user has `asked` so many scenarios has as many under all stresses together.
+    """
     test = costs.test
     if test is None or not (test.stresses and test.episode_steps) or seconds < MIN_PLAY_SECONDS:
         return StressCounts()
     stress = _describe_stress(test)
     least = test.most if test.is_fixed else test.decisive
     steps = count_untimed_steps(total_steps, costs.cost_class, replace(test, is_trial=False))
-    scenarios = _count_untimed_scenarios(steps, stress)
+    scenarios = max(asked, _count_untimed_scenarios(steps, stress))
     if test.is_robust:
         scenarios = max(scenarios, test.stresses * least)
     if math.isfinite(seconds):
@@ -464,6 +466,6 @@ def count_stresses(seconds: float, is_budget: bool, total_steps: int, costs: Cos
     if not stresses:
         return StressCounts()
     stresses = test.stresses if test.is_robust else stresses
-    each = max(least, min(scenarios // stresses, MAX_STRESS_SCENARIOS, test.most))
+    each = max(least, min(scenarios // stresses, SURVIVED_SCENARIOS, test.most))
     scale_steps = int(STRESS_SCALES * scenarios * len(stress.player_seconds) * test.episode_steps)
     return StressCounts(stresses, each, scale_steps)

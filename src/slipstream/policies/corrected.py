@@ -12,7 +12,7 @@ from slipstream.envs.controller_sample import find_changed_action, has_other_cod
 from slipstream.envs.controllers import ControlledEpisode, Situation, import_controller, is_controller, name_controller
 from slipstream.envs.description import Description
 from slipstream.envs.residual.forms import make_form
-from slipstream.envs.residual.parameters import read_own_values
+from slipstream.envs.residual.parameters import list_class_constants, read_own_values
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
@@ -75,7 +75,13 @@ class CorrectedEpisode:
         self.controller: Any = None  # a network that has replaced it runs without it
         if is_alone or run.residual.form != "none":
             controller = find_base(run, objects)
-            self.controller = ControlledEpisode(controller, plant.decoder, must_reset=True, parameters=parameters)
+            self.controller = ControlledEpisode(
+                controller,
+                plant.decoder,
+                must_reset=True,
+                parameters=parameters,
+                constants=list_class_constants(run.residual),
+            )
 
     def warn_of_missing_context(self, situation: Situation) -> None:
         """After the first action, name an optional argument that the controller had in training and lacks now."""

@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import itertools
-import math
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import cached_property
 
 import numpy as np
 
-from slipstream.digits import format_figure
-from slipstream.verdict.decision import Findings, StressOutcome, StressResult, select_results
+from slipstream.verdict.decision import Findings
 from slipstream.verdict.episode import PlayedEpisode, list_completed
 from slipstream.verdict.metrics import Yardstick
-from slipstream.verdict.perturbations import UNCHANGED, Stress
-from slipstream.verdict.record import BASE, FINAL, PROOF, SAME_RETURN, SAMPLED, TUNED, Play, PlayerId, Role, TestRecord
+from slipstream.verdict.record import BASE, FINAL, PROOF, SAMPLED, TUNED, PlayerId, Role, TestRecord
 from slipstream.verdict.staging import Staging
 from slipstream.verdict.statistics import claims
 from slipstream.verdict.statistics.catastrophes import get_worst
@@ -27,6 +24,7 @@ from slipstream.verdict.statistics.intervals import TAIL, allot_tail, is_far_bel
 from slipstream.verdict.statistics.matches import MIN_PAIRS, MatchResult, summarize_match
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.statistics.repeats import drop_repeats
+from slipstream.verdict.stress_results import StressJudge
 
 COMPARED_TRAINING_EPISODES = 20  # earlier ones are of an older policy
 LATE_TEST = 10  # a win that even this test of the same data would grant needs no further episodes
@@ -96,13 +94,10 @@ class Assessment:
         if record.checks.listed:  # more time adds nothing to a whole list
             notes.discard(claims.TOO_FEW)
         is_incomplete |= own.played < record.checks.listed or not notes.isdisjoint(claims.LACKS_OF_TIME)
-        may_win = self._has_won_first(comparisons) and are_feasible(metrics) is not False
-        stresses = self._judge_stresses(player) if may_win else ()
-        is_incomplete |= bool(record.robust and select_results(stresses, "not played"))
         infeasible, excused = self._apply_limits_to_rivals(player, tail)
         target = record.yardstick.target
         opponents = [self.estimates[other] for other in record.opponents if other in self.estimates]
-        return Findings(
+        findings = Findings(
             player=player,
             played=own.played,
             test_number=proven_number or test_number,
@@ -119,19 +114,34 @@ class Assessment:
             is_one_episode=own.is_one_episode,
             training_mean=None if player in (PROOF, TUNED) else self._find_distant_training_mean(own),
             better_checkpoint=self.find_better_checkpoint(player) or record.better_checkpoint,
-            stresses=stresses,
             is_robust=bool(record.robust),
         )
+        findings = self._add_stresses(findings)
+        return replace(findings, is_incomplete=is_incomplete or bool(findings.unplayed_stresses))
 
-    def _has_won_first(self, comparisons: dict[PlayerId, Comparison]) -> bool:
-        first = next(iter(self.record.opponents), None)
-        return first in comparisons and comparisons[first].is_won
-
-    def _judge_stresses(self, player: PlayerId) -> tuple[StressResult, ...]:
+    def _add_stresses(self, findings: Findings) -> Findings:
+        """Stress each claim of a policy that may win, or of whose limits alone the verdict speaks."""
         record = self.record
-        ours = record.plays[player]
-        theirs = record.plays[record.opponents[0]]
-        return tuple(judge_stress(stress, ours, theirs, record.checks, record.yardstick) for stress in record.stresses)
+        first = next(iter(findings.opponents), None)
+        beaten = [
+            each for each in findings.opponents if each in findings.comparisons and findings.comparisons[each].is_won
+        ]
+        has_claim = findings.feasible if first is None else first in (*beaten, *findings.infeasible)
+        if findings.feasible is False or not has_claim or not record.stresses:
+            return findings
+        judge = StressJudge(
+            record.plays[findings.player],
+            None if first is None else record.plays[first],
+            record.checks,
+            record.yardstick,
+            compares_returns=first in beaten,
+            reads_environment=record.labels.reads_environment,
+        )
+        further = {}
+        for other in beaten[first in beaten :]:
+            own = replace(judge, theirs=record.plays[other], yardstick=Yardstick(), compares_returns=True)
+            further[other] = tuple(map(own.decide, record.stresses))
+        return replace(findings, stresses=tuple(map(judge.decide, record.stresses)), further_stresses=further)
 
     def _allot_tail(self, test_number: int) -> float:
         """A network and the tuned controller are two chances of a false win, so each has half (Bonferroni)."""
@@ -153,7 +163,7 @@ class Assessment:
             play = self.record.plays.get(TUNED)
             return play is not None and not (play.error or play.episodes)  # it has only lacked time
         has_failures = self.estimates[TUNED].failures.fraction > claims.TOLERATED_FAILURES
-        is_fragile = self.record.robust and select_results(self._judge_stresses(TUNED), "lost")
+        is_fragile = self.record.robust and BASE in self.examine(TUNED).lost_stresses
         return not (has_failures or is_fragile) and are_feasible(self.summarize_metrics(TUNED)) is not False
 
     def _list_rivals(self, player: PlayerId) -> list[PlayerId]:
@@ -325,67 +335,3 @@ def _find_cycle(deterministic: Sequence[PlayedEpisode]) -> int | None:
     """Count the episodes of one cycle through the environment's data. Sampled actions would hide that it repeats."""
     cycle = len(drop_repeats(deterministic))
     return cycle if cycle < len(deterministic) else None
-
-
-def count_least_scenarios(checks: Checks) -> int:
-    """Count the scenarios from which a stress counts as played."""
-    return checks.listed or claims.MIN_EQUAL_EPISODES
-
-
-def judge_stress(stress: Stress, ours: Play, theirs: Play, checks: Checks, yardstick: Yardstick) -> StressResult:
-    """Compare the `stressed` plays of two players by the rules of the verdict."""
-    own, other = (each.stressed.get(stress, Play()) for each in (ours, theirs))
-    result = _compare_returns(stress, own, other, checks)
-    if result.outcome in ("lost", "not played") or result.mean is None:
-        return result
-    own_unchanged, other_unchanged = (each.stressed.get(UNCHANGED, each) for each in (ours, theirs))
-    if stress != UNCHANGED and _is_repeated(own, own_unchanged, False) and _is_repeated(other, other_unchanged, True):
-        return replace(result, outcome="no effect", note="")
-    if violated := _list_violations(own, other, result.episodes, checks, yardstick):
-        return replace(result, outcome="infeasible", note=violated)
-    return result
-
-
-def _is_repeated(stressed: Play, unchanged: Play, is_exact: bool) -> bool:
-    """A network rounds differently in another batch, so only its returns are compared."""
-    pairs = list(zip(stressed.episodes, unchanged.episodes, strict=False))
-    if is_exact:
-        return bool(pairs) and all(first.checksum == second.checksum for first, second in pairs)
-    return bool(pairs) and all(math.isclose(first.total, second.total, rel_tol=SAME_RETURN) for first, second in pairs)
-
-
-def _list_violations(ours: Play, theirs: Play, episodes: int, checks: Checks, yardstick: Yardstick) -> str:
-    if not yardstick.constraints:
-        return ""
-    judge = MetricJudge(yardstick, checks, occurred=[metric.name for metric in yardstick.metrics])
-    results = judge.summarize(estimate_player(ours.episodes[:episodes]), estimate_player(theirs.episodes[:episodes]))
-    return ", ".join(f"{name} is {format_figure(results[name].mean or 0.0)}" for name in list_violations(results))
-
-
-def _compare_returns(stress: Stress, ours: Play, theirs: Play, checks: Checks) -> StressResult:
-    """The rare catastrophes of training are left to the verdict."""
-    if theirs.error:
-        return StressResult(stress, "undecided", note=f"the controller fails: {_shorten_error(theirs.error)}")
-    if ours.error:
-        return StressResult(stress, "lost", note=f"it fails: {_shorten_error(ours.error)}")
-    played = min(len(ours.episodes), len(theirs.episodes))
-    if played < count_least_scenarios(checks):
-        return StressResult(stress)
-    count = len(drop_repeats(ours.episodes[:played])) if checks.order == "in order" else played
-    own, other = ours.episodes[:count], theirs.episodes[:count]
-    failures, other_failures = (count - len(list_completed(each)) for each in (own, other))
-    result = StressResult(stress, "undecided", episodes=count)
-    if count not in (failures, other_failures):
-        estimates = [replace(estimate_player(each), played=played) for each in (own, other)]
-        comparison = decide_comparison(Evidence(estimates[0], estimates[1], "the controller", checks))
-        outcome: StressOutcome = "lost" if comparison.outcome == "worse" else "undecided"
-        note = "" if comparison.is_won else comparison.withheld
-        figures = estimates[0].interval.mean, comparison.mean, comparison.low, comparison.high
-        result = StressResult(stress, "survived" if comparison.is_won else outcome, *figures, count, note)
-    if failures - other_failures > claims.TOLERATED_FAILURES * count:
-        return replace(result, outcome="lost", note=f"the environment fails in {failures} of its {count} episodes")
-    return replace(result, note=claims.FAILED) if result.mean is None else result
-
-
-def _shorten_error(error: str) -> str:
-    return error.removeprefix("controller: ").partition(" for the observation ")[0]

@@ -128,7 +128,7 @@ def _is_newer_better(record: TestRecord, newer: Findings, proof: Proof, retest: 
 
 def _outweighs(retest: Findings, proof: Proof, record: TestRecord) -> bool:
     """Tell whether the proven weights have lost, or have not won a complete test that is as large as their own."""
-    if BASE in retest.defeats or list_violations(retest.metrics) or retest.lost_stresses:
+    if BASE in retest.defeats or list_violations(retest.metrics) or BASE in retest.lost_stresses:
         return True
     is_complete = BASE in retest.comparisons and not retest.is_incomplete
     return is_complete and retest.played >= (record.checks.listed or proof.findings.played)

@@ -7,7 +7,8 @@ from zlib import crc32
 
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.choice import DELIVERIES, Settlement, choose_policy, holds_for, settle_proof
-from slipstream.verdict.decision import Decision, Delivery, Findings, Ground, Outcome, Proof
+from slipstream.verdict.decision import Decision, Delivery, Findings, Ground, KnownLoss, Outcome, Proof
+from slipstream.verdict.known_losses import add_losses, list_earlier_losses, list_losses, select_losses
 from slipstream.verdict.next_steps import choose_next_steps
 from slipstream.verdict.record import BASE, PROOF, TUNED, Conditions, Play, PlayerId, TestRecord
 from slipstream.verdict.statistics.comparison import ONE_EPISODE
@@ -33,8 +34,11 @@ def decide(record: TestRecord, earlier: Decision | None = None) -> Decision:
     counted = _count_test(assessment, chosen, earlier)
     test_number = max(1, *(counted.tests.get(scenario, 0) for scenario in record.scenarios))
 
+    known = list_earlier_losses(earlier, record.conditions)
+
     def examine(player: PlayerId, weights: str) -> Findings:
         findings = assessment.examine(player, test_number, _find_proven_number(proof, weights, record))
+        findings = add_losses(findings, select_losses(known, weights, player), record.checks.order)
         if not _is_same_question(earlier, weights, record):
             return findings
         return _keep_losses(findings, earlier.findings, assessment)
@@ -48,14 +52,14 @@ def decide(record: TestRecord, earlier: Decision | None = None) -> Decision:
             newer, weights = tuned, record.tuned_weights
     retest = None
     if proof is not None:
-        retest = examined.get(proof.weights) or examine(PROOF, proof.weights)
+        retest = examined[proof.weights] = examined.get(proof.weights) or examine(PROOF, proof.weights)
     settled = settle_proof(replace(record, weights=weights), newer, proof, retest)
     is_of_proof = settled.rests_on_proof or settled.findings.player != newer.player
     weights = proof.weights if proof is not None and is_of_proof else weights
     conditions = record.conditions
     if _is_same_question(earlier, weights, record):  # a player that is missing now may come back changed
-        known = earlier.conditions
-        conditions = Conditions(known.checksums | conditions.checksums, known.returns | conditions.returns)
+        before = earlier.conditions
+        conditions = Conditions(before.checksums | conditions.checksums, before.returns | conditions.returns)
     decision = replace(
         counted,
         outcome=decide_outcome(settled.findings),
@@ -65,8 +69,24 @@ def decide(record: TestRecord, earlier: Decision | None = None) -> Decision:
         proof=settled.proof,
         weights=weights,
         conditions=conditions,
+        losses=_list_standing_losses(examined, known, record.conditions),
     )
     return replace(decision, next_steps=choose_next_steps(record, decision))
+
+
+def _list_standing_losses(
+    examined: dict[str, Findings], known: list[KnownLoss], conditions: Conditions
+) -> tuple[KnownLoss, ...]:
+    """A loss that is only kept stays with the conditions of its own test, which may have known more."""
+    losses = []
+    for weights, findings in examined.items():
+        own = select_losses(known, weights, findings.player)
+        kept = {(each.opponent, each.result.stress): each.conditions for each in own}
+        for loss in list_losses(findings, weights, conditions):
+            is_kept = loss.result.is_earlier
+            losses.append(replace(loss, conditions=kept[loss.opponent, loss.result.stress]) if is_kept else loss)
+        losses += [each for each in known if each.weights == weights and each not in own]
+    return tuple(losses)
 
 
 def decide_outcome(findings: Findings) -> Outcome:
@@ -75,8 +95,10 @@ def decide_outcome(findings: Findings) -> Outcome:
         return Outcome("lost", Ground.VIOLATES_LIMIT)
     if findings.defeats:
         return Outcome("lost", Ground.WORSE, tuple(findings.defeats))
-    if findings.lost_stresses:
-        return Outcome("lost", Ground.WORSE_UNDER_STRESS, findings.opponents[:1])
+    for opponent, lost in findings.lost_stresses.items():
+        if opponent is None or not lost[0].compares_returns:
+            return Outcome("lost", Ground.FAILS_UNDER_STRESS)
+        return Outcome("lost", Ground.WORSE_UNDER_STRESS, (opponent,))
     if findings.target == "worse" and not findings.opponents:
         return OF_TARGET[findings.target]
     if not findings.played:
@@ -85,7 +107,7 @@ def decide_outcome(findings: Findings) -> Outcome:
         return Outcome("undecided", Ground.LIMITS_NOT_SHOWN)
     if findings.has_failures:
         return Outcome("undecided", Ground.FAILURES)
-    if findings.lacks_stresses:
+    if findings.unplayed_stresses:
         return Outcome("undecided", Ground.STRESS_NOT_PLAYED, findings.opponents[:1])
     return _compare_with_opponents(findings) if findings.opponents else OF_TARGET[findings.target]
 

@@ -16,20 +16,29 @@ from slipstream.verdict.statistics.metric_results import MetricResult
 
 Word = Literal["won", "lost", "undecided"]
 DeliveredPolicy = Literal["final", "clone", "peak", "proof", "tuned", "controller"]
-StressOutcome = Literal["survived", "lost", "infeasible", "undecided", "no effect", "not played"]
+# `no effect` is the name that verdicts of release 0.9 have for `not tested`.
+StressOutcome = Literal[
+    "survived", "no loss seen", "lost", "infeasible", "undecided", "not tested", "not played", "no effect"
+]
+HELD: tuple[StressOutcome, ...] = ("survived", "no loss seen")
+LIMIT_NOT_SHOWN = "is not shown to meet its limit"
 
 
 @dataclass(frozen=True)
 class StressResult:
-    """A policy against the user's player under one stress.
+    """A policy against one of the user's players under one stress.
 
     Attributes:
-        outcome: `survived` if the policy is shown to be better, and `lost` if it is shown to be worse or if it fails.
-            It is `infeasible` if it is shown to violate a limit. With `no effect`, the episodes were those of the
-            unchanged plant.
+        outcome: `survived` if enough episodes show that the policy is better and meets its limits, and `no loss seen`
+            if fewer do. It is `lost` if it is shown to be worse or if it fails, and `infeasible` if it is shown to
+            violate a limit. A stress that has changed nothing is `not tested`.
         mean, other_mean: the returns of both, in so many `episodes`.
         low, high: the 95 % interval of their difference.
         note: what has failed, or why the figures decide nothing.
+        unseen_rate: the 95 % bound of the rate of a failure that these episodes have missed; None unless it has held.
+        violations: the metrics whose limits it is shown to violate, with their means.
+        compares_returns: False if the verdict claims no higher return, so that only the limits are in question.
+        is_earlier: an earlier test has found this loss.
     """
 
     stress: Stress
@@ -40,13 +49,29 @@ class StressResult:
     high: float | None = None
     episodes: int = 0
     note: str = ""
+    unseen_rate: float | None = None
+    violations: str = ""
+    compares_returns: bool = True
+    is_earlier: bool = False
+
+    @property
+    def is_loss(self) -> bool:
+        """Whether the policy has lost, or has violated a limit."""
+        return self.outcome in ("lost", "infeasible")
+
+    @property
+    def is_limit_undecided(self) -> bool:
+        """Whether only a limit keeps the stress from being survived."""
+        return self.note.endswith(LIMIT_NOT_SHOWN)
 
     def describe_figures(self) -> str:
         """Give both returns, and the note."""
         figures = ""
         if self.mean is not None and self.other_mean is not None:
             figures = f"{format_figure(self.mean)} against {format_figure(self.other_mean)}"
-        return "; ".join(filter(None, [figures, self.note]))
+        elif self.mean is not None:
+            figures = f"a return of {format_figure(self.mean)}"
+        return "; ".join(filter(None, [figures, self.note, "in an earlier test" * self.is_earlier]))
 
     def __str__(self) -> str:
         figures = self.describe_figures()
@@ -71,7 +96,8 @@ class Findings:
         target: the mean return against the user's target; None without one.
         has_failures: the environment has raised in too many of its episodes.
         horizon: see `Comparison`.
-        stresses: against the user's first player, if it has beaten that. With `is_robust` they decide its win too.
+        stresses: of its limits and of its lead over the user's first player, as far as the verdict claims them.
+        further_stresses: against each further player that it has beaten. With `is_robust` all decide its win too.
         metrics, feasible, is_incomplete, is_one_episode, training_mean, better_checkpoint: see `Verdict`.
     """
 
@@ -93,16 +119,27 @@ class Findings:
     better_checkpoint: Comparison | None = None
     stresses: tuple[StressResult, ...] = ()
     is_robust: bool = False
+    further_stresses: dict[PlayerId, tuple[StressResult, ...]] = field(default_factory=dict)
 
     @property
-    def lost_stresses(self) -> list[StressResult]:
+    def stresses_by_opponent(self) -> dict[PlayerId | None, tuple[StressResult, ...]]:
+        """All its results under stress. Without an opponent, those of its limits have the key None."""
+        return {next(iter(self.opponents), None): self.stresses, **self.further_stresses}
+
+    def select_deciding(self, outcome: StressOutcome) -> dict[PlayerId | None, list[StressResult]]:
+        """Select the deciding results that have an outcome. Those against the tuned controller only inform."""
+        found = {player: select_results(own, outcome) for player, own in self.stresses_by_opponent.items()}
+        return {player: own for player, own in found.items() if own and self.is_robust and player != TUNED}
+
+    @property
+    def lost_stresses(self) -> dict[PlayerId | None, list[StressResult]]:
         """The losses that cost it its win."""
-        return select_results(self.stresses, "lost") if self.is_robust else []
+        return self.select_deciding("lost")
 
     @property
-    def lacks_stresses(self) -> bool:
-        """Whether a stress that could cost it its win was not played."""
-        return self.is_robust and bool(select_results(self.stresses, "not played"))
+    def unplayed_stresses(self) -> dict[PlayerId | None, list[StressResult]]:
+        """Those that could cost it its win, and were not played."""
+        return self.select_deciding("not played")
 
     @property
     def defeats(self) -> list[PlayerId]:
@@ -118,7 +155,7 @@ class Findings:
         """
         if BASE not in self.comparisons or self.feasible is False or self.has_failures:
             return False
-        if self.lost_stresses or self.lacks_stresses:
+        if BASE in self.lost_stresses or BASE in self.unplayed_stresses:
             return False
         if TUNED in self.opponents and not (TUNED in self.comparisons and self.comparisons[TUNED].is_won):
             return False
@@ -132,6 +169,7 @@ class Ground(StrEnum):
     VIOLATES_LIMIT = auto()
     WORSE = auto()
     WORSE_UNDER_STRESS = auto()
+    FAILS_UNDER_STRESS = auto()
     STRESS_NOT_PLAYED = auto()
     LIMITS_NOT_SHOWN = auto()
     FAILURES = auto()
@@ -232,6 +270,17 @@ class Proof:
 
 
 @dataclass(frozen=True)
+class KnownLoss:
+    """A loss or a violation under a stress, of the `player` that had these weights."""
+
+    weights: str
+    player: PlayerId
+    opponent: PlayerId | None
+    conditions: Conditions
+    result: StressResult
+
+
+@dataclass(frozen=True)
 class Decision:
     """The result of `decide`, and all that the run's next decision needs of the past.
 
@@ -241,6 +290,7 @@ class Decision:
         weights, conditions: of the findings.
         tests: how often each of `TestRecord.scenarios` has been tested.
         evidence: the checksum of the returns in the last of those tests.
+        losses: under stress, of the policies that the run still has.
     """
 
     outcome: Outcome = Outcome()
@@ -253,3 +303,4 @@ class Decision:
     conditions: Conditions = field(default_factory=Conditions)
     tests: dict[str, int] = field(default_factory=dict)
     evidence: int = 0
+    losses: tuple[KnownLoss, ...] = ()

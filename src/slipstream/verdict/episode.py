@@ -53,6 +53,7 @@ class PlayedEpisode:
         scenario: its name in the user's list, if there is one.
         unit: equal for the entries of that list that repeat one scenario; None without a list.
         travel: the sum of |change of the action| of each actuator, where that is measured.
+        is_unperturbed: its errors of the actuators and the sensors have changed no action and no observation.
     """
 
     key: tuple[int, int]
@@ -78,6 +79,7 @@ class PlayedEpisode:
     scenario: str | None = None
     unit: int | None = None
     travel: list[float] = field(default_factory=list)
+    is_unperturbed: bool = False
 
     @property
     def has_raised(self) -> bool:

@@ -5,7 +5,7 @@ A perturbation has a name: its kind, as `noise`, or its kind and its target, as 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 Ranges = Mapping[str, Sequence[float]]  # the lowest and the highest size of each perturbation
@@ -62,6 +62,16 @@ def split_name(name: str) -> tuple[str, str]:
     return kind, target
 
 
+def meets_sensors(stresses: Iterable[Stress]) -> bool:
+    """Tell whether one of these perturbs the observations."""
+    return any(split_name(stress.name)[0] in OF_SENSORS for stress in stresses)
+
+
+def draws_arguments(names: Iterable[str]) -> bool:
+    """Tell whether one of these perturbations constructs the environment with another argument."""
+    return any(split_name(name)[0] == ARGUMENTS for name in names)
+
+
 def get_neutral_size(name: str) -> float | None:
     """Return the size that changes nothing; that of an argument is not known here."""
     kind, _ = split_name(name)
@@ -90,3 +100,10 @@ def list_ends(ranges: Ranges) -> list[Stress]:
     """List the ends of the ranges that change the plant."""
     ends = (Stress(name, size) for name, sizes in ranges.items() for size in sizes if size != get_neutral_size(name))
     return list(dict.fromkeys(ends))
+
+
+def list_stresses(robust: Ranges, is_wanted: bool) -> list[Stress]:
+    """List the stresses of a verdict with the options `robust` and `stress`, whatever its spaces and its players."""
+    if robust:
+        return [UNCHANGED, *list_ends(robust)]
+    return list_ends(USUAL_RANGES) if is_wanted else []

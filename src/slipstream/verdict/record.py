@@ -219,7 +219,7 @@ class TestRecord:
         lacks_training_episodes: the time did not allow all of `Play.training_episodes`.
         absent_controller: see `MetricJudge`.
         robust: the ranges from which its episodes have drawn their perturbations.
-        stresses: those that a policy meets once it has beaten the user's first player.
+        stresses: those that a policy meets once it may win, or meets its limits without an opponent.
         matches: by their opponents, where agents compete. The plays then have no episodes.
     """
 

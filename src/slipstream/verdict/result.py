@@ -116,7 +116,8 @@ class Verdict:
         tunable: the controller's numeric arguments, in a run without `tune`.
         robust: the ranges from which the episodes have drawn their perturbations.
         stresses: the results of the stress test; with `robust`, those on the unchanged plant and at the ends of the
-            ranges. `stress_note` says more, and how to go on.
+            ranges. They are of its limits, and against the first of the `rules`. `stress_note` says how to go on.
+        further_stresses: the same against each further player that it has beaten, by their names.
         travel: the mean sum of |change of the action| in an episode, of the learned policy and of the user's first
             player, by the names of the actuators.
         matches: the result against each opponent, where agents compete; `mean` is then that of the first match.
@@ -204,8 +205,14 @@ class Verdict:
     assumes_one_team: bool = False
     learned_catastrophe: float | None = None
     planned: int = 0
+    further_stresses: dict[str, tuple[StressResult, ...]] = field(default_factory=dict, hash=False)
 
     _repr_pretty_ = show_briefly
+
+    @property
+    def stresses_by_opponent(self) -> dict[str, tuple[StressResult, ...]]:
+        """All results of the stress test. Without an opponent, those of the limits have the empty name."""
+        return {next(iter(self.rules), ""): self.stresses} | self.further_stresses
 
     @property
     def delivers_base(self) -> bool:
@@ -238,6 +245,7 @@ class Verdict:
         plain = {name: list(value) if isinstance(value, tuple) else value for name, value in asdict(self).items()}
         plain["corrections"] = {name: list(figures) for name, figures in self.corrections.items()}
         plain["travel"] = {name: list(figures) for name, figures in self.travel.items()}
+        plain["further_stresses"] = {name: list(results) for name, results in plain["further_stresses"].items()}
         plain["next_steps"] = [encode(vars(step)) for step in self.next_steps]
         if self.tuning is not None:
             plain |= {"tuning": encode(self.tuning), "parameters": self.tuning.to_install}
@@ -288,7 +296,7 @@ def state_outcome(verdict: Verdict) -> str:
 
 def list_plant_rows(verdict: Verdict) -> list[tuple[str, str]]:
     """List what matters at a real plant, with labels: the perturbations, and the wear of the actuators."""
-    stresses = describe_stresses(verdict.stresses, next(iter(verdict.rules), ""))
+    stresses = describe_stresses(verdict.stresses_by_opponent, has_limits=verdict.feasible is not None)
     rows = [
         ("robust", describe_ranges(verdict.robust) if verdict.fresh else ""),
         ("stress", "; ".join(filter(None, [stresses, verdict.stress_note]))),

@@ -2,62 +2,83 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from slipstream.verdict.decision import StressResult, select_results
-from slipstream.verdict.perturbations import OF_SENSORS, UNCHANGED, Stress, split_name
+from slipstream.verdict.decision import HELD, StressResult, select_results
+from slipstream.verdict.perturbations import UNCHANGED
+from slipstream.verdict.statistics.intervals import bound_unseen_rate
 
 ESCAPES_NOISE = "the controller reads the environment or info, which have no noise"
 MAX_NAMED_STRESSES = 3  # of those that were not decided
 
 
-def meets_sensors(stresses: Iterable[Stress]) -> bool:
-    """Tell whether one of these perturbs the observations."""
-    return any(split_name(stress.name)[0] in OF_SENSORS for stress in stresses)
+def describe_stresses(by_opponent: Mapping[str, Sequence[StressResult]], has_limits: bool = False) -> str:
+    """Name each loss, and count the rest. The first results include the limits. Without any, the text is empty."""
+    results = [result for own in by_opponent.values() for result in own]
+    if all(each.outcome == "not played" for each in results):
+        return "not played" if results else ""
+    clauses = []
+    for index, (other, own) in enumerate(by_opponent.items()):
+        clauses += _describe_opponent(own, other, has_limits and not index, len(by_opponent) > 1)
+    return "; ".join(filter(None, [*dict.fromkeys(clauses), describe_evidence(results)]))
 
 
-def describe_stresses(results: Sequence[StressResult], other: str) -> str:
-    """Name each loss to the `other` player, and count the rest. The text is empty without a stress test."""
-    stresses = [result for result in results if result.stress != UNCHANGED]
-    survived = select_results(stresses, "survived")
-    unplayed = select_results(results, "not played")
-    if len(unplayed) == len(results):
-        return "not played, for lack of time" if results else ""
-    if len(select_results(results, "survived")) == len(results):
-        places = [str(UNCHANGED)] if len(stresses) < len(results) else []
-        named = [str(each.stress) for each in stresses]
-        places += [f"under each of {len(named)} stresses"] if len(named) > 1 else named
-        return f"it still beats {other} {' and '.join(places)}"
+def _describe_opponent(
+    results: Sequence[StressResult], other: str, has_limits: bool, is_one_of_many: bool
+) -> list[str]:
+    compares_returns = all(each.compares_returns for each in results)
     clauses = []
     if lost := select_results(results, "lost"):
-        clauses.append(f"it loses to {other} {' and '.join(map(str, lost))}")
-    if infeasible := select_results(results, "infeasible"):
-        clauses.append(f"it violates a limit {' and '.join(f'{each.stress} ({each.note})' for each in infeasible)}")
-    if survived:
-        clauses.append(f"it still wins under {len(survived)} of {len(stresses)} stresses")
+        verb = f"loses to {other}" if compares_returns else "fails"
+        clauses.append(f"it {verb} {' and '.join(map(str, lost))}")
+    if infeasible := [each for each in results if each.violations or each.outcome == "infeasible"]:
+        places = (f"{each.stress} ({each.violations or each.note})" for each in infeasible)
+        clauses.append(f"it violates a limit {' and '.join(places)}")
+    is_named = is_one_of_many or not lost
+    if survived := select_results(results, "survived"):
+        claims = [f"beats {other}" if is_named else "wins"] * compares_returns + ["meets its limits"] * has_limits
+        clauses.append(f"it still {' and '.join(claims)} {_count_stresses(survived, results)}")
+    if unseen := select_results(results, "no loss seen"):
+        claims = [f"loss to {other}" if is_named else "loss"] * compares_returns + ["violation"] * has_limits
+        clauses.append(f"no {' or '.join(claims)} seen {_count_stresses(unseen, results)}")
     if undecided := select_results(results, "undecided"):
-        clauses.append(f"not decided {_name_stresses(undecided)}")
-    if unaffected := select_results(results, "no effect"):
-        clauses.append(f"nothing changes {' or '.join(str(each.stress) for each in unaffected)}")
-    if unplayed:
-        clauses.append(f"{len(unplayed)} had no time")
-    if counts := {each.episodes for each in lost + undecided if each.mean is not None}:
-        clauses.append(_describe_episodes(counts))
-    return "; ".join(clauses)
+        against = f" against {other}" if is_one_of_many and compares_returns else ""
+        clauses.append(f"not decided{against} {_name_stresses(undecided)}")
+    if unaffected := select_results(results, "not tested", "no effect"):
+        clauses.append(f"not tested {' or '.join(str(each.stress) for each in unaffected)}, which changed nothing")
+    if unplayed := select_results(results, "not played"):
+        clauses.append(f"{len(unplayed)} not played")
+    return clauses
 
 
-def _describe_episodes(counts: set[int]) -> str:
-    """A few episodes may be easier or harder than all those of the verdict."""
-    if counts == {1}:
-        return "each return is of one episode"
+def _count_stresses(part: Sequence[StressResult], results: Sequence[StressResult]) -> str:
+    own, whole = ([each.stress for each in some if each.stress != UNCHANGED] for some in (part, results))
+    places = [str(UNCHANGED)] if len(own) < len(part) else []
+    if len(own) == 1:
+        places.append(str(own[0]))
+    elif own:
+        places.append(f"under {'each' if own == whole else len(own)} of {len(whole)} stresses")
+    return " and ".join(places)
+
+
+def describe_evidence(results: Sequence[StressResult]) -> str:
+    """Give the episodes behind the results, and the rate of failure that those without a loss cannot exclude."""
+    counts = {each.episodes for each in results if each.mean is not None and each.outcome != "not tested"}
+    if not counts:
+        return ""
     span = " to ".join(map(str, sorted({min(counts), max(counts)})))
-    return f"each return is a mean of {span} episodes"
+    text = f"each stress had {span} episode{'s' * (counts != {1})}"
+    held = select_results(results, *HELD)
+    rates = [bound_unseen_rate(each.episodes) if each.unseen_rate is None else each.unseen_rate for each in held]
+    if not any(rates):
+        return text
+    return f"{text}, which cannot exclude a failure in {100 * max(rates):.0f} % of all episodes"
 
 
 def _name_stresses(results: Sequence[StressResult]) -> str:
     """The lowest lead comes first, as it may be a loss that these episodes are too few to show."""
     ranked = sorted(results, key=lambda result: (result.mean or 0.0) - (result.other_mean or 0.0))
-    names = [str(replace(result, note="")) for result in ranked[:MAX_NAMED_STRESSES]]
+    names = [str(each if each.is_limit_undecided else replace(each, note="")) for each in ranked[:MAX_NAMED_STRESSES]]
     rest = len(results) - len(names)
     return " and ".join([*names, f"under {rest} more"] if rest else names)

@@ -8,12 +8,13 @@ from slipstream.verdict.assessment import Assessment, summarize_matches
 from slipstream.verdict.decide import decide
 from slipstream.verdict.decision import Decision, Findings, NextStep, Reason
 from slipstream.verdict.episode import Json
+from slipstream.verdict.perturbations import meets_sensors
 from slipstream.verdict.record import BASE, CLONE, FINAL, PEAK, PROOF, SAMPLED, TUNED, PlayerId, TestRecord
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.statistics.estimate import Estimate, keep_finite
 from slipstream.verdict.statistics.metric_results import list_scenario_rows
 from slipstream.verdict.statistics.repeats import count_distinct
-from slipstream.verdict.stresses import ESCAPES_NOISE, meets_sensors
+from slipstream.verdict.stresses import ESCAPES_NOISE
 from slipstream.verdict.travel import summarize_travel
 from slipstream.verdict.tuning import summarize_tuning
 from slipstream.verdict.wording import describe_outcome, describe_steps, select_main_steps
@@ -58,14 +59,14 @@ def judge_case(case: Case) -> tuple[Decision, Verdict]:
             is_whole = not assessment.lacks_evidence(FINAL)  # else its mean is of other scenarios than the proof's
             values["deterministic_mean"] = _get_mean(assessment, FINAL) if is_whole else None
         return decision, replace(case.proven, **values)
-    figures = _describe_run(record, findings)
+    figures = _describe_run(record, findings) | _describe_stresses(record, decision)
     figures["tuning"] = summarize_tuning(assessment, findings)
     if record.matches:
         figures |= _describe_matches(record, findings)
     elif findings.player in assessment.estimates:
         figures |= _describe_policy(assessment, findings) | _describe_test(assessment, findings)
         figures |= _describe_base(assessment, findings) | _describe_scenarios(assessment, findings)
-        figures |= _describe_plant(assessment, decision)
+        figures |= _describe_travel(assessment, findings)
     else:
         figures |= _describe_training_episodes(assessment, findings)
     return decision, Verdict(**figures | values)
@@ -261,24 +262,30 @@ def _describe_base(assessment: Assessment, findings: Findings) -> Json:
     return values | {"base_mean": base.interval.mean, "learned_mean": learned.interval.mean}
 
 
-def _describe_plant(assessment: Assessment, decision: Decision) -> Json:
-    """The stress test of a policy that has not won would say nothing."""
-    record = assessment.record
-    findings = decision.findings
+def _describe_travel(assessment: Assessment, findings: Findings) -> Json:
     first = next(iter(findings.opponents), None)
     if first not in assessment.estimates:
         return {}
     episodes = (assessment.estimates[player].episodes for player in (findings.player, first))
-    values: Json = {"travel": summarize_travel(record.labels.actuators, *episodes)}
-    if findings.stresses and (record.robust or findings.beats_base or decision.outcome.word == "won"):
-        notes = [ESCAPES_NOISE] if record.labels.reads_environment and meets_sensors(record.stresses) else []
-        if any(each.outcome != "survived" for each in findings.stresses) and not findings.lacks_stresses:
-            steps = [NextStep(Reason.FIND_MARGINS, "stress")]
-            if not record.robust and any(each.outcome in ("lost", "infeasible") for each in findings.stresses):
-                steps.append(NextStep(Reason.TRAIN_ROBUSTLY))
-            notes.append(describe_steps(steps, record))
-        values |= {"stresses": findings.stresses, "stress_note": "; ".join(notes)}
-    return values
+    return {"travel": summarize_travel(assessment.record.labels.actuators, *episodes)}
+
+
+def _describe_stresses(record: TestRecord, decision: Decision) -> Json:
+    """The stress test of a policy that has not won would say nothing, unless it has found a loss."""
+    findings = decision.findings
+    results = [result for own in findings.stresses_by_opponent.values() for result in own]
+    has_losses = any(each.is_loss for each in results)
+    has_claim = findings.beats_base or decision.outcome.word == "won" or not findings.opponents
+    if not (results and (record.robust or has_claim or has_losses)):
+        return {}
+    notes = [ESCAPES_NOISE] if record.labels.reads_environment and meets_sensors(record.stresses) else []
+    if any(each.outcome != "survived" for each in results) and not findings.unplayed_stresses:
+        steps = [NextStep(Reason.FIND_MARGINS, "stress")]
+        if has_losses and not record.robust:
+            steps.append(NextStep(Reason.TRAIN_ROBUSTLY))
+        notes.append(describe_steps(steps, record))
+    further = {player.name: own for player, own in findings.further_stresses.items()}
+    return {"stresses": findings.stresses, "further_stresses": further, "stress_note": "; ".join(notes)}
 
 
 def _describe_scenarios(assessment: Assessment, findings: Findings) -> Json:

@@ -7,7 +7,7 @@ from pathlib import PurePath
 
 from slipstream.digits import format_figure
 from slipstream.errors import quote_shell_word
-from slipstream.verdict.decision import Findings, Ground, NextStep, Outcome, Reason
+from slipstream.verdict.decision import Findings, Ground, NextStep, Outcome, Reason, StressResult
 from slipstream.verdict.record import BASE, Labels, Play, TestRecord
 from slipstream.verdict.statistics.claims import MIN_EPISODES
 from slipstream.verdict.statistics.comparison import Comparison
@@ -18,8 +18,9 @@ GROUNDS = {
     Ground.NOT_TESTED: "the policy was not tested",
     Ground.VIOLATES_LIMIT: "{policy} violates the limit of {violations}",
     Ground.WORSE: "{policy} is worse than {first}",
-    Ground.WORSE_UNDER_STRESS: "{policy} is better over the ranges, but worse than {first} {stresses}",
-    Ground.STRESS_NOT_PLAYED: "{policy} is better over the ranges, but the time did not allow the test of their ends",
+    Ground.WORSE_UNDER_STRESS: "{policy} is {over_ranges}worse than {first} {stresses}",
+    Ground.FAILS_UNDER_STRESS: "{policy} fails {stresses}",
+    Ground.STRESS_NOT_PLAYED: "{policy} has passed its test over the ranges, but their ends were not played",
     Ground.LIMITS_NOT_SHOWN: "{policy} is not shown to meet the limits",
     Ground.FAILURES: "the environment fails in some of the policy's episodes",
     Ground.ONE_EPISODE: "{policy} is above {first}, but the environment has only one episode",
@@ -97,13 +98,16 @@ def describe_outcome(outcome: Outcome, findings: Findings, target: float | None,
     names = [player.name for player in outcome.players]
     keeps_controller = BASE in findings.opponents and not findings.beats_base
     winner = TUNED_NAME if is_tuned else "the policy"
+    lost: list[StressResult] = next(iter(findings.lost_stresses.values()), [])
+    is_better = any(each.is_won for player, each in findings.comparisons.items() if player in outcome.players)
     text = GROUNDS[outcome.ground].format(
         winner=winner,
         policy="the learned policy" if keeps_controller and not is_tuned else winner,
         violations=" and ".join(list_violations(findings.metrics)),
         first=next(iter(names), ""),
         players=" and ".join(names),
-        stresses=" and ".join(str(result.stress) for result in findings.lost_stresses),
+        stresses=" and ".join(str(result.stress) for result in lost),
+        over_ranges="better over the ranges, but " if is_better else "",
         target=format_figure(target or 0.0),
     )
     if outcome.ground is Ground.ALONE_FEASIBLE and findings.comparisons[outcome.players[0]].outcome == "worse":

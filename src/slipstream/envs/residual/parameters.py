@@ -24,7 +24,8 @@ RESOLUTION = 1e-3  # of a unit, to which values are rounded so that they can be 
 class Parameter:
     """A number or an array. `start`, `low` and `high` have its flat elements; one with `low` = `high` is fixed.
 
-    `container` is what the controller keeps an array in, if that is no list: `array` or `tuple`.
+    `container` is what the controller keeps an array in, if that is no list: `array` or `tuple`. One that
+    `is_class_constant` is set before the constructor.
     """
 
     name: str
@@ -34,10 +35,14 @@ class Parameter:
     high: list[float]
     is_integer: bool
     container: str = ""
+    is_class_constant: bool = False
 
     def to_text(self) -> str:
         """Return it as `Residual.parameters` holds it."""
-        return json.dumps(asdict(self))
+        values = asdict(self)
+        if not self.is_class_constant:  # a configuration of release 0.9 is compared with this text
+            del values["is_class_constant"]
+        return json.dumps(values)
 
     def shape_value(self, elements: Sequence[float] | Array) -> object:
         """Return a plain number, or nested lists."""
@@ -118,6 +123,11 @@ def read_own_values(options: Residual) -> Json:
 def read_tuned_values(options: Residual) -> Json:
     """Return the values that a time budget has tuned before its race; nothing if it has not."""
     return Parameters(options.parameters).name_values(options.values) if options.values else {}
+
+
+def list_class_constants(options: Residual) -> tuple[str, ...]:
+    """Name the tuned values that the controller's constructor reads from its class."""
+    return tuple(each.name for each in Parameters(options.parameters).each if each.is_class_constant)
 
 
 def flatten_values(values: Json) -> tuple[float, ...]:

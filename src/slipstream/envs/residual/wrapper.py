@@ -12,7 +12,7 @@ from slipstream.envs.core import infos
 from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.spaces import make_action_decoder
 from slipstream.envs.residual.forms import ParameterForm, make_form
-from slipstream.envs.residual.parameters import read_tuned_values
+from slipstream.envs.residual.parameters import list_class_constants, read_tuned_values
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped, strip_wrappers
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
@@ -25,6 +25,7 @@ class Corrected(Delegate):
         super().__init__(env)
         self._controller = controller
         self._parameters = read_tuned_values(options)
+        self._constants = list_class_constants(options)
         self._decoder = make_action_decoder(env.action_space)
         self._form = make_form(env.observation_space, env.action_space, options)
         self._own = strip_wrappers(env)
@@ -40,7 +41,9 @@ class Corrected(Delegate):
         if strip_wrappers(self.env) is not self._own:  # a scenario has constructed another
             self._own = strip_wrappers(self.env)
             self._ask_for_mask = infos.find_mask_method(self.env)
-        self._episode = ControlledEpisode(self._controller, self._decoder, parameters=self._parameters)
+        self._episode = ControlledEpisode(
+            self._controller, self._decoder, parameters=self._parameters, constants=self._constants
+        )
         return self._observe(obs, info, is_final=False)
 
     def step(self, action: object) -> Stepped:

@@ -11,14 +11,18 @@ from slipstream.envs.seeding import get_global_generators
 from slipstream.envs.wrappers.delegate import Delegate, Reset
 from slipstream.envs.wrappers.scenarios import ScenarioEnv
 
+GLOBAL_STREAM = 2**31 + 144
+
 
 class GlobalSeeds(Delegate):
     """Seeds `random` and `numpy.random` before each reset, so that two players can meet the same episodes."""
 
     global_seed: int | None = None
 
-    def __init__(self, env: object) -> None:
+    def __init__(self, env: object, shares_seed: bool = False) -> None:
+        """With `shares_seed`, `numpy.random` gets the episode's own seed, as in the training of release 0.9."""
         super().__init__(env)
+        self._shares_seed = shares_seed
         self._chooser = next((layer for layer in list_layers(env) if isinstance(layer, ScenarioEnv)), None)
 
     def reset(self, **arguments: object) -> Reset:
@@ -26,12 +30,18 @@ class GlobalSeeds(Delegate):
         if isinstance(seed := arguments.get("seed"), int | np.integer):
             if self._chooser is not None:
                 _, seed = self._chooser.open_scenario(int(seed))  # first, as a constructor may draw too
-            _seed_globals(int(seed))
-            self.global_seed = int(seed)
+            self.global_seed = int(seed) if self._shares_seed else derive_global_seed(int(seed))
+            seed_globals(self.global_seed)
         return self.env.reset(**arguments)  # type: ignore[no-any-return]
 
 
-def _seed_globals(seed: int) -> None:
+def derive_global_seed(seed: int) -> int:
+    """Return another seed than an episode's, or a player would draw the numbers of the environment's own generator."""
+    return int(np.random.SeedSequence([GLOBAL_STREAM, seed]).generate_state(1)[0])
+
+
+def seed_globals(seed: int) -> None:
+    """Seed `random` and `numpy.random`."""
     random.seed(seed + 2**32)  # both are the same algorithm, and must not give the same numbers
     np.random.seed(seed % 2**32)  # noqa: NPY002
 
@@ -42,5 +52,5 @@ def has_drawn_since_seed(env: object) -> bool:
     if seed is None:
         return False
     now = get_global_generators()
-    _seed_globals(seed)
+    seed_globals(seed)
     return now != get_global_generators()

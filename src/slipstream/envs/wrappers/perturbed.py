@@ -3,15 +3,15 @@
     d_t = u_(t - delay),   p_t = lag p_(t-1) + (1 - lag) d_t,   executed = centre + gain (p_t - centre) + offset
     observed = true + bias + noise N(0, 1)
 
-Before an episode, u and p equal its first action. The seed of `reset` decides the sizes and the noise, so all players
-meet the same ones, and a replay repeats them.
+Each actuator has its own lag, gain and offset. Before an episode, u and p equal its first action. The seed of
+`reset` decides the sizes and the noise, so all players meet the same ones, and a replay repeats them.
 """
 
 from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -26,7 +26,15 @@ from slipstream.envs.plant_scales import PlantScales, count_actuators, list_meas
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped
 from slipstream.errors import ConfigError, format_one_line, unknown
 from slipstream.rollout import Array
-from slipstream.verdict.perturbations import ARGUMENTS, OF_ACTUATORS, OF_SENSORS, Ranges, get_neutral_size, split_name
+from slipstream.verdict.perturbations import (
+    ARGUMENTS,
+    OF_ACTUATORS,
+    OF_SENSORS,
+    Ranges,
+    Stress,
+    get_neutral_size,
+    split_name,
+)
 
 Sizes = dict[str, float]  # of one episode, by the names of the perturbations
 PRIMES = [n for n in range(2, 132) if all(n % factor for factor in range(2, n))]
@@ -34,6 +42,8 @@ STRIDES = [(math.sqrt(5) - 1) / 2, *(math.sqrt(prime) % 1 for prime in PRIMES if
 UNCHANGED_FRACTION = 1 / 3
 UNCHANGED_STRIDE = 0.324717957244746  # a cubic irrational, so that it is independent of the other strides
 NOISE_STREAM = 2**31 + 142  # keeps the noise apart from what the environment draws with the same seed
+ACTUATOR_STREAM = 2**31 + 143
+OWN_ERRORS = ("lag", "gain", "offset")  # of each actuator
 
 
 def includes_unchanged_plant(run: Run) -> bool:
@@ -56,17 +66,31 @@ def is_unchanged_seed(seed: int) -> bool:
 
 
 class Perturber:
-    """Draws the sizes for the environments of one batch. A stress test changes `ranges` between its episodes.
+    """Draws the sizes for the environments of one batch. A stress test changes them between its episodes.
 
     Attributes:
         includes_unchanged: some episodes are of the unchanged plant, which draws from all ranges at once never give.
+        shares_errors: all actuators have the same sizes, as in the training of release 0.9.
+        opposite: under a stress, the size that some of the actuators have instead.
     """
 
-    def __init__(self, ranges: Ranges, scales: Sequence[float], includes_unchanged: bool = False) -> None:
+    def __init__(
+        self, ranges: Ranges, scales: Sequence[float], includes_unchanged: bool = False, shares_errors: bool = False
+    ) -> None:
         """`scales` are those of `PlantScales.to_numbers`."""
         self.ranges = ranges
         self.scales = scales
         self.includes_unchanged = includes_unchanged
+        self.shares_errors = shares_errors
+        self.opposite: float | None = None
+
+    def apply_stress(self, stress: Stress, bounds: Ranges) -> None:
+        """Draw only this stress from now on. No actuator's size leaves the `bounds` of the whole test."""
+        self.ranges = stress.to_ranges()
+        self.opposite = None
+        if stress.name in OWN_ERRORS:
+            opposite = 1 / stress.size if stress.name == "gain" else -stress.size * (stress.name == "offset")
+            self.opposite = float(np.clip(opposite, *bounds.get(stress.name, (opposite, opposite))))
 
     def draw_sizes(self, seed: int) -> Sizes:
         """Take point `seed` of a Kronecker sequence, so that consecutive seeds are spread evenly over all ranges."""
@@ -74,6 +98,23 @@ class Perturber:
             return {}
         pairs = zip(sorted(self.ranges), STRIDES, strict=False)
         return {name: _interpolate(name, seed * stride % 1, *self.ranges[name]) for name, stride in pairs}
+
+    def draw_actuator_sizes(self, sizes: Sizes, seed: int, count: int) -> dict[str, Array]:
+        """Give each actuator its own size of the perturbations without a target, or differences would cancel them.
+
+        One actuator has the size of the episode. Under a stress each other one has that or the opposite.
+        """
+        drawn = {name: np.full(count, sizes[name], np.float64) for name in OWN_ERRORS if name in sizes}
+        if self.shares_errors or count == 1:
+            return drawn
+        rng = np.random.default_rng([ACTUATOR_STREAM, seed])
+        for name, own in drawn.items():
+            for index in rng.permutation(count)[1:]:
+                if self.opposite is None:
+                    own[index] = _interpolate(name, rng.random(), *self.ranges[name])
+                elif rng.random() < 0.5:
+                    own[index] = self.opposite
+        return drawn
 
     def draw_arguments(self, seed: int) -> Json:
         """Return the arguments of the environment's constructor that are perturbed."""
@@ -128,7 +169,9 @@ def _select_columns(columns: Sequence[str], target: str) -> Array:
     return np.array([is_meant(column) for column in columns], bool)
 
 
-def _gather_sizes(sizes: Sizes, kind: str, columns: Sequence[str], units: Array | float, neutral: float = 0.0) -> Array:
+def _gather_sizes(
+    sizes: Mapping[str, float | Array], kind: str, columns: Sequence[str], units: Array | float, neutral: float = 0.0
+) -> Array:
     """Return the size for each column. One with a target is in the user's units, and replaces the general one."""
     gathered = np.full(len(columns), sizes.get(kind, neutral), np.float64) * units
     for name, size in sizes.items():
@@ -141,7 +184,7 @@ def _gather_sizes(sizes: Sizes, kind: str, columns: Sequence[str], units: Array 
 class _Actuators:
     """Those of one episode."""
 
-    def __init__(self, space: spaces.Box, sizes: Sizes, scales: PlantScales) -> None:
+    def __init__(self, space: spaces.Box, sizes: Mapping[str, float | Array], scales: PlantScales) -> None:
         columns = name_columns("action", space)
         self.space = space
         self.lag = _gather_sizes(sizes, "lag", columns, 1.0).reshape(space.shape)
@@ -150,13 +193,16 @@ class _Actuators:
         self.shift = (offset + (1 - self.gain.ravel()) * scales.centres).reshape(space.shape)
         self.commands: deque[Array] = deque(maxlen=int(sizes.get("delay", 0)) + 1)
         self.position: Array | None = None
+        self.has_changed = False
 
     def execute(self, action: object) -> Array:
         self.commands.append(np.array(action, np.float64).reshape(self.space.shape))
         delayed = self.commands[0]
         self.position = delayed if self.position is None else delayed + self.lag * (self.position - delayed)
         executed = self.gain * self.position + self.shift
-        return np.asarray(np.minimum(np.maximum(executed, self.space.low), self.space.high), self.space.dtype)
+        executed = np.asarray(np.minimum(np.maximum(executed, self.space.low), self.space.high), self.space.dtype)
+        self.has_changed = self.has_changed or not np.array_equal(executed, self.commands[-1].astype(executed.dtype))
+        return executed
 
 
 class _Sensors:
@@ -170,17 +216,23 @@ class _Sensors:
         self.noise = _gather_sizes(sizes, "noise", columns, scales.deviations)
         paths = list_measured_paths(space)
         self.is_measured = [path in paths for path, _ in list_leaf_paths(space)]
+        self.has_changed = False
 
     def measure(self, obs: object) -> object:
         errors = self.bias + self.noise * self.rng.standard_normal(len(self.noise))
         if isinstance(self.space, spaces.Box):
-            return _add_errors(self.space, obs, errors)
+            return self._measure_leaf(self.space, obs, errors)
         values = []
         for (leaf, value), is_measured in zip(split_leaves(self.space, obs), self.is_measured, strict=True):
             size = np.size(value) if is_measured else 0
-            values.append(_add_errors(leaf, value, errors[:size]) if is_measured else value)
+            values.append(self._measure_leaf(leaf, value, errors[:size]) if is_measured else value)
             errors = errors[size:]
         return nest_values(self.space, iter(values))
+
+    def _measure_leaf(self, leaf: Space, value: Any, errors: Array) -> Array:
+        measured = _add_errors(leaf, value, errors)
+        self.has_changed = self.has_changed or not np.array_equal(measured, value)
+        return measured
 
 
 def _add_errors(leaf: Any, value: object, errors: Array) -> Array:
@@ -206,6 +258,12 @@ class Perturbed(Delegate):
         if len(self._scales.deviations) != len(self._features):
             raise ConfigError("robust: its scales were measured for other spaces than this environment has")
 
+    @property
+    def is_unperturbed(self) -> bool:
+        """Whether the errors of this episode have changed no action and no observation so far."""
+        parts = [each for each in (self._actuators, self._sensors) if each is not None]
+        return bool(parts) and not any(each.has_changed for each in parts)
+
     def reset(self, **arguments: Any) -> Reset:
         """Begin an episode with the sizes that its seed draws."""
         seed = int(arguments.get("seed") or 0)
@@ -215,7 +273,8 @@ class Perturbed(Delegate):
         self._actuators = None
         self._sensors = None
         if kinds.intersection(OF_ACTUATORS):
-            self._actuators = _Actuators(self.env.action_space, sizes, self._scales)
+            own = self._perturber.draw_actuator_sizes(sizes, seed, count_actuators(self.env.action_space))
+            self._actuators = _Actuators(self.env.action_space, sizes | own, self._scales)
         if not kinds.intersection(OF_SENSORS):
             return result
         self._sensors = _Sensors(self.env.observation_space, self._features, sizes, self._scales, seed)

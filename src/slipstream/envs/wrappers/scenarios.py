@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -17,7 +17,19 @@ from slipstream.envs.core.sync_vector import close
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped
 from slipstream.errors import ConfigError, format_one_line
 
-Vary = Callable[[int], dict[str, Any]]
+
+@dataclass(frozen=True)
+class Vary:
+    """How the seed of an episode perturbs the arguments of its environment.
+
+    Attributes:
+        draw: gives the arguments of a seed.
+        positions: if each reset advances the environment's data, a new environment repeats the resets of the one
+            before, modulo this number; else 0.
+    """
+
+    draw: Callable[[int], dict[str, Any]]
+    positions: int = 0
 
 
 class ScenarioEnv(Delegate):
@@ -26,12 +38,12 @@ class ScenarioEnv(Delegate):
     def __init__(
         self, factory: Callable[..., Any], scenarios: Sequence[Scenario], vary: Vary | None = None, /, **kwargs: object
     ) -> None:
-        """`vary` gives the arguments that a seed perturbs."""
         self._factory = partial(factory, **kwargs)
         self._vary = vary
         self._scenarios = scenarios
         self._row = ROW.get()
-        self._constructed = scenarios[0]
+        self._constructed = self._listed = scenarios[0]
+        self._resets = 0  # since the listed arguments have last changed
         super().__init__(self._construct(scenarios[0]))
 
     def reset(self, *, seed: int | None = None) -> Reset:
@@ -41,6 +53,7 @@ class ScenarioEnv(Delegate):
 
     def reset_with_options(self, seed: int, options: dict[str, Any]) -> Reset:
         """Reset the open environment, which need not take `options` if there are none."""
+        self._resets += 1
         try:
             return self.env.reset(seed=seed, **({"options": options} if options else {}))  # type: ignore[no-any-return]
         except TypeError as error:
@@ -60,7 +73,11 @@ class ScenarioEnv(Delegate):
     def open_scenario(self, seed: int) -> tuple[Scenario, int]:
         """Construct the environment of a seed's scenario, unless it is open; returns as `choose_scenario`."""
         scenario, own_seed = choose_scenario(self._scenarios, seed)
-        if self._vary is not None and (varied := self._vary(seed)):
+        if not are_same(scenario.env_kwargs, self._listed.env_kwargs):
+            self._resets = 0
+        self._listed = scenario
+        varied = {} if self._vary is None else self._vary.draw(seed)
+        if varied:
             name = ", ".join(filter(None, [scenario.name, *(f"{key}={value:.4g}" for key, value in varied.items())]))
             scenario = replace(scenario, name=name, env_kwargs=scenario.env_kwargs | varied)
         if are_same(scenario.env_kwargs, self._constructed.env_kwargs):
@@ -69,7 +86,7 @@ class ScenarioEnv(Delegate):
         close(self.env)
         self.env = None  # a kept environment that is still referred to costs a full garbage collection
         self.env = make_for_row(partial(self._construct, scenario), self._row)
-        if _describe_spaces(self.env) != before and self._vary is not None and self._vary(seed):
+        if _describe_spaces(self.env) != before and varied:
             raise ConfigError(f"env_kwargs: {scenario.name} changes the spaces, and one policy needs the same ones")
         if _describe_spaces(self.env) != before:
             raise ConfigError(
@@ -77,6 +94,11 @@ class ScenarioEnv(Delegate):
                 f"{self._constructed.name!r} has {format_one_line(before)}; one policy needs the same in all"
             )
         self._constructed = scenario
+        if self._vary is not None and self._vary.positions:
+            skipped = self._resets % self._vary.positions
+            self._resets = 0
+            for _ in range(skipped):
+                self.reset_with_options(own_seed, copy_argument(scenario.options))
         return scenario, own_seed
 
     def _construct(self, scenario: Scenario) -> Any:

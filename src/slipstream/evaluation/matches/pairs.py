@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -11,6 +10,7 @@ from zlib import crc32
 import numpy as np
 
 from slipstream.envs.core.failures import HEARTBEAT
+from slipstream.envs.wrappers.global_seeds import derive_global_seed, seed_globals
 from slipstream.evaluation.matches.games import MatchGame, Moves, Situations
 from slipstream.evaluation.matches.players import MatchPlayer
 from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS
@@ -30,12 +30,6 @@ class Deal(NamedTuple):
     seed: int
     opening: int
     alone: int
-
-
-def seed_global_generators(seed: int) -> None:
-    """Games and controllers often draw from them."""
-    random.seed(seed)
-    np.random.seed(seed)  # noqa: NPY002
 
 
 def do_games_repeat(game: MatchGame, match: Match) -> bool:
@@ -77,7 +71,7 @@ class Referee:
         game = self.game
         is_ours = [(team == deal.alone) == is_alone for team in game.teams]
         opener = MatchPlayer(game, np.random.default_rng([deal.seed, 2]))
-        seed_global_generators(deal.seed)
+        seed_globals(derive_global_seed(deal.seed))  # games and controllers often draw from them
         game.begin(deal.seed)
         self.ours.begin()
         self.theirs.begin()

@@ -34,7 +34,7 @@ from slipstream.verdict.statistics.claims import NO_CONTROL
 Item = TypeVar("Item")
 USERS_FAMILIES = ("python", "gymnasium", "pettingzoo")  # the copies of the others are ours, and are kept apart
 ENCODING = ("observation_offset", "observation_scale", "max_rows", "policies", "agent_id")
-CONDITIONS = ("env_kwargs", "scenarios", "robust", *ENCODING)
+CONDITIONS = ("env_kwargs", "scenarios", "robust", "walks_data", *ENCODING)
 REPLAY_FRACTION = 0.1  # of the time that the first episode may take, for each replay
 MAX_REPLAY_SECONDS = 1.0
 MAX_SLOWDOWN = 1.6  # of a step beside other workers; a replay that is slower has met a first call, or a busy machine
@@ -64,6 +64,7 @@ class Control:
         opening_seconds: until a worker with lent copies plays; `first_opening_seconds`: one without.
         renewal_seconds: that the staging adds to each episode.
         is_stopped: a deadline has ended the episode.
+        walks_data: a used environment gives other episodes than a new one, as it goes through a sequence.
         conditions: the options of the environment for which it holds.
         seconds: of the whole experiment.
     """
@@ -85,6 +86,7 @@ class Control:
     is_stopped: bool = False
     conditions: str = ""
     seconds: float = 0.0
+    walks_data: bool = False
 
     def holds_for(self, run: Run) -> bool:
         """Tell whether it is complete, and of the environment that a run opens."""
@@ -191,6 +193,7 @@ class _Investigation:
         self.opening_seconds = 0.0
         self.renewal_seconds = 0.0
         self.staged_step_seconds = 0.0
+        self.shows_sequence = False
 
     def conclude(self) -> Control:
         scheduler = self.scheduler
@@ -236,6 +239,7 @@ class _Investigation:
             opening_seconds=self.opening_seconds,
             first_opening_seconds=first.opening_seconds,
             renewal_seconds=self.renewal_seconds,
+            walks_data=staging.order == "in order" or self.shows_sequence,
         )
 
     def _run(
@@ -309,7 +313,7 @@ class _Investigation:
 
     def _stage_unseeded(self, usual: Staging, first: FirstPlay, reference: Reference, new: NewEnvironment) -> Staging:
         """Nothing repeats, so a constructor may have drawn something too, and the environment may walk through data."""
-        walks = _shows_sequence(reference, first.used, new.divergence)
+        walks = self.shows_sequence = _shows_sequence(reference, first.used, new.divergence)
         if walks:
             self.renewal_seconds += MAX_SKIPPED_EPISODES / 2 * new.reset_seconds
         cause = "The seed does not determine an episode, so noise remains between the players' episodes"

@@ -1,4 +1,4 @@
-"""The stress test that follows a win: a short one that only informs, or that of `robust`, on which the win depends."""
+"""The stress test that follows a claim: a short one that only informs, or that of `robust`, on which a win depends."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from slipstream.config.facts import Facts
 from slipstream.config.run import Run
 from slipstream.envs.plant_scales import count_actuators, list_measured_paths
 from slipstream.errors import SlipstreamError
+from slipstream.evaluation.earlier_decision import read_earlier_decision
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import FreshEpisodes
 from slipstream.evaluation.protocol.control import Control
@@ -18,36 +19,38 @@ from slipstream.planning.allotment import count_stresses
 from slipstream.planning.costs import Phase
 from slipstream.policies.policy import exists_once
 from slipstream.system.clock import read_clock
-from slipstream.verdict.assessment import Assessment, count_least_scenarios
-from slipstream.verdict.decide import decide_outcome
-from slipstream.verdict.perturbations import UNCHANGED, USUAL_RANGES, Stress, list_ends
+from slipstream.verdict.assessment import Assessment
+from slipstream.verdict.decide import decide
+from slipstream.verdict.decision import Findings
+from slipstream.verdict.perturbations import USUAL_RANGES, Stress, list_stresses
 from slipstream.verdict.record import PROOF, TUNED, PlayerId, TestRecord
-
-
-def list_run_stresses(run: Run) -> list[Stress]:
-    """List the stresses that a run's options ask for, whatever its spaces and its players."""
-    if run.robust:
-        return [UNCHANGED, *list_ends(run.robust)]
-    return list_ends(USUAL_RANGES) if run.stress else []
+from slipstream.verdict.stress_results import count_least_scenarios
 
 
 def count_run_stresses(run: Run, facts: Facts | None, control: Control | None) -> int:
     """Count the stresses for which time is set aside. `plan_stresses` knows more."""
-    if control is None or control.has_no_end:
+    has_controller = control is not None and bool(control.action_seconds)
+    has_player = control is not None and bool(run.against or run.base or run.teacher)
+    if not (has_player or run.constraints) or (control is not None and control.has_no_end):
         return 0
     has_actuators = facts is not None and facts.actions == "gaussian" and facts.has_plain_actions
-    return len(list_run_stresses(run)) if run.robust or (has_actuators and control.action_seconds) else 0
+    return (
+        len(list_stresses(run.robust, bool(run.stress)))
+        if run.robust or (has_actuators and (has_controller or run.constraints))
+        else 0
+    )
 
 
 def plan_stresses(finished: FinishedRun, record: TestRecord) -> tuple[Stress, ...]:
     """Return `TestRecord.stresses`."""
     run = finished.run
     env = finished.env
-    stresses = list_run_stresses(run) if record.opponents else []
+    stresses = list_stresses(run.robust, bool(run.stress)) if record.opponents or run.constraints else []
     if run.robust or not stresses:
         return tuple(stresses)
     assert env is not None
-    is_loop = record.plays[record.opponents[0]].is_controller and env.team is None and count_actuators(env.action_space)
+    is_asked = run.constraints or any(record.plays[player].is_controller for player in record.opponents)
+    is_loop = is_asked and env.team is None and count_actuators(env.action_space)
     if not is_loop or exists_once(run, finished.objects) or record.checks.staging is None:
         return ()
     return tuple(each for each in stresses if each.name != "noise" or list_measured_paths(env.observation_space))
@@ -55,12 +58,12 @@ def plan_stresses(finished: FinishedRun, record: TestRecord) -> tuple[Stress, ..
 
 def add_stress_test(test: FreshEpisodes, record: TestRecord, names: Mapping[PlayerId, str]) -> TestRecord:
     """Play the stresses, as far as they are allotted. `names` are those of the players in the scheduler."""
-    stresses = plan_stresses(test.finished, record)
-    winners = _list_winners(record) if stresses else []
-    record = replace(record, stresses=stresses)
-    if not winners:
+    record = replace(record, stresses=plan_stresses(test.finished, record))
+    claims = _list_claims(test.finished, record) if record.stresses else []
+    if not claims:
         return record
-    players = [record.opponents[0], *winners]
+    opponents = [player for each in claims for player in each.stresses_by_opponent if player is not None]
+    players = list(dict.fromkeys([*opponents, *(each.player for each in claims)]))
     plays = dict(record.plays)
     with suppress(SlipstreamError):  # the stresses are then not played
         if stressed := _play_allotted(test, record, [names[player] for player in players]):
@@ -68,17 +71,17 @@ def add_stress_test(test: FreshEpisodes, record: TestRecord, names: Mapping[Play
     return replace(record, plays=plays)
 
 
-def _list_winners(record: TestRecord) -> list[PlayerId]:
-    """List the policies that may be delivered. A short stress test has time only for the best of them."""
+def _list_claims(finished: FinishedRun, record: TestRecord) -> list[Findings]:
+    """With `robust` the stresses decide which policy is delivered. Without it only the verdict's own is stressed."""
     assessment = Assessment(record)
-    first = record.opponents[0]
-    policies = [player for player in (record.chosen, PROOF, TUNED) if player in assessment.estimates]
-    examined = [assessment.examine(player) for player in policies if player is not None]
-    leading = [each for each in examined if first in each.comparisons and each.comparisons[first].is_won]
-    if record.robust:
-        return [each.player for each in leading if each.feasible is not False]
-    won = [each for each in leading if each.beats_base or decide_outcome(each).word == "won"]
-    return [each.player for each in sorted(won, key=lambda each: -each.comparisons[first].difference)[:1]]
+    policies = [record.chosen, PROOF, TUNED]
+    if not record.robust:
+        decision = decide(record, read_earlier_decision(finished))
+        findings = decision.findings
+        has_claim = findings.beats_base or decision.outcome.word == "won" or not findings.opponents
+        policies = [findings.player] if has_claim and not decision.rests_on_proof else []
+    examined = [assessment.examine(player) for player in policies if player and player in assessment.estimates]
+    return [each for each in examined if each.stresses]
 
 
 def _play_allotted(test: FreshEpisodes, record: TestRecord, names: list[str]) -> StressedTest | None:
@@ -89,11 +92,11 @@ def _play_allotted(test: FreshEpisodes, record: TestRecord, names: list[str]) ->
     most = record.checks.listed or max(least, len(test.played.episodes[names[0]]))
     costs = replace(costs, test=replace(costs.test, stresses=len(record.stresses), decisive=least, most=most))
     seconds = limits.timeline.allot(Phase.STRESS, limits.steps, costs)[Phase.STRESS].seconds
-    counts = count_stresses(seconds, limits.timeline.is_budget, limits.steps, costs)
+    counts = count_stresses(seconds, limits.timeline.is_budget, limits.steps, costs, limits.episodes)
     if not counts.stresses or limits.should_stop():
         return None
     deadline = read_clock() + seconds
-    stressed = StressedTest(test, names, counts.scale_steps)
+    stressed = StressedTest(test, names, record.robust or USUAL_RANGES, counts.scale_steps)
     is_stopped = stressed.play(record.stresses[: counts.stresses], counts.scenarios, least, deadline)
     limits.timeline.end_phase(Phase.STRESS.title, is_stopped)
     return stressed

@@ -14,7 +14,7 @@ from slipstream.evaluation.recorder import record_episodes
 from slipstream.evaluation.scheduler import Quota
 from slipstream.evaluation.stress.scales import measure_plant
 from slipstream.planning.costs import Phase
-from slipstream.verdict.perturbations import Stress
+from slipstream.verdict.perturbations import Ranges, Stress
 from slipstream.verdict.record import Play
 
 Plays = dict[str, dict[Stress, Play]]  # by the names of the players in the scheduler
@@ -27,14 +27,17 @@ class StressedTest:
         plays: all episodes so far.
     """
 
-    def __init__(self, test: FreshEpisodes, names: Sequence[str], affordable_steps: float = math.inf) -> None:
-        """The first of the `names` is the user's player. Raises as `measure_plant`."""
+    def __init__(
+        self, test: FreshEpisodes, names: Sequence[str], bounds: Ranges, affordable_steps: float = math.inf
+    ) -> None:
+        """The first of the `names` measures the plant, and the stresses lie within `bounds`; raises as the former."""
+        self.bounds = bounds
         finished = test.finished
         scheduler = test.scheduler
         scales = scheduler.run.plant_scales
         if scales is None:
             scales, _, _ = measure_plant(scheduler, test.makers[names[0]], affordable_steps)
-        run = replace(scheduler.run, robust={}, plant_scales=scales)
+        run = replace(scheduler.run, robust={}, plant_scales=scales, independent_draws=True)
         self.scheduler = replace(scheduler, run=run, reference=None, least_seconds=0.0)
         self.makers = {name: test.makers[name] for name in names}
         self.units = number_units(list_scenarios(finished.run, finished.objects, "test"))
@@ -53,7 +56,7 @@ class StressedTest:
         """
         keys = {f"{index} {name}": (name, stress) for index, stress in enumerate(stresses) for name in self.makers}
         quotas = {
-            key: Quota(self.makers[name], episodes, max_steps=self.max_steps, stress=stress)
+            key: Quota(self.makers[name], episodes, max_steps=self.max_steps, stress=stress, stress_bounds=self.bounds)
             for key, (name, stress) in keys.items()
         }
         known = {key: self.plays[name].get(stress, Play()).episodes for key, (name, stress) in keys.items()}

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from slipstream.verdict.decision import StressResult
-from slipstream.verdict.perturbations import Stress, get_neutral_size, split_name
+from slipstream.verdict.decision import HELD, StressResult
+from slipstream.verdict.perturbations import Ranges, Stress, get_neutral_size, split_name
 
 Results = Mapping[Stress, StressResult]
 FACTORS = (1.1, 1.25, 1.5, 2.0, 3.0, 5.0)
@@ -35,7 +35,7 @@ class Ladder:
         for size in (self.neutral, *self.sizes) if self.is_assumed else self.sizes:
             if Stress(self.name, size) not in results:
                 return Stress(self.name, size)
-            if results[Stress(self.name, size)].outcome == "lost":
+            if results[Stress(self.name, size)].is_loss:
                 break
         good, bad = self.find_edge(results)
         if bad is None or bad.stress.size == self.neutral:
@@ -62,7 +62,7 @@ class Ladder:
         """Return the size up to which all were survived, and the result that follows it."""
         good = self.neutral
         for result in self.list_results(results):
-            if result.outcome not in ("survived", "no effect"):
+            if result.outcome not in (*HELD, "not tested"):
                 return good, result
             good = result.stress.size
         return good, None
@@ -91,6 +91,14 @@ def make_ladders(name: str, neutral: float, ends: Sequence[float]) -> list[Ladde
         if own := tuple(dict.fromkeys(size for size in sizes if size != neutral)):
             ladders.append(Ladder(name, neutral, own, is_assumed=get_neutral_size(name) is None))
     return ladders
+
+
+def find_bounds(ladders: Sequence[Ladder]) -> Ranges:
+    """Return the range that the ladders of each perturbation cover."""
+    sizes: dict[str, list[float]] = {}
+    for ladder in ladders:
+        sizes.setdefault(ladder.name, []).extend([ladder.neutral, *ladder.sizes])
+    return {name: (min(own), max(own)) for name, own in sizes.items()}
 
 
 def _round_size(size: float) -> float:

@@ -17,7 +17,8 @@ from slipstream.verdict.stored_form import decode, encode
 
 FILE = "stress.json"
 NO_PROOF = "A stress test tries some sizes of each perturbation alone, in the simulator. It is no proof of stability."
-VERBS = {"survived": "beats", "lost": "loses to", "infeasible": "violates a limit beside"}
+VERBS = {"survived": "beats", "no loss seen": "beats", "lost": "loses to", "infeasible": "violates a limit beside"}
+OF_LIMITS = {"survived": "meets its limits", "no loss seen": "meets its limits", "infeasible": "violates a limit"}
 OUTCOMES = {
     "lost": "loses",
     "infeasible": "violates a limit",
@@ -32,8 +33,8 @@ class Margins:
 
     Attributes:
         policy, controller: the names of both players.
-        ranges: for each perturbation, the lowest and the highest size up to which the policy is shown to be better. It
-            is empty if the policy does not win on the unchanged plant.
+        ranges: for each perturbation, the lowest and the highest size up to which the policy is shown to be better, and
+            to meet its limits. It is empty if the policy does not do so on the unchanged plant.
         results: of every size that was played, with its `stress`, `outcome`, `mean` and `other_mean`.
         edges: the first result beyond each range that is no win. A range without one ends where the search did.
         neutral: the size of each perturbation in the unchanged plant.
@@ -74,13 +75,18 @@ class Margins:
     def describe_unchanged(self) -> str:
         """Give the result on the unchanged plant in a sentence."""
         result = self.unchanged_result
-        verb = VERBS.get(result.outcome, "is not shown to beat")
+        claim = f"{VERBS.get(result.outcome, 'is not shown to beat')} {self.controller}"
+        if not result.compares_returns:
+            claim = OF_LIMITS.get(result.outcome, "is not shown to meet its limits")
         figures = result.describe_figures() or result.outcome
-        return f"On the unchanged plant {self.policy} {verb} {self.controller}: {figures}, in {self.episodes} episodes."
+        return f"On the unchanged plant {self.policy} {claim}: {figures}, in {self.episodes} episodes."
 
     def list_cells(self) -> list[list[str]]:
         """Tabulate the ranges, below a heading."""
-        cells = [["perturbation", "it still wins", "there it returns", "beyond that it"]]
+        heading = "it still wins" if self.unchanged_result.compares_returns else "it meets its limits"
+        if any(each.outcome == "no loss seen" for each in self.results):
+            heading = "no loss seen"
+        cells = [["perturbation", heading, "there it returns", "beyond that it"]]
         by_stress = {each.stress: each for each in self.results}
         for name, ends in self.ranges.items():
             within = format_range(name, *ends) if ends[0] < ends[1] else "only unchanged"
@@ -98,7 +104,7 @@ class Margins:
 
 
 def _describe_edge(result: StressResult) -> str:
-    needs_note = result.outcome != "undecided" or result.mean is None
+    needs_note = result.outcome != "undecided" or result.mean is None or result.is_limit_undecided
     figures = (result if needs_note else replace(result, note="")).describe_figures()
     text = f"{OUTCOMES[result.outcome]} at {format_size(result.stress.name, result.stress.size)}"
     return f"{text} ({figures})" if figures else text

@@ -27,18 +27,27 @@ from slipstream.policies.policy import announce_steps
 from slipstream.processes.simulator_pool import close_pool, open_pool
 from slipstream.store import checkpoint, delivery
 from slipstream.tools.stored_run import capture_program, read_summary, require_run, restore_objects
-from slipstream.tools.stress.ladders import USUAL_LADDERS, Ladder, make_ladders
+from slipstream.tools.stress.known_losses import KnownLosses
+from slipstream.tools.stress.ladders import USUAL_LADDERS, Ladder, find_bounds, make_ladders
 from slipstream.tools.stress.margins import Margins, write_margins
 from slipstream.training.session.stop_signals import catch_stop_signals
-from slipstream.verdict.assessment import judge_stress
-from slipstream.verdict.decision import Delivery, StressResult, select_results
-from slipstream.verdict.perturbations import UNCHANGED, Ranges, Stress, format_size, get_neutral_size, split_name
+from slipstream.verdict.decision import HELD, Delivery, StressResult, select_results
+from slipstream.verdict.perturbations import (
+    UNCHANGED,
+    Ranges,
+    Stress,
+    draws_arguments,
+    format_size,
+    get_neutral_size,
+    meets_sensors,
+    split_name,
+)
 from slipstream.verdict.record import Play, Role
 from slipstream.verdict.statistics.claims import MIN_EQUAL_EPISODES
-from slipstream.verdict.stresses import ESCAPES_NOISE, meets_sensors
+from slipstream.verdict.stress_results import SURVIVED_SCENARIOS, StressJudge
+from slipstream.verdict.stresses import ESCAPES_NOISE, describe_evidence
 from slipstream.verdict.tuning import TUNED_NAME
 
-EPISODES = 20
 NOT_DELIVERED = "The run delivers the controller unchanged; these figures are of its newest policy."
 
 
@@ -55,20 +64,22 @@ def stress(
 ) -> Margins:
     """Find, for each perturbation, the largest size at which a run's policy still beats your controller.
 
-    Both play the verdict's scenarios on the same perturbed plant. The verdict and the delivered policy stay as they
-    are, and the report plots the returns.
+    Both play the verdict's scenarios on the same perturbed plant. The policy must also meet its limits; that alone
+    counts if the controller violates one, or if there is none. The verdict and the delivered policy stay as they are,
+    and the report plots the returns.
 
     Args:
         run: a run directory, or the result of `train`.
         sizes: the perturbations to try, with their ranges as in `robust`. Default: delay, lag, gain, offset, noise and
             bias, and the others of the run's `robust`.
-        episodes: of each player at each size; default 20. A list of scenarios is played once.
+        episodes: of each player at each size; default 24. A list of scenarios is played once.
         env, torso, base: those of the run, where they cannot be imported.
         against: the controller, run or policy to compare with; default: the run's own.
         show: `none` prints nothing.
 
     Raises:
-        ConfigError: there is no such run or no controller, or a perturbation does not suit the environment.
+        ConfigError: there is no such run, it has neither a controller nor limits, or a perturbation does not suit the
+            environment.
         RunFailed: the environment cannot be made.
         Interrupted: Ctrl-C; the margins until then are kept.
     """
@@ -83,7 +94,7 @@ def stress(
     other = _choose_opponent(finished, against)
     finished.objects = objects = replace(capture_program(loaded, finished.objects), call=CallIdentity())
     ladders = _list_ladders(finished, ranges)
-    count = count_episodes(select_split(finished.run, "test"), objects, episodes, is_given=False) or EPISODES
+    count = count_episodes(select_split(finished.run, "test"), objects, episodes, is_given=False) or SURVIVED_SCENARIOS
     # The workers keep their imports from one size to the next.
     finished.run = replace(finished.run, keep_workers=True, cluster="", population=1)
     announce_steps(finished.run, objects, "stress", "perturbed actions")
@@ -104,15 +115,15 @@ def stress(
 
 
 def _choose_opponent(finished: FinishedRun, against: object) -> str:
-    """Return its name among the run's rules, to which a given one is added."""
+    """Return its name among the run's rules, to which a given one is added. It is empty if only limits count."""
     if against is not None:
         name, finished.objects = name_opponent(against, finished.objects)
         finished.run = replace(finished.run, against=name)
         finished.rules = Opponents(finished.run, finished.objects)
-    if not finished.rules:
+    if not (finished.rules or finished.run.constraints):
         raise ConfigError("against: the run has no controller to compare with; give --against FILE.py:NAME (against=)")
     given = [name for name, rule in finished.rules.items() if rule.role is Role.AGAINST and against is not None]
-    return next(iter(given or finished.rules))
+    return next(iter(given or finished.rules), "")
 
 
 def _list_ladders(finished: FinishedRun, ranges: Ranges) -> list[Ladder]:
@@ -169,37 +180,62 @@ class _Search:
         chosen = self.player if self.player not in (TUNED_NAME, PROVEN) else DETERMINISTIC
         limits = VerdictLimits(should_stop=should_stop, episodes=episodes, chosen=chosen)
         self.test = FreshEpisodes(finished, limits)
+        self.names = list(filter(None, [other, self.player]))
         self.results: dict[Stress, StressResult] = {}
+        self.known = KnownLosses(finished, self.player, other)
 
     def find_margins(self, ladders: Sequence[Ladder], is_shown: bool) -> Margins:
+        if draws_arguments(ladder.name for ladder in ladders):
+            self.test.follow_data_walk("sizes")
         self.test.stage()
-        stressed = StressedTest(self.test, [self.other, self.player])
+        bounds = find_bounds(ladders)
+        stressed = StressedTest(self.test, self.names, bounds)
         stresses = [UNCHANGED]
         while stresses and not self.should_stop():
             if is_shown:
                 sizes = ", ".join(f"{each.name} {format_size(each.name, each.size)}" for each in stresses if each.name)
                 print(f"playing {sizes or 'the unchanged plant'}", flush=True)
             self._play(stressed, stresses)
-            is_won = self.results[UNCHANGED].outcome == "survived"
-            following = (ladder.choose_next(self.results) for ladder in ladders if is_won)
-            stresses = list(dict.fromkeys(filter(None, following)))
+            following = [ladder.choose_next(self.results) for ladder in ladders]
+            following += [each for each in self.known.list_stresses(bounds) if each not in self.results]
+            stresses = list(dict.fromkeys(filter(None, following))) if self._has_held_unchanged() else []
+        self.known.store(self.results)
         return self._summarize(ladders)
 
     def _play(self, stressed: StressedTest, stresses: Sequence[Stress]) -> None:
         stressed.play(stresses, self.episodes, self.episodes, self.test.scheduler.deadline)
-        checks = self.test.list_checks([self.player, self.other])
-        ours, theirs = (Play(stressed=stressed.plays[name]) for name in (self.player, self.other))
-        if error := theirs.stressed[UNCHANGED].error or ours.stressed[UNCHANGED].error:
-            raise ConfigError(error)
+        for name in self.names:
+            if error := stressed.plays[name][UNCHANGED].error:
+                raise ConfigError(error)
+        judge = self._make_judge({name: Play(stressed=stressed.plays[name]) for name in self.names})
         for each in stresses:
-            self.results[each] = judge_stress(each, ours, theirs, checks, read_yardstick(self.finished.run))
+            self.results[each] = self.known.correct(judge.decide(each), judge.checks.order)
+
+    def _make_judge(self, plays: Mapping[str, Play]) -> StressJudge:
+        """As in the verdict, a policy needs no higher return than a controller that violates a limit."""
+        finished = self.finished
+        judge = StressJudge(
+            plays[self.player],
+            plays.get(self.other),
+            self.test.list_checks(self.names),
+            read_yardstick(finished.run),
+            compares_returns=bool(self.other),
+            reads_environment=finished.reads_environment,
+        )
+        if judge.theirs is None or judge.decide(UNCHANGED).outcome in HELD:
+            return judge
+        of_controller = replace(judge, ours=judge.theirs, compares_returns=False)
+        return replace(judge, compares_returns=not of_controller.decide(UNCHANGED).violations)
+
+    def _has_held_unchanged(self) -> bool:
+        return UNCHANGED in self.results and self.results[UNCHANGED].outcome in HELD
 
     def _has_no_effect(self, name: str) -> bool:
-        return {each.outcome for stress, each in self.results.items() if stress.name == name} == {"no effect"}
+        return {each.outcome for stress, each in self.results.items() if stress.name == name} == {"not tested"}
 
     def _summarize(self, ladders: Sequence[Ladder]) -> Margins:
         finished = self.finished
-        is_won = UNCHANGED in self.results and self.results[UNCHANGED].outcome == "survived"
+        is_won = self._has_held_unchanged()
         ranges: dict[str, tuple[float, float]] = {}
         edges = []
         unaffected = [name for name in dict.fromkeys(ladder.name for ladder in ladders) if self._has_no_effect(name)]
@@ -211,9 +247,13 @@ class _Search:
         notes = [] if self.is_delivered else [NOT_DELIVERED]
         if not is_won:
             notes.append("So no perturbation was tried.")
+        elif evidence := describe_evidence([each for each in self.results.values() if not each.is_earlier]):
+            notes.append(f"{evidence.capitalize()}.")
         if unaffected:
-            notes.append(f"No size of {' or '.join(unaffected)} changes an episode; for a sensor, name a target.")
-        if select_results([*edges, *list(self.results.values())[:1]], "undecided") and not finished.listed_episodes:
+            names = " or ".join(unaffected)
+            notes.append(f"No size of {names} changes an episode, so that is not tested; for a sensor, name a target.")
+        unchanged = self.results.get(UNCHANGED, StressResult(UNCHANGED))
+        if select_results([*edges, unchanged], "undecided") and not finished.listed_episodes:
             notes.append("More episodes may widen the margins.")
         if missing := list_missing_metrics(finished.run, finished.objects):
             notes.append(f"No limit of {' or '.join(missing)} was checked, as only the run's own program has it.")

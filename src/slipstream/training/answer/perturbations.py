@@ -12,14 +12,16 @@ from slipstream.evaluation.layout import lay_out_test
 from slipstream.evaluation.opponents import Opponents
 from slipstream.evaluation.players import Player
 from slipstream.evaluation.stress.arguments import check_argument_ranges
+from slipstream.evaluation.stress.data_walk import examine_data_walk
 from slipstream.evaluation.stress.scales import measure_plant
 from slipstream.planning.costs import Phase, describe_preparations
 from slipstream.planning.plan import Plan
 from slipstream.planning.timeline import Timeline
+from slipstream.verdict.perturbations import draws_arguments
 
 
 def prepare_perturbations(plan: Plan, objects: UserObjects, timeline: Timeline) -> Plan:
-    """Return the plan with `plant_scales`, from the user's first player or else from random play.
+    """Return the plan with `plant_scales` and `walks_data`, from the user's first player or else from random play.
 
     Raises:
         ConfigError: a perturbation does not suit the environment.
@@ -33,9 +35,11 @@ def prepare_perturbations(plan: Plan, objects: UserObjects, timeline: Timeline) 
     make = next((opponent.make for opponent in opponents.values()), Player)
     scheduler = lay_out_test(run, objects, opponents, None, split="train")
     ranges = check_argument_ranges(run.robust, run, objects, "robust")
-    steps = timeline.allot(Phase.SCALES, run.total_steps, describe_preparations(run, plan.facts))[Phase.SCALES].steps
-    scales, observations, actions = measure_plant(scheduler, make, steps)
-    timeline.end_phase(Phase.SCALES.title)
+    portion = timeline.allot(Phase.SCALES, run.total_steps, describe_preparations(run, plan.facts))[Phase.SCALES]
+    scales, observations, actions = measure_plant(scheduler, make, portion.steps)
     check_perturbations(list(ranges), observations, actions)
     measured: Json = {"robust": ranges, "plant_scales": scales}
+    if draws_arguments(ranges):
+        measured["walks_data"] = examine_data_walk(scheduler, make, "robust", portion.seconds)
+    timeline.end_phase(Phase.SCALES.title)
     return replace(plan, run=replace(run, **measured), request=plan.request.with_arguments(measured))

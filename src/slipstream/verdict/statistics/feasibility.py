@@ -13,7 +13,7 @@ from slipstream.verdict.metrics import Constraint, Yardstick, explain_missing_me
 from slipstream.verdict.statistics import claims
 from slipstream.verdict.statistics.claims import Checks
 from slipstream.verdict.statistics.estimate import Estimate, keep_finite
-from slipstream.verdict.statistics.intervals import ROUNDING, TAIL, estimate_mean
+from slipstream.verdict.statistics.intervals import ROUNDING, TAIL, bound_unseen_rate, estimate_mean
 from slipstream.verdict.statistics.metric_results import (
     MetricResult,
     estimate_gap,
@@ -81,7 +81,7 @@ class MetricJudge:
         if worst > tolerance:
             return replace(result, feasible=False) if best > tolerance else result
         if not (worst or any(values) or ours.is_one_episode):
-            result = replace(result, unseen_rate=1 - (2 * TAIL) ** (1 / len(values)))
+            result = replace(result, unseen_rate=bound_unseen_rate(len(values)))
         return replace(result, feasible=True)
 
     def _find_objection(self, constraint: Constraint, ours: Estimate, theirs: Estimate | None) -> str:

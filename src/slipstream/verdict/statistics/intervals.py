@@ -153,3 +153,8 @@ def is_far_below(lower: Sequence[float], higher: Sequence[float]) -> bool:
     high = fmean(higher)
     error = math.sqrt(max(pvariance(lower), pvariance(higher)) * (1 / len(lower) + 1 / len(higher)))
     return high - low > max(MIN_GAP_ERRORS * error, MIN_GAP_FRACTION * max(abs(low), abs(high)))
+
+
+def bound_unseen_rate(samples: int) -> float:
+    """Return the 95 % upper bound of the rate of an event that none of so many samples has shown."""
+    return float(1 - (2 * TAIL) ** (1 / max(1, samples)))

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import inspect
+from collections.abc import Collection, Mapping
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -12,8 +14,9 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs import controller_parameters
 from slipstream.envs.columns import flatten_value
+from slipstream.envs.controller_dependents import Setting, choose_setting
 from slipstream.envs.controller_parameters import Found, is_numeric
-from slipstream.envs.controllers import ControlledEpisode, Situation, name_controller
+from slipstream.envs.controllers import ControlledEpisode, Situation, is_factory, name_controller
 from slipstream.envs.core.spaces import Actions
 from slipstream.envs.residual.parameters import Parameter, Parameters
 from slipstream.envs.seeding import set_episode_seeds
@@ -27,6 +30,7 @@ from slipstream.rollout import Array, Environment
 
 FACTOR = 100  # between a value and the ends of its range, unless that is given
 MAX_ELEMENTS = 100
+PROBE_FRACTION = 0.001  # of the way to an end of the range
 MAX_SHOWN_NAMES = 30
 EPISODES, STEPS = 5, 3_000  # the most in which a parameter has to change an action
 
@@ -99,7 +103,10 @@ class _Examiner(Player):
         controller, decoder = self.own.controller, self.own.decoder
         if parameter.name not in self.copies:
             ends = [{parameter.name: parameter.shape_value(end)} for end in (parameter.low, parameter.high)]
-            self.copies[parameter.name] = [ControlledEpisode(controller, decoder, False, end) for end in ends]
+            constants = [parameter.name] * parameter.is_class_constant
+            self.copies[parameter.name] = [
+                ControlledEpisode(controller, decoder, False, end, constants) for end in ends
+            ]
         try:
             actions = [copy.ask(situation) for copy in self.copies[parameter.name]]
         except ConfigError:  # a failure is an effect too
@@ -142,7 +149,10 @@ def examine_parameters(
 def _find_parameters(
     controller: Any, decoder: Actions, situation: Situation, tune: Json
 ) -> tuple[list[Parameter], list[str]]:
-    function = ControlledEpisode(controller, decoder).begin(situation)
+    def make(values: Mapping[str, object], constants: Collection[str]) -> object:
+        return ControlledEpisode(controller, decoder, parameters=values, constants=constants).begin(situation)
+
+    function = make({}, ())
     arguments = controller_parameters.list_arguments(controller)
     parameters = []
     warnings = []
@@ -150,17 +160,30 @@ def _find_parameters(
         found = arguments.get(name) or controller_parameters.find_attribute(function, name)
         if found is None:
             raise _refuse_name(controller, name, [*arguments, *controller_parameters.list_attributes(function)])
-        parameters.append(_make_parameter(name, found, bounds))
-        if found.has_dependents:
+        parameter = _make_parameter(name, found, bounds)
+        setting = Setting.AS_ATTRIBUTE
+        if name not in arguments:
+            setting = choose_setting(make, name, _choose_probe(parameter), is_factory(controller))
+        parameters.append(replace(parameter, is_class_constant=setting is Setting.AS_CLASS_CONSTANT))
+        if setting is Setting.IMPOSSIBLE:
             warnings.append(
-                f"tune: {name} is set as an attribute, so what a constructor has computed from it stays as it is, and "
-                "a new object with the tuned value acts otherwise; give its class or a partial, to tune an argument"
+                f"tune: {name} is set as an attribute, so what a constructor or a class has computed from it stays as "
+                "it is, and the tuned value acts otherwise once it is typed in; make it an argument of the class, and "
+                "give that class or a partial"
             )
     if (count := sum(len(each.start) for each in parameters)) > MAX_ELEMENTS:
         raise ConfigError(f"tune: {count:,} numbers are more than the limit of {MAX_ELEMENTS}")
     own = {each.name: each.shape_value(each.start) for each in parameters}
-    ControlledEpisode(controller, decoder, parameters=own).begin(situation)  # it raises for one that cannot be set
+    make(own, [each.name for each in parameters if each.is_class_constant])  # it raises for one that cannot be set
     return parameters, warnings
+
+
+def _choose_probe(parameter: Parameter) -> object:
+    """Return a value near the controller's own, which a constructor is least likely to refuse."""
+    start, low, high = (np.array(each) for each in (parameter.start, parameter.low, parameter.high))
+    end = np.where(start < high, high, low)
+    step = np.sign(end - start) if parameter.is_integer else PROBE_FRACTION * (end - start)
+    return parameter.shape_value(start + step)
 
 
 def _refuse_name(controller: Any, name: str, known: list[str]) -> ConfigError:

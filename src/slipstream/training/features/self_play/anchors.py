@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import random
 
 import numpy as np
 
@@ -14,7 +15,6 @@ from slipstream.envs.families.turn_based.rows import Turns
 from slipstream.errors import ConfigError
 from slipstream.evaluation.matches.games import BoardGame, GameInTurns, extract_game
 from slipstream.evaluation.matches.opponents import name_match_player
-from slipstream.evaluation.matches.pairs import seed_global_generators
 from slipstream.evaluation.matches.players import MatchPlayer, make_match_player
 
 
@@ -41,7 +41,9 @@ class UserAnchor:
     def choose_moves(self, rows: list[int]) -> list[int]:
         """Return raw actions. The global generators follow the worker's own, so that the run can be replayed."""
         generators = GeneratorStates()
-        seed_global_generators(int(self.rng.integers(2**31)))
+        seed = int(self.rng.integers(2**31))
+        random.seed(seed)
+        np.random.seed(seed)  # noqa: NPY002
         try:
             return [self._choose_move(row) for row in rows]
         finally:

@@ -1,0 +1,133 @@
+"""Checks whether a tuned attribute of a controller acts as it will once its value is typed into the code."""
+
+from __future__ import annotations
+
+import ast
+import dis
+import inspect
+import itertools
+import textwrap
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from enum import Enum, auto
+from types import CodeType
+from typing import Any
+
+import numpy as np
+
+from slipstream.envs.controller_parameters import convert_like, find_holders, list_numbers
+from slipstream.errors import ConfigError
+
+CONSTRUCTORS = ("__init__", "__post_init__")
+# Makes an episode's controller with some values, of which some are class constants.
+MakeController = Callable[[Mapping[str, object], Collection[str]], object]
+
+
+class Setting(Enum):
+    """The way in which a value gives the controller that typing it in gives."""
+
+    AS_ATTRIBUTE = auto()
+    AS_CLASS_CONSTANT = auto()  # of a subclass, so that the constructor reads it
+    IMPOSSIBLE = auto()
+
+
+def choose_setting(make: MakeController, name: str, probe: object, is_class: bool) -> Setting:
+    """Read the controller's code, and construct it with the `probe` value where that is a class constant."""
+    holders, last = find_holders(make({}, ()), name)
+    is_read = any(_is_read_by_constructor(type(holder), last) for holder in holders)
+    holder = holders[-1]
+    owner = next((kind for kind in type(holder).__mro__ if _is_constant_of(kind, last)), None)
+    if owner is None or last in getattr(holder, "__dict__", ()):
+        return Setting.IMPOSSIBLE if is_read else Setting.AS_ATTRIBUTE
+    if any(_is_read_from_class(kind, last) for kind in type(holder).__mro__[:-1]):
+        return Setting.IMPOSSIBLE
+    if not is_class or name.rpartition(".")[2] != last:
+        return Setting.IMPOSSIBLE if is_read else Setting.AS_ATTRIBUTE
+    try:
+        typed = _list_typed_numbers(make, owner, last, probe)
+        if not is_read and _has_numbers(make({name: probe}, ()), typed):
+            return Setting.AS_ATTRIBUTE
+        if name == last and _has_numbers(make({name: probe}, [name]), typed):
+            return Setting.AS_CLASS_CONSTANT
+    except (ConfigError, TypeError, AttributeError):  # the class cannot be changed, or has refused the value
+        return Setting.IMPOSSIBLE if is_read else Setting.AS_ATTRIBUTE
+    return Setting.IMPOSSIBLE
+
+
+def _is_constant_of(kind: type, name: str) -> bool:
+    return name in vars(kind) and not hasattr(vars(kind)[name], "__get__")
+
+
+def _list_typed_numbers(make: MakeController, owner: type, name: str, probe: object) -> dict[str, Any]:
+    """List the numbers of a controller whose class has the value, without those that differ in every instance."""
+    with _replace_constant(owner, name, probe):
+        first, second = (list_numbers(make({}, ())) for _ in range(2))
+    return {key: value for key, value in first.items() if np.array_equal(value, second.get(key, ()))}
+
+
+@contextmanager
+def _replace_constant(owner: type, name: str, value: object) -> Iterator[None]:
+    own = vars(owner)[name]
+    setattr(owner, name, convert_like(own, value))
+    try:
+        yield
+    finally:
+        setattr(owner, name, own)
+
+
+def _has_numbers(controller: object, numbers: Mapping[str, Any]) -> bool:
+    own = list_numbers(controller)
+    return all(np.array_equal(value, own.get(key, ())) for key, value in numbers.items())
+
+
+def _is_read_by_constructor(kind: type, name: str) -> bool:
+    """An argument of that name is read once where it is stored, and any further read computes something."""
+    reads = 0
+    for code in _list_constructor_code(kind):
+        steps = list(dis.get_instructions(code))
+        for step, following in itertools.pairwise(steps):
+            is_key = step.opname == "LOAD_CONST" and following.opname in ("BINARY_SUBSCR", "BINARY_OP")
+            if (step.opname == "LOAD_ATTR" or is_key) and step.argval == name:
+                return True
+        if code.co_name in CONSTRUCTORS:
+            local = [step.argval for step in steps if step.opname.startswith(("LOAD_FAST", "LOAD_DEREF"))]
+            reads = max(reads, [each for names in local for each in np.ravel(names)].count(name))  # one may load two
+    return reads > 1
+
+
+def _list_constructor_code(kind: type) -> list[CodeType]:
+    """List the constructors of a class and its bases, and the methods that they call. `reset` follows the values."""
+    names = list(CONSTRUCTORS)
+    found = []
+    for name in names:
+        for function in (vars(base).get(name) for base in kind.__mro__):
+            if inspect.isfunction(function):
+                own = list(_walk_code(function.__code__))
+                found += own
+                called = dict.fromkeys(each for code in own for each in code.co_names)
+                names += [each for each in called if each not in (*names, "reset")]
+    return found
+
+
+def _walk_code(code: CodeType) -> Iterator[CodeType]:
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _walk_code(constant)
+
+
+def _is_read_from_class(kind: type, name: str) -> bool:
+    """Tell whether a method reads a constant by its class's name, or the class's body computes something from it."""
+    functions = [each for each in vars(kind).values() if inspect.isfunction(each)]
+    classes = [base.__name__ for base in kind.__mro__]
+    for code in (code for function in functions for code in _walk_code(function.__code__)):
+        for step, following in itertools.pairwise(dis.get_instructions(code)):
+            is_class = step.opname in ("LOAD_GLOBAL", "LOAD_DEREF") and step.argval in classes
+            if is_class and (following.opname, following.argval) == ("LOAD_ATTR", name):
+                return True
+    with suppress(OSError, TypeError, SyntaxError, ValueError):  # a class of a console has no source
+        (definition,) = ast.parse(textwrap.dedent(inspect.getsource(kind))).body
+        parts = [each.args if isinstance(each, ast.FunctionDef) else each for each in ast.iter_child_nodes(definition)]
+        names = [node for part in parts for node in ast.walk(part) if isinstance(node, ast.Name)]
+        return any(node.id == name and isinstance(node.ctx, ast.Load) for node in names)
+    return False
