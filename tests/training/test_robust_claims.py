@@ -91,7 +91,7 @@ def test_drawn_arguments_meet_all_data_in_training_in_the_test_and_in_the_margin
     weeks = []
 
     def keep(progress: ss.Progress, episode: ss.Episode) -> None:
-        weeks.append(round(episode.metrics["week"]))
+        weeks.append(round(episode.info["episode_metrics"]["week"]))
 
     options = QUICK | {"base": heat, "tune": "bias", "total_steps": 1_500, "metrics": {"week": "sum"}}
     robust = {"env_kwargs": {"mass": (0.9, 1.2)}}

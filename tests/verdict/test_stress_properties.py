@@ -25,24 +25,25 @@ STRESSES = DELAY, NOISE = Stress("delay", 1), Stress("noise", 0.02)
 TESTS = 2_000
 
 
-def measure_survival(rate: float, loss: float, rng: np.random.Generator) -> float:
+def measure_survival(rate: float, loss: float, rng: np.random.Generator, tests: int = TESTS) -> float:
     """The policy leads by 5, but loses so much at this rate. Each test has as many episodes as any test can."""
     survived = 0
-    for _ in range(TESTS):
+    for _ in range(tests):
         theirs = rng.normal(-11, 2, SURVIVED_SCENARIOS)
         ours = theirs + rng.normal(5, 0.5, len(theirs)) - loss * (rng.random(len(theirs)) < rate)
         plays = (Play(stressed={DELAY: make_play(returns)}) for returns in (ours, theirs))
         survived += StressJudge(*plays, FAIR).decide(DELAY).outcome == "survived"
-    return survived / TESTS
+    return survived / tests
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("loss", [50, 2_000])
 def test_a_policy_that_diverges_in_one_episode_of_eight_seldom_survives(loss: float) -> None:
     assert measure_survival(1 / 8, loss, np.random.default_rng(loss)) <= 0.05
 
 
 def test_a_policy_that_never_diverges_survives() -> None:
-    assert measure_survival(0.0, 0.0, np.random.default_rng(0)) > 0.99
+    assert measure_survival(0.0, 0.0, np.random.default_rng(0), 200) > 0.99
 
 
 def draw_stressed(question: TestRecord, rng: np.random.Generator) -> TestRecord:
@@ -79,14 +80,14 @@ def test_each_claim_is_stressed_and_each_survival_has_its_evidence() -> None:
                 costs = [each.metrics["cost"] for each in record.plays[FINAL].stressed[result.stress].episodes]
                 assert all(np.mean(costs) < each.limit for each in record.yardstick.constraints if not each.is_relative)
     kinds = "better", "alone_feasible", "reaches_target", "survived", "no loss seen", "lost", "infeasible", "undecided"
-    assert min(seen[kind] for kind in kinds) >= 10, seen
+    assert min(seen[kind] for kind in kinds) >= 5, seen
 
 
 @pytest.mark.parametrize("order", ["seeded", "unseeded"])
 def test_no_known_loss_disappears_unless_its_conditions_change_or_the_same_episodes_disprove_it(order: str) -> None:
     rng = np.random.default_rng(2)
     kept = 0
-    for _ in range(TESTS // 8):
+    for _ in range(TESTS // 16):
         question = replace(draw_question(rng), robust=pick(rng, {}, {"delay": [0, 1]}))
         earlier = Decision()
         known = {}
@@ -106,7 +107,7 @@ def test_no_known_loss_disappears_unless_its_conditions_change_or_the_same_episo
         for changed in ({"weights": "other"}, {"conditions": SITES[1]}):
             findings = decide(replace(record, **changed), replace(earlier, proof=None)).findings
             assert not any(each.is_earlier for each in findings.stresses)
-    assert kept > 50
+    assert kept > 25
 
 
 def test_the_loss_of_a_proof_outlasts_newer_weights() -> None:

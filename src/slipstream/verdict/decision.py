@@ -124,7 +124,7 @@ class Findings:
     @property
     def stresses_by_opponent(self) -> dict[PlayerId | None, tuple[StressResult, ...]]:
         """All its results under stress. Without an opponent, those of its limits have the key None."""
-        return {next(iter(self.opponents), None): self.stresses, **self.further_stresses}
+        return dict([(next(iter(self.opponents), None), self.stresses), *self.further_stresses.items()])
 
     def select_deciding(self, outcome: StressOutcome) -> dict[PlayerId | None, list[StressResult]]:
         """Select the deciding results that have an outcome. Those against the tuned controller only inform."""

@@ -245,7 +245,7 @@ class Verdict:
         plain = {name: list(value) if isinstance(value, tuple) else value for name, value in asdict(self).items()}
         plain["corrections"] = {name: list(figures) for name, figures in self.corrections.items()}
         plain["travel"] = {name: list(figures) for name, figures in self.travel.items()}
-        plain["further_stresses"] = {name: list(results) for name, results in plain["further_stresses"].items()}
+        plain["further_stresses"] = {name: list(map(asdict, own)) for name, own in self.further_stresses.items()}
         plain["next_steps"] = [encode(vars(step)) for step in self.next_steps]
         if self.tuning is not None:
             plain |= {"tuning": encode(self.tuning), "parameters": self.tuning.to_install}

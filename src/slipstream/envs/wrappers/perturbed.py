@@ -90,7 +90,8 @@ class Perturber:
         self.opposite = None
         if stress.name in OWN_ERRORS:
             opposite = 1 / stress.size if stress.name == "gain" else -stress.size * (stress.name == "offset")
-            self.opposite = float(np.clip(opposite, *bounds.get(stress.name, (opposite, opposite))))
+            low, high = bounds.get(stress.name, (opposite, opposite))
+            self.opposite = min(high, max(low, opposite))
 
     def draw_sizes(self, seed: int) -> Sizes:
         """Take point `seed` of a Kronecker sequence, so that consecutive seeds are spread evenly over all ranges."""
