@@ -524,3 +524,12 @@ def test_a_file_that_is_edited_within_a_second_is_read_again(tmp_path: Path, mon
         (tmp_path / "tuned.py").write_text(f"gain = {gain}")
         os.utime(tmp_path / "tuned.py", (0, 1e9 + gain / 100))
         assert import_file("base", str(tmp_path / "tuned.py")).gain == gain
+
+
+def test_a_quoted_number_or_truth_value_means_the_same() -> None:
+    run = run_from_dict({"workers": "2", "total_steps": " 1e3", "record": "false"})
+    assert (run.workers, run.total_steps, run.record) == (2, 1_000, False)
+    with pytest.raises(ConfigError, match=r"Valid: auto\. A whole number is valid too"):
+        run_from_dict({"workers": "two"})
+    with pytest.raises(ConfigError, match=r"total_steps: 2\.5 is not int"):
+        run_from_dict({"total_steps": "2.5"})

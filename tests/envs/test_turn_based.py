@@ -197,3 +197,17 @@ def test_the_seed_decides_every_kind_of_chance() -> None:
         first, other, again = (opening(game, seed) for seed in (1, 2, 1))
         assert first == again == opening(spiel.SpielGame(f"openspiel:{name}"), 1), name
         assert first != other or name not in sampled, name
+
+
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [
+        ("goofspiel(num_cards=4)", "turn_based_simultaneous_game(game=goofspiel(num_cards=4))"),
+        ("goofspiel", "turn_based_simultaneous_game(game=goofspiel())"),
+        ("conect_four(rows=5)", "openspiel:connect_four(rows=5)"),
+    ],
+)
+def test_advice_keeps_the_parameters_of_a_game(name: str, advice: str) -> None:
+    with pytest.raises(ConfigError) as caught:
+        spiel.load(f"openspiel:{name}")
+    assert advice in str(caught.value)

@@ -18,6 +18,7 @@ import pytest
 import slipstream as ss
 from slipstream.config.run import UserObjects
 from slipstream.config.user_objects import ModuleState
+from slipstream.system.ray_job import find_cached_folder
 from slipstream.training.cluster.installation import Installation
 from slipstream.training.cluster.job_files import FileReader, write_files
 from slipstream.training.cluster.placement import assign_workers_to_nodes
@@ -63,6 +64,28 @@ def test_ignored_files_stay(folder: Path, monkeypatch: pytest.MonkeyPatch) -> No
     (folder / ".rayignore").write_text("solver")
     monkeypatch.setenv("RAY_RUNTIME_ENV_IGNORE_GITIGNORE", "1")
     assert list_shipped(folder) == {"plant.py", "data/prices ä.csv", "link.csv"}
+
+
+def test_what_git_tracks_is_shipped_unless_rayignore_lists_it(folder: Path) -> None:
+    (folder / ".gitignore").write_text("data/\nsolver\n")
+    (folder / "data/untracked.csv").touch()
+    for command in (["init", "-q"], ["add", "-f", "data/prices ä.csv", "solver"]):
+        subprocess.run(["git", *command], cwd=folder, check=True)
+    assert list_shipped(folder) == set(SHIPPED)
+    (folder / ".rayignore").write_text("data")
+    assert list_shipped(folder) == {"plant.py", "solver"}
+
+
+def test_a_job_from_a_url_is_kept_by_the_contents_that_it_began_with(tmp_path: Path) -> None:
+    places = []
+    for session, code in enumerate(["first", "second", "first"]):
+        cached = tmp_path / f"{session}/runtime_resources/working_dir_files/s3_bucket_plant"
+        cached.mkdir(parents=True)
+        (cached / "plant.py").write_text(code)
+        places.append(find_cached_folder(cached / "runs").kept)
+        (cached / "output.txt").write_text("of the job")
+        assert find_cached_folder(cached / "plant.py").kept == places[-1]
+    assert places[0] == places[2] != places[1]
 
 
 NAMES = ["a", "B.key", "c1 ", "!d[", "#e"]

@@ -25,6 +25,7 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs import registry
 from slipstream.envs.core import generators, instances, module_state, registrations
 from slipstream.envs.core.infos import KeptInfo
+from slipstream.envs.core.native_vector import FirstOfBatch, Native
 from slipstream.envs.core.spaces import Space, find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe, describe_spaces
@@ -163,6 +164,7 @@ def make_environment(
                     "both players share one network, which sees the whole position; leave the option out"
                 )
             raise ConfigError(f"{name}: {value} is for multi-agent environments (pettingzoo:...), not for {run.env}")
+        _apply_mask_options(run, made, training)
         changes_spaces = any(feature.changes_spaces() for feature in list_features(run))
         if training or not changes_spaces:
             adapt_spaces(run, made)
@@ -174,6 +176,19 @@ def make_environment(
     if training and isinstance(made, Copies) and objects.description is not None and objects.description.info:
         made.kept_info = KeptInfo(objects.description.info, copies)
     return made
+
+
+def _apply_mask_options(run: Run, env: Environment, training: bool) -> None:
+    """An evaluation keeps the masks, as a controller may need them. The policy ignores them there."""
+    batch = env.batch if isinstance(env, FirstOfBatch) else env
+    if run.only_mask_method and isinstance(batch, Copies):
+        batch.wrapper_masks = True
+    if run.action_masks:
+        return
+    if not isinstance(batch, Copies | Native):
+        raise ConfigError(f"action_masks: false is for a single agent; the masks of {run.env} are its legal moves")
+    if training:
+        batch.ignore_masks()
 
 
 def _make_perturber(run: Run, training: bool) -> Perturber | None:

@@ -11,6 +11,7 @@ from slipstream.assembly.features import Setup
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
 from slipstream.envs.core import module_state
+from slipstream.envs.core.infos import has_action_mask
 from slipstream.envs.core.native_vector import UNDECLARED_MODE, FirstOfBatch, Native
 from slipstream.envs.core.spaces import is_image, list_leaves
 from slipstream.envs.core.sync_vector import Copies
@@ -114,3 +115,14 @@ def describe_shortened_episodes(run: Run) -> list[str]:
     if not run.time_limit:
         return []
     return [f"returns and successes are of episodes cut off after {run.time_limit} steps; evaluations play whole ones"]
+
+
+def describe_masks(env: Description | None) -> str:
+    """Say that training uses action masks, and what follows from that."""
+    text = (
+        "the environment masks actions, so the policy needs the masks wherever it acts: policy.act(obs, action_mask=)"
+    )
+    is_single = env is not None and env.team is None and not env.two_players
+    if is_single and env is not None and has_action_mask(env.outer.observation_space, env.head):
+        text = "the policy chooses among the actions that action_mask in its observation allows"
+    return f"{text}; `--no-action-masks` (action_masks=False) ignores them" if is_single else text

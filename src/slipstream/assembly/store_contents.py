@@ -124,6 +124,8 @@ def _keep_demonstrations(run: Run, setup: Setup) -> None:
 def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits) -> RunParts:
     env = setup.env
     described = description.describe(env)
+    if setup.objects.stand_in is not None:  # its masks only reserve the place of those that the program may send
+        described = replace(described, has_masks=False)
     path = compute_path.choose(run, setup.objects, described)
     setup_messages.add_module_messages(run, setup)
     has_goals = described.goals or described.has_levels

@@ -181,6 +181,11 @@ class Run(Compatibility):
     """Truncate training episodes after this many steps; evaluation episodes stay whole. 0: no limit."""
     seed_globals: bool = option(False, group="environment", kw_only=True)
     """Seed `random` and `numpy.random` from each episode's seed. Default: yes if the environment draws from them."""
+    action_masks: bool = option(True, group="environment", in_policy=True, kw_only=True)
+    """Choose only among the actions that the environment's masks allow, if it has any. The policy then needs the masks
+    wherever it acts. false: a single agent's network ignores them, and learns which actions are of no use."""
+    only_mask_method: bool = option(False, documented=False, in_policy=True, kw_only=True)
+    """Take masks from `action_masks()` alone, as sb3-contrib does."""
     divergence_limit: float = option(0.0, NOT_NEGATIVE, group="environment", kw_only=True)
     """Truncate a training episode once a component of its Box observation exceeds this size. Default: measured, for a
     plant that diverges under random actions. 0: no limit."""

@@ -1,8 +1,7 @@
-"""Reads a CSV file of scenarios as people and spreadsheets save it: its header, rows and cells."""
+"""Finds the header, the rows and the types of the cells in a CSV file of scenarios."""
 
 from __future__ import annotations
 
-import csv
 import io
 import itertools
 import math
@@ -10,23 +9,14 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from slipstream.config.csv_reader import DELIMITERS, GUESS, SEPARATOR, NumberFormat, split_records, translate_cell
 from slipstream.config.scalars import FLOAT, describe_reading, may_be_label_or_number, read_scalar
 from slipstream.config.scenario_tables import GROUPS, OWN_COLUMNS, TEXT_COLUMNS, Row, Table
 from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError, abbreviate_value
 
-DELIMITERS = ",;\t|"
 MAX_TITLE_ROWS = 20
-TRANSLATIONS = {"wahr": "true", "falsch": "false"}
-# As spreadsheets save them in French, Spanish, Italian, Portuguese and Dutch. In lower case they may be texts.
-CAPITAL_TRANSLATIONS = {
-    **dict.fromkeys(("VRAI", "VERDADERO", "VERO", "VERDADEIRO", "WAAR"), "true"),
-    **dict.fromkeys(("FAUX", "FALSO", "ONWAAR"), "false"),
-}
 DECIMAL_COMMA = re.compile(r"[-+]?\d+,\d+([eE][-+]?\d+)?")
-GROUPED = re.compile(r"[-+]?[1-9]\d{0,2}(([,\s'\u2019]\d{3})+([.,]\d+)?|(\.\d{3})+,\d+)")
-GROUPED_BY_POINTS = re.compile(r"[-+]?[1-9]\d{0,2}(\.\d{3}){1,2}")  # three points make an IP address
-THREE_DECIMALS = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}")  # the mark may separate thousands
 
 
 @dataclass(frozen=True)
@@ -61,22 +51,21 @@ def read_csv(text: str, source: str) -> Table:
         lines = _select_lines(table, list(_split_lines(text, delimiter)), header)
         _note_swallowed_rows(table, lines, delimiter)
         _read_cells(table, lines, delimiter)
-    except (ValueError, ConfigError, csv.Error) as error:
+    except (ValueError, ConfigError) as error:
         raise table.make_error(str(error)) from None
     return table
 
 
 def _split_lines(text: str, delimiter: str) -> Iterator[Line]:
     raw = io.StringIO(text, newline=None).readlines()
-    reader = csv.reader(raw, delimiter=delimiter, skipinitialspace=True)
     cell_pattern = re.compile(rf'(?:^|[{delimiter}]) *("(?:[^"]|"")*+")?[^{delimiter}]*')
     begin = 0
-    for row in reader:
-        record, begin = raw[begin : reader.line_num], reader.line_num
+    for end, row in split_records(raw, delimiter):
+        record, begin = raw[begin:end], end
         if len(row) > 1 or "".join(record).strip():
             # The csv module does not tell which cells had quotes. The space keeps an empty first cell apart.
             quoted = list(map(bool, cell_pattern.findall(" " + "".join(record))))
-            yield Line(reader.line_num, [cell.strip() for cell in row], quoted + [False] * len(row))
+            yield Line(end, [cell.strip() for cell in row], quoted + [False] * len(row))
 
 
 def _find_header(text: str) -> tuple[str, Line]:
@@ -143,31 +132,32 @@ def _note_swallowed_rows(table: Table, lines: Sequence[Line], delimiter: str) ->
 
 def _read_cells(table: Table, lines: Sequence[Line], delimiter: str) -> None:
     valued = [index for index, name in enumerate(table.columns) if name.lower() not in TEXT_COLUMNS]
-    mark = _find_decimal_mark([line.cells[index] for line in lines for index in valued], delimiter)
+    columns = (
+        SEPARATOR.join(line.cells[index] for line in lines if _may_be_number(line.cells[index])) for index in valued
+    )
+    numbers = NumberFormat.from_columns(columns, delimiter)
     texts = _find_quoted_columns(lines, valued, delimiter)
     for line in lines:
         cells: list[object] = []
         for index, cell in enumerate(line.cells):
             if not cell:
                 cells.append(None)
-            elif len(cell) > 1 and cell[0] == cell[-1] == "'":
+            elif _is_quoted_text(cell):
                 cells.append(cell[1:-1])
                 table.marked_texts.add((index, cell[1:-1]))
             elif index not in valued or index in texts:
                 cells.append(cell)
             else:
-                cells.append(_read_cell(table, cell, line.number, index, mark))
+                cells.append(_read_cell(table, cell, line.number, index, numbers))
         table.rows.append(Row(f"line {line.number}", cells))
 
 
-def _find_decimal_mark(cells: Sequence[str], delimiter: str) -> str:
-    """Return the mark that the file's clear numbers have, or "" if 1.250 could be 1250 in it."""
-    clear = [cell for cell in map(_replace_minus, cells) if not THREE_DECIMALS.fullmatch(cell)]
-    has_comma = any(map(DECIMAL_COMMA.fullmatch, clear))
-    has_point = any("." in cell and FLOAT.fullmatch(cell) for cell in clear)
-    if has_comma:
-        return "" if has_point else ","
-    return "." if has_point or delimiter != ";" else ""  # spreadsheets use semicolons where they use decimal commas
+def _is_quoted_text(cell: str) -> bool:
+    return len(cell) > 1 and cell[0] == cell[-1] == "'"
+
+
+def _may_be_number(cell: str) -> bool:
+    return bool(cell) and not (_is_quoted_text(cell) or _is_collection(cell))
 
 
 def _find_quoted_columns(lines: Sequence[Line], valued: Sequence[int], delimiter: str) -> set[int]:
@@ -183,26 +173,21 @@ def _find_quoted_columns(lines: Sequence[Line], valued: Sequence[int], delimiter
     return {index for index in valued if index not in unmarked}
 
 
-def _replace_minus(cell: str) -> str:
-    return cell.replace("\u2212", "-")
-
-
 def _is_collection(cell: str) -> bool:
     return cell[0] + cell[-1] in ("[]", "{}")
 
 
-def _read_cell(table: Table, cell: str, line: int, index: int, mark: str) -> object:
+def _read_cell(table: Table, cell: str, line: int, index: int, numbers: NumberFormat) -> object:
     place = f"line {line}: {cell!r} in {table.columns[index]}"
     if _is_collection(cell):
         return parse_yaml(cell, place, option="scenarios")
-    text = CAPITAL_TRANSLATIONS.get(cell) or TRANSLATIONS.get(cell.lower(), _replace_minus(cell))
-    is_decimal = mark == "," and DECIMAL_COMMA.fullmatch(text)
-    if not is_decimal and (GROUPED.fullmatch(text) or (mark != "." and GROUPED_BY_POINTS.fullmatch(text))):
-        raise ConfigError(
-            f"{place} may have a thousands separator; write it as 1234.5, or give a fraction a fourth decimal"
-        )
-    if DECIMAL_COMMA.fullmatch(text):
-        text = text.replace(",", ".")
+    text = translate_cell(cell)
+    if numbers.is_guess(text):
+        table.note_doubt(("point", index), f"line {line}: the point of {cell!r} in {table.columns[index]} {GUESS}")
+    try:
+        text = numbers.spell_plainly(text)
+    except ConfigError as error:
+        raise ConfigError(f"{place} {error}") from None
     value = read_scalar(text)
     if value is None or (isinstance(value, float) and math.isnan(value)):
         raise ConfigError(f"{place} may be a missing value; leave the cell empty, or write a text in single quotes")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from slipstream.config.csv_text import decode_csv
+from slipstream.config.csv_reader import decode_csv
 from slipstream.config.scenario_csv import read_csv
 from slipstream.config.scenario_tables import convert_table
 from slipstream.config.yaml_files import MAX_BYTES, decode_text, parse_yaml

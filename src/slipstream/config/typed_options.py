@@ -286,6 +286,8 @@ class TrainOptions(TypedDict, total=False):
     time_budget: float | str
     time_limit: int
     seed_globals: bool
+    action_masks: bool
+    only_mask_method: bool
     divergence_limit: float
     max_rows: int
     stagger: int

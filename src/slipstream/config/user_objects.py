@@ -49,7 +49,7 @@ class UserObjects:
 
     Attributes:
         env: a factory of environments, or the name of another environment.
-        registered: environments that the calling process has registered.
+        registered: environments that the calling process has registered, by their registries.
         arguments: values of the environment's arguments that are not in the configuration, by `External.key`.
             Further ones are added as they are read.
         description: the environment's description, once it is known.

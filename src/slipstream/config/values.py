@@ -8,9 +8,11 @@ import numbers
 import types
 import typing
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal
 
+from slipstream.config.scalars import NULLS, read_scalar, spells_value
 from slipstream.errors import ConfigError, abbreviate_value, unknown
 
 Json = dict[str, Any]  # plain values by name, as JSON and YAML hold them
@@ -97,17 +99,16 @@ def coerce(value: Any, hint: Any, where: str) -> Any:
     if origin in (typing.Union, types.UnionType):
         if value is None and type(None) in args:
             return None
-        choices = [a for a in args if a is not type(None)]
-        for choice in choices[:-1]:
-            try:
-                return coerce(value, choice, where)
-            except ConfigError:
-                pass
-        return coerce(value, choices[-1], where)
+        return _coerce_to_any(value, [a for a in args if a is not type(None)], where)
     if origin is tuple and isinstance(value, list | tuple):
         return tuple(coerce(v, args[0], where) for v in value)
     if (hint is dict or origin is dict) and isinstance(value, dict):
         return dict(value)
+    if (
+        hint in (bool, int) and isinstance(value, str) and spells_value(value.strip())
+    ):  # quoted, as a template writes it
+        with suppress(ValueError):  # more digits than Python converts
+            value = read_scalar(value.strip()) if value.strip() not in NULLS else value
     if hint is bool and isinstance(value, bool):
         return value
     if hint is int and isinstance(value, numbers.Real) and not isinstance(value, bool) and value % 1 == 0:
@@ -122,6 +123,18 @@ def coerce(value: Any, hint: Any, where: str) -> Any:
     if hint is str and isinstance(value, str):
         return value
     raise ConfigError(f"{where}: {abbreviate_value(value)} is not {getattr(hint, '__name__', hint)}")
+
+
+def _coerce_to_any(value: Any, choices: list[Any], where: str) -> Any:
+    for choice in choices[:-1]:
+        with suppress(ConfigError):
+            return coerce(value, choice, where)
+    try:
+        return coerce(value, choices[-1], where)
+    except ConfigError as error:
+        if int in choices[:-1]:
+            raise ConfigError(f"{str(error).rstrip()} A whole number is valid too.") from None
+        raise
 
 
 def nest_options(flat: dict[str, Any]) -> dict[str, Any]:

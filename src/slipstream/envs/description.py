@@ -71,6 +71,7 @@ class Description:
         info: shapes of the entries of `info` that are kept for `compute_reward`.
         plant: the environment's own spaces, where these are of a network that corrects a controller.
         costs: of each step in training, one for each constraint.
+        has_masks: training has chosen among the actions that masks allow.
     """
 
     observation_space: Space
@@ -89,6 +90,7 @@ class Description:
     team: Team | None = None
     plant: Description | None = None
     costs: int = 0
+    has_masks: bool = field(default=False, compare=False)
 
     @property
     def outer(self) -> Description:
@@ -199,6 +201,7 @@ class Description:
             **arguments.encode(plain),
             **({} if self.plant is None else {"plant": self.plant.to_dict()}),
             **({"costs": self.costs} if self.costs else {}),
+            **({"has_masks": True} if self.has_masks else {}),
         }
 
     @staticmethod
@@ -212,6 +215,7 @@ class Description:
             team=None if data["team"] is None else _team_from_dict(data["team"]),
             plant=Description.from_dict(data["plant"]) if "plant" in data else None,
             costs=data.get("costs", 0),
+            has_masks=bool(data.get("has_masks")),
             **{name: arguments.decode(data[name]) for name in PLAIN},
         )
 
@@ -225,6 +229,7 @@ def describe(env: Any) -> Description:
     if isinstance(env, Description):
         return env
     form = {"shape": tuple(map(int, env.shape)), "dtype": np.dtype(env.dtype), "head": env.head}
+    form["has_masks"] = hasattr(env, "player") or getattr(env, "has_masks", False)
     if isinstance(env, Agents):
         each = tuple((e.space, d.space) for e, d in zip(env.encoders, env.decoders, strict=True))
         team = Team(tuple(env.ids), each, env.seen, env.parts, tuple(env.network.tolist()))

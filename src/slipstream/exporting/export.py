@@ -40,6 +40,8 @@ OBSERVATIONS = 1000  # used to verify the file
 TOLERANCE = 1e-4
 LOWEST_OPSET = 13
 NEEDS_CONTROLLER = "the file has none of your code; give the controller to ss.load as base="
+NEEDS_MASK = "Give it the environment's action mask in each step; without that it takes forbidden actions."
+NEEDS_MASK_IN_ACT = "Give `act` the environment's action_mask in each step; without that it takes forbidden actions."
 NEEDS_CORRECTION = "these are the values that the correction needs; the verdict is of both together"
 
 
@@ -184,6 +186,7 @@ def _export_unverified(run: Any, format: str, policy: Policy, file: Path) -> Exp
     if format == "policy":
         policy.save(file)
         deployment = NEEDS_CONTROLLER if policy.kind.needs_controller(policy.usage) else ""
+        deployment = " ".join(filter(None, [deployment, NEEDS_MASK_IN_ACT * policy.needs_mask]))
     else:
         write_values(policy, format, file)
         deployment = "" if policy.is_controller_alone else NEEDS_CORRECTION
@@ -223,7 +226,7 @@ def _write_verified_files(
             own = file.with_name(f"{file.stem}.{label}{file.suffix}") if subject.name else file
             own = own.with_name(f"{own.stem}-{i}{own.suffix}") if own in made else own
             seen = verify.select_agent_columns(played, subject, policy.description.agents)
-            seen = seen if subject.head.choices else replace(seen, mask=None)
+            seen = seen if subject.head.choices and policy.run.action_masks else replace(seen, mask=None)
             standalone = Standalone(policy, seen.mask is not None, subject, kind.value)
             temporary = own.with_name(f".{os.getpid()}.{own.name}")
             made[own] = temporary, standalone, list(subject.agents.values())
@@ -266,9 +269,14 @@ def _write_verified_files(
         tolerance=tolerance,
         bytes=first.stat().st_size,
         files={str(own): agents for own, (*_, agents) in made.items() if agents},
-        deployment=policy.kind.explain_deployment(policy.description),
+        deployment=_explain_deployment(policy, standalone),
         is_sampled=verify.uses_stand_in(policy),
     )
+
+
+def _explain_deployment(policy: Policy, standalone: Standalone) -> str:
+    needs_mask = policy.needs_mask and standalone.masks
+    return " ".join(filter(None, [policy.kind.explain_deployment(policy.description), NEEDS_MASK * needs_mask]))
 
 
 def describe(policy: Policy, standalone: Standalone) -> Json:
@@ -287,7 +295,7 @@ def describe(policy: Policy, standalone: Standalone) -> Json:
         "inputs": [asdict(i) for i in standalone.inputs],
         "outputs": standalone.outputs,
         "has_value": standalone.has_value,
-        **({"deployment": text} if (text := policy.kind.explain_deployment(policy.description)) else {}),
+        **({"deployment": text} if (text := _explain_deployment(policy, standalone)) else {}),
         "observation_space": str(standalone.space),
         "action_space": str(standalone.action_space),
         "parameters": "values of actions" if standalone.by_value else drawn[standalone.head.kind],

@@ -85,8 +85,8 @@ def _open_environments(policy: Policy) -> Environment:
 
 def _has_masks(policy: Policy) -> bool:
     """Only the environment knows whether the file needs a mask as an input."""
-    if not policy.description.head.choices:
-        return False
+    if policy.needs_mask or not (policy.description.head.choices and policy.run.action_masks):
+        return policy.needs_mask
     print("note: export resets the exclusive environment once, to see whether it masks actions", file=sys.stderr)
     with closing(open_environments(policy, policy.run, policy.objects, 1)) as env:
         return env.reset()[1] is not None

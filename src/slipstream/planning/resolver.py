@@ -14,7 +14,7 @@ from itertools import pairwise
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Split
-from slipstream.config.presets import (
+from slipstream.config.presets import find_variant, (
     find_derived_preset,
     find_preset,
     find_preset_for_options,
@@ -82,7 +82,8 @@ def is_derived(request: Request, access: Access) -> bool:
     """Tell whether the configuration is derived from the environment, for lack of a preset or a whole one."""
     algorithm = request.fixed.get("algorithm")
     may_have_preset = request.preset and access.by_id and not request.stated.get("base")
-    return request.config is None and not (may_have_preset and has_preset(request.env, algorithm))
+    variant = find_variant(request.env, request.stated.get("env_kwargs"))
+    return request.config is None and not (may_have_preset and has_preset(variant, algorithm))
 
 
 def draft_run(request: Request, access: Access, unparsed: Iterable[str] = ()) -> Run:

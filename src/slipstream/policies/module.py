@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from typing import Any
 
 import torch
@@ -9,6 +10,7 @@ from torch import Tensor, nn
 
 from slipstream.envs.columns import split_leaves
 from slipstream.errors import ArgumentError, unknown
+from slipstream.policies.policy import LACKS_MASK
 from slipstream.policies.standalone import Standalone
 from slipstream.policies.subjects import TrainedPolicy
 
@@ -35,6 +37,7 @@ class PolicyModule(nn.Module):
         self.output = output
         self.state_size: int = standalone.state_size
         self.value_unit = policy.value_unit
+        self.may_warn_of_mask = policy.needs_mask
         self.eval()
 
     def forward(self, obs: Any, mask: Tensor | None = None, state: Tensor | None = None) -> Any:
@@ -52,6 +55,9 @@ class PolicyModule(nn.Module):
             arrays.append(part.to(getattr(torch, expected.dtype)))
         rows = len(arrays[0])
         if standalone.masks:
+            if self.may_warn_of_mask and mask is None:
+                warnings.warn(f"as_module: give the module its argument mask; {LACKS_MASK}", stacklevel=4)
+            self.may_warn_of_mask = False
             is_allowed = torch.ones(rows, standalone.head.outputs) if mask is None else torch.as_tensor(mask)
             arrays.append(is_allowed.bool())
         if standalone.memory:

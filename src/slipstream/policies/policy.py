@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import inspect
 import os
 import re
 import sys
@@ -43,7 +44,7 @@ from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy_file import PolicyFile, Usage
 from slipstream.policies.action_distribution import ActionDistribution, describe_parameters, describe_q_values
-from slipstream.policies.corrected import CorrectedEpisode
+from slipstream.policies.corrected import CorrectedEpisode, find_base
 from slipstream.policies.finite import require_finite
 from slipstream.policies.resizing import ResizedPolicies
 from slipstream.rollout import Array, Environment
@@ -53,6 +54,10 @@ from slipstream.verdict.decision import Delivery
 from slipstream.verdict.tuning import restore_containers
 
 ASSUMED_EPISODE_STEPS = 1_000  # where those of training are not known
+LACKS_MASK = (
+    "this policy was trained with the environment's action masks, and without one it takes forbidden actions. To act "
+    "without masks, train with action_masks=False"
+)
 
 
 class Policy:
@@ -89,6 +94,7 @@ class Policy:
         self.usage = _read_usage(run, loaded)
         self.corrected_episode: CorrectedEpisode | None = None
         self._warned_of_reset = False
+        self._may_warn_of_mask = True
         self._resized: ResizedPolicies[Policy] | None = None
         if run.net.has_tables:
             self._resized = ResizedPolicies(self, run.net, self._rebuild)
@@ -104,6 +110,11 @@ class Policy:
     def needs_base(self) -> bool:
         """Whether the controller of `base` takes part in its actions."""
         return self.kind.needs_controller(self.usage)
+
+    @property
+    def needs_mask(self) -> bool:
+        """Whether it was trained with action masks, and so has not learned to avoid what they forbid."""
+        return self.description.has_masks and self.run.action_masks
 
     @property
     def is_controller_alone(self) -> bool:
@@ -345,13 +356,15 @@ class Policy:
                 action_mask = situation.obs[infos.MASK]
             if action_mask is not None:
                 situation = situation._replace(mask=infos.to_full_mask(action_mask, plant.head, plant.action_space))
+        self.note_mask(action_mask is not None, "act: give action_mask=", stacklevel=4)
         is_first = self.corrected_episode is None
         episode = self.corrected_episode or self.begin_corrected_episode()
         if episode.is_alone:
+            self._warn_of_missing_reset()
             action = episode.controller.ask(situation)
         else:
             seen, mask = episode.observe(situation)
-            action = episode.correct(situation, self._act_alone(seen, deterministic, mask, False))
+            action = episode.correct(situation, self._act_alone(seen, deterministic, self._keep_mask(mask), False))
         if is_first:
             episode.warn_of_missing_context(situation)
         self.corrected_episode = episode
@@ -369,7 +382,23 @@ class Policy:
             if self.run.env in ZOO:
                 obs = convert_zoo_observation(obs)
             sized = self._find_size(obs, batched)
-            return sized, *sized._encode_inputs(obs, action_mask, batched)
+            rows, mask, many = sized._encode_inputs(obs, action_mask, batched)
+        has_mask = mask is not None
+        if isinstance(self.env, Agents) and not self.description.has_levels:  # it makes masks of its own
+            has_mask = bool(action_mask) or any(
+                isinstance(o, dict) and infos.MASK in o for o in cast(Json, obs).values()
+            )
+        self.note_mask(has_mask, f"{call}: give action_mask=", stacklevel=4 + (call == "act"))
+        return sized, rows, mask, many
+
+    def note_mask(self, has_mask: bool, remedy: str, stacklevel: int = 2) -> None:
+        """Warn if its first action lacks the mask that it needs. An environment may leave out later ones."""
+        if self._may_warn_of_mask and self.needs_mask and not has_mask:
+            warnings.warn(f"{remedy}; {LACKS_MASK}", stacklevel=stacklevel)
+        self._may_warn_of_mask = False
+
+    def _keep_mask(self, mask: Array | None) -> Array | None:
+        return mask if self.run.action_masks else None
 
     def _act_alone(self, obs: object, deterministic: bool | None, action_mask: object, batched: bool | None) -> Any:
         sized, rows, mask, many = self._read_inputs("act", obs, action_mask, batched)
@@ -391,13 +420,24 @@ class Policy:
 
     def _warn_of_missing_reset(self) -> None:
         self._steps_until_warning -= 1
-        if self.state_size and self._steps_until_warning < 0 and not self._warned_of_reset:
-            self._warned_of_reset = True
+        if self._steps_until_warning >= 0 or self._warned_of_reset:
+            return
+        self._warned_of_reset = True
+        if kept := self._name_state():
             warnings.warn(
-                f"this policy is recurrent (net.core {self.run.net.core}), and has kept its hidden state for longer "
-                "than an episode is expected to last; call policy.reset() at the start of each episode",
+                f"this policy {kept} for longer than an episode is expected to last; call policy.reset() at the start "
+                "of each episode",
                 stacklevel=4,
             )
+
+    def _name_state(self) -> str:
+        if self.state_size:
+            return f"is recurrent (net.core {self.run.net.core}), and has kept its hidden state"
+        if self.description.has_levels:
+            return "is hierarchical, and has kept its subgoal and its clock"
+        if self.needs_base and not inspect.isroutine(find_base(self.run, self.objects)):
+            return "has kept one instance of its controller, with any state of that,"
+        return ""
 
     def _encode_inputs(self, obs: Any, action_mask: Any, batched: bool | None) -> tuple[Array, Array | None, bool]:
         """Observations and masks as rows, and whether they were a batch."""
@@ -409,7 +449,8 @@ class Policy:
         many = _is_batched(obs, env.encoder.space) if batched is None else batched
         lead = (_count_observations(obs, env.encoder.space),) if many else ()
         rows = np.asarray(env.encoder.encode(obs, lead)).reshape(-1, *env.shape)
-        if action_mask is None and infos.has_action_mask(env.encoder.space, env.head):
+        reads_entry = self.run.action_masks and not self.run.only_mask_method
+        if action_mask is None and reads_entry and infos.has_action_mask(env.encoder.space, env.head):
             action_mask = obs[infos.MASK]
         if action_mask is None:
             return rows, None, many
@@ -420,6 +461,7 @@ class Policy:
 
     def choose(self, rows: Array, deterministic: bool, mask: Array | None) -> Array:
         """Raw actions for encoded observations `[B, *shape]`; keeps recurrent state."""
+        mask = self._keep_mask(mask)
         if self._resized is None:
             return self._choose_with(self, rows, deterministic, mask)
         return self._choose_with(self._resized.find_by_shape(rows), rows, deterministic, mask)

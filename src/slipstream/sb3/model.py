@@ -75,7 +75,7 @@ class Model:
 
     ALGORITHM: ClassVar[str]
     LOG_INTERVAL: ClassVar[int] = 1
-    _masks: ClassVar[bool] = False
+    _masks = False  # whether it trains with `action_masks()`
     policy: Any
     learning_rate: Schedule
     env: Any
@@ -186,6 +186,7 @@ class Model:
         options |= {"algorithm": self.ALGORITHM, "total_steps": total, "seed": self.seed, "device": device}
         options |= {"target_window": self.stats_window_size, "watch.tensorboard": self.tensorboard_log is not None}
         options |= {"exclusive": False, "verdict": False, "workers": 1, "copies": self.n_envs}
+        options |= {"action_masks": self._masks, "only_mask_method": self._masks}
         if frozen := self._list_frozen():
             options["net.frozen"] = frozen
         for name, schedule in (

@@ -110,8 +110,9 @@ class MaskablePPO(PPO):
 
     def learn(self, *args: Any, use_masking: bool = True, **kwargs: Any) -> Self:
         """See `Model.learn`."""
-        if not use_masking or not (self.env is None or self.env.has_attr("action_masks")):
+        if use_masking and not (self.env is None or self.env.has_attr("action_masks")):
             raise ArgumentError("MaskablePPO needs an environment with action_masks(); PPO trains without masks")
+        self._masks = use_masking
         return super().learn(*args, **kwargs)
 
 

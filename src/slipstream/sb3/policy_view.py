@@ -76,6 +76,8 @@ class PolicyView(str):
         run, env = policy.run, policy.description
         if self._mirror is None:
             package = importlib.import_module(PACKAGES.get(run.algorithm, f"{original.PACKAGE}.{run.algorithm}"))
+            if type(self.model)._masks and is_installed("sb3_contrib"):
+                package = importlib.import_module("sb3_contrib.ppo_mask")
             kind = package.MultiInputPolicy if hasattr(env.observation_space, "spaces") else package.MlpPolicy
             widths = {"pi": list(run.net.hidden)} | {key: list(run.net.critic_widths) for key in ("vf", "qf")}
             activation = next(name for name, ours in sb3_zip.ACTIVATIONS.items() if ours == run.net.activation)

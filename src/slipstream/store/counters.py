@@ -82,6 +82,7 @@ class Counter(IntEnum):
     REWARD = 64  # the sum of raw rewards,
     REWARDED = 65  # and their steps
     OPEN_STEPS = 66  # of the rollout that is being collected, where steps are slow
+    MASKS = 67  # 1 once its environments have masked actions
     HISTOGRAM = 72  # STALENESS_BINS numbers from here on
 
 

@@ -11,15 +11,16 @@ import warnings
 from collections.abc import Callable
 from contextlib import suppress
 
+from slipstream.system.forked_state import can_detach, detach_from_parent
 from slipstream.system.processes import die_with_parent
 
 
 def call_in_fork(function: Callable[[], bytes], seconds: float) -> bytes | None:
-    """Return its result, which is one line, or None if it fails, takes longer, or the system cannot fork.
+    """Return its result, which is one line, or None if it fails, takes longer, or no fork would be harmless.
 
     Only the calling thread lives on in the copy, which may therefore wait for ever for a lock of another.
     """
-    if sys.platform != "linux" or "jax" in sys.modules:  # its threads compute everything
+    if sys.platform != "linux" or "jax" in sys.modules or not can_detach():  # the threads of JAX compute everything
         return None
     parent = os.getpid()
     reader, writer = os.pipe()
@@ -46,10 +47,8 @@ def call_in_fork(function: Callable[[], bytes], seconds: float) -> bytes | None:
 def _answer_call(function: Callable[[], bytes], writer: int, parent: int) -> None:
     try:
         die_with_parent(parent)
-        nowhere = os.open(os.devnull, os.O_RDWR)
-        for descriptor in range(3):
-            os.dup2(nowhere, descriptor)
-        sys.stdout = sys.stderr = open(nowhere, "w", encoding="utf-8")  # noqa: SIM115  # a notebook's are sockets
+        detach_from_parent(writer)
+        sys.stdout = sys.stderr = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115  # a notebook's are sockets
         answer = function()
         with open(writer, "wb") as pipe:
             pipe.write(answer + b"\n")

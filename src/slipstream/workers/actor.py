@@ -145,6 +145,9 @@ class Actor:
     def report(self, rollout: Rollout, store: Store) -> None:
         """Write finished episodes to the ring that the parent reads; see `EPISODE_FIELDS`."""
         report_episodes(rollout, store, self.context.index, self.policy.snapshot.steps)
+        # Agents with different actions have masks of Slipstream's own.
+        if rollout.mask is not None and getattr(self.collectors[0].env, "has_masks", True):
+            self.context.row[Counter.MASKS] = 1
 
     def save(self) -> Saved:
         """Return the state that `restore` takes, as (JSON values, arrays)."""

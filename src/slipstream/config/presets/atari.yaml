@@ -1,5 +1,7 @@
 # Atari (extra atari). See classic.yaml for the form; `*` stands for any name.
 ALE/*-v5 *NoFrameskip-v4:
+  instead:  # no preset has this name, so the configuration is derived
+    obs_type=ram: atari-ram
   algorithm: ppo
   copies: 16
   total_steps: 10_000_000

@@ -50,6 +50,8 @@ class Native:
         self.steps, self.recent = 0, EnvFailures()
         self.infos = infos.Infos(copies)
         self.masked = infos.has_action_mask(self.env.single_observation_space, self.head)
+        self.has_masks = self.masked  # as far as is known
+        self.reads_masks = True
 
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
@@ -114,7 +116,14 @@ class Native:
             self.infos.add(copy, final[copy] or {})
             self.infos.end(copy, final[copy] or {})
 
+    def ignore_masks(self) -> None:
+        """Read no mask from now on."""
+        self.reads_masks = self.has_masks = False
+
     def _read_mask(self, obs: Any, info: dict[str, Any], rows: Array, before: Array | None = None) -> Array | None:
+        if not self.reads_masks:
+            return None
+        self.has_masks |= infos.MASK in info
         if self.masked and infos.MASK not in info:
             info = {infos.MASK: obs[infos.MASK]}
         return _read_mask(info, rows, self.decoder, before)

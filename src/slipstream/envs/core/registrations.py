@@ -1,14 +1,17 @@
-"""Environments that a program has registered with Gymnasium, for the processes of its runs and for later commands.
+"""Environments that a program has registered, for the processes of its runs and for later commands.
 
-`gym.register(id="Mine-v0", entry_point=Mine)` is known to the process that calls it alone. A run takes such
-registrations along to every process, and writes them down (`environments.json`): later commands register them again
-where their class can be imported, and else say where it was.
+`gym.register(id="Mine-v0", entry_point=Mine)` is known to the process that calls it alone, and so is what an import
+registers. A run takes such registrations along to every process, and writes them down (`environments.json`): later
+commands register them again where their class can be imported, and else say where it was.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import functools
+import importlib
 import json
+import os
 import pickle
 import sys
 from collections.abc import Callable
@@ -23,67 +26,70 @@ from gymnasium.envs.registration import EnvSpec
 from slipstream.config import arguments
 from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.values import Json
+from slipstream.envs.core import registries
+from slipstream.envs.core.registries import GYMNASIUM, OPEN_SPIEL, Entries
 
 FILE = "environments.json"
-GYMNASIUM = ("gymnasium.",)
-OTHERS = (
-    "slipstream.",
-    "ale_py",
-    "gymnasium_robotics",
-    "panda_gym",
-    "minigrid",
-)  # packages whose registrations every process has, too
+PACKAGES = ("ale_py", "gymnasium_robotics", "panda_gym", "minigrid")  # whose ids a later command finds by itself
+GAME_PREFIX = f"{OPEN_SPIEL}:"
 
 gone: dict[str, str] = {}
 """Where ids were registered that a run has used and that cannot be registered again here."""
 
 
-class Registrations(dict[str, EnvSpec]):
-    """Registrations by id. One that does not reach another process costs a run nothing, unless it is the run's own."""
+class Registrations(dict[str, Entries]):
+    """Entries by their registry. A process that unpickles them registers them.
+
+    One that does not reach another process costs a run nothing, unless it is the run's own.
+    """
 
     def __reduce__(self) -> Any:
-        packed = {}
-        for name, spec in self.items():
-            with suppress(Exception):  # whatever a class holds on to
-                packed[name] = cloudpickle.dumps(spec)
-        return _unpack_specs, (packed,)
+        packed: dict[tuple[str, str], bytes] = {}
+        for registry, entries in self.items():
+            for name, entry in entries.items():
+                with suppress(Exception):  # whatever a class holds on to
+                    packed[registry, name] = cloudpickle.dumps(entry)
+        return _unpack_entries, (packed, os.getpid())
 
 
-def _unpack_specs(packed: dict[str, bytes]) -> Registrations:
+def _unpack_entries(packed: dict[tuple[str, str], bytes], origin: int = 0) -> Registrations:
     unpacked = Registrations()
-    for name, data in packed.items():
+    for (registry, name), data in packed.items():
         try:
-            unpacked[name] = pickle.loads(data)
+            entry = pickle.loads(data)
         except Exception as e:
             gone[name] = f"a class that other processes cannot import ({e})"
+        else:
+            unpacked.setdefault(registry, {})[name] = entry
+    if origin != os.getpid():
+        register(unpacked)
     return unpacked
 
 
 def list_user_registrations() -> Registrations:
-    """List the environments that this process has registered beyond the standard ones."""
-    specs = list(gym.registry.values())
-    # Gymnasium registers its own ids first, at import; the last of them are the moved ones.
-    moved = [i for i, spec in enumerate(specs) if getattr(spec.entry_point, "__module__", "") == "gymnasium.envs"]
-    first = max(moved, default=-1) + 1
-    return Registrations(
-        {s.id: s for i, s in enumerate(specs) if not _is_standard_spec(s, GYMNASIUM if i < first else OTHERS)}
-    )
+    """List the environments that this process has registered beyond those of the libraries themselves."""
+    return Registrations(registries.read_registries())
 
 
-def _is_standard_spec(spec: EnvSpec, places: tuple[str, ...]) -> bool:
-    entry = spec.entry_point or spec.vector_entry_point
-    return (entry if isinstance(entry, str) else getattr(entry, "__module__", "")).startswith(places)
+def select_own_specs(registered: dict[str, Entries]) -> dict[str, EnvSpec]:
+    """Select the registrations with Gymnasium that are not of a package which Slipstream knows."""
+    specs = registered.get(GYMNASIUM, {})
+    return {name: spec for name, spec in specs.items() if not registries.name_entry_point(spec).startswith(PACKAGES)}
 
 
-def register(specs: dict[str, EnvSpec]) -> None:
+def register(registered: dict[str, Entries]) -> None:
     """Register the environments of the process that began a run, replacing any with the same id."""
-    gym.registry.update(specs)
+    for registry, entries in registered.items():
+        registries.write_registry(registry, entries)
 
 
-def write(directory: Path, specs: dict[str, EnvSpec]) -> None:
+def write(directory: Path, registered: dict[str, Entries]) -> None:
     """Leave registrations in a run's directory, as far as they can be written: classes by where they are."""
     entries: Json = {}
-    for name, spec in specs.items():
+    for name, (kind, game) in registered.get(OPEN_SPIEL, {}).items():
+        path, defined = locate_definition(game)
+        entries[GAME_PREFIX + name] = {"game": path, "is_registered_by_import": kind is None, "defined": defined}
+    for name, spec in select_own_specs(registered).items():
         values = {f.name: getattr(spec, f.name) for f in dataclasses.fields(spec) if f.init}
         told = {}
         for point in ("entry_point", "vector_entry_point"):
@@ -110,12 +116,29 @@ def read(directory: Path) -> None:
     for name, entry in entries.items():
         if name in gym.registry:
             continue
+        if "game" in entry:
+            _restore_game(name, entry)
+            continue
         spec = arguments.decode(entry["spec"])
         if spec is None or not any(spec[point] for point in ("entry_point", "vector_entry_point")):
             gone[name] = entry["defined"]
             continue
         wrappers = tuple(gym.envs.registration.WrapperSpec(**w) for w in spec.pop("additional_wrappers"))
         gym.registry[name] = EnvSpec(**spec, additional_wrappers=wrappers)
+
+
+def _restore_game(name: str, entry: Json) -> None:
+    try:
+        pyspiel = importlib.import_module("pyspiel")
+        if name.removeprefix(GAME_PREFIX) in pyspiel.registered_names():
+            return
+        module, _, path = (entry["game"] or "").partition(":")
+        game: Any = functools.reduce(getattr, path.split("."), importlib.import_module(module))
+    except (ImportError, AttributeError, ValueError):  # an empty name is a ValueError
+        gone[name] = entry["defined"]
+        return
+    if not entry["is_registered_by_import"]:
+        registries.register_python_game(game)
 
 
 def locate_definition(thing: Callable[..., Any]) -> tuple[str | None, str]:

@@ -284,6 +284,15 @@ class Copies:
         self._see(b, *result)
         self.ended[b] = False
 
+    @property
+    def has_masks(self) -> bool:
+        """Whether the environments are known to mask actions."""
+        return self._has_masks({})
+
+    def ignore_masks(self) -> None:
+        """Read no mask from now on."""
+        self.discrete = self.masked = False
+
     def _has_masks(self, info: dict[str, Any]) -> bool:
         """Whether actions are masked, now or earlier."""
         return self.discrete and (self.masked or self.asks or self.mask is not None or infos.MASK in info)

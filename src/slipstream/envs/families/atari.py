@@ -61,6 +61,7 @@ class AtariOptions:
     mode: int = -1  # of the game; -1 is its first
     difficulty: int = -1
     render_mode: str = ""
+    obs_type: str = ""
 
 
 WORDS = {bool: "true or false", int: "a whole number", float: "a number", str: "a word"}
@@ -75,6 +76,7 @@ BOUNDS = {
 }
 ONLY_NATIVE = ("episodic_life", "threads")
 ONLY_WRAPPERS = ("mode", "difficulty", "render_mode")
+OF_FRAMES = ("size", "grayscale", "stack", "noop_max", *ONLY_NATIVE)  # which `obs_type="ram"` lacks
 
 
 def owns(env: object) -> bool:
@@ -103,10 +105,20 @@ def parse_options(env_id: str, kwargs: dict[str, Any], sticky: float) -> AtariOp
         if kind is not str and not low <= value <= high:
             raise ConfigError(f"env_kwargs.{name}: {value} is not between {low} and {high}")
     made = AtariOptions(**{"sticky": sticky, **kwargs})
+    if made.obs_type:
+        return _parse_ram_options(made, kwargs)
     for name in ONLY_NATIVE if made.wrappers else ONLY_WRAPPERS:
         if getattr(made, name) != getattr(AtariOptions, name):
             raise ConfigError(f"env_kwargs.{name}: works only with wrappers={not made.wrappers}".lower())
     return made
+
+
+def _parse_ram_options(made: AtariOptions, given: Json) -> AtariOptions:
+    if made.obs_type != "ram":
+        raise ConfigError(f"env_kwargs.obs_type: {made.obs_type!r} is not 'ram'; for frames, see grayscale and size")
+    for name in (name for name in OF_FRAMES if name in given):
+        raise ConfigError(f"env_kwargs.{name}: works only with frames, and not with obs_type='ram'")
+    return dataclasses.replace(made, wrappers=True, stack=1)
 
 
 def make(
@@ -155,17 +167,21 @@ def _make_wrapped_game(spec: Any, o: AtariOptions) -> Any:
     env: Any = gym.make(
         spec,
         disable_env_checker=True,
-        frameskip=1,
+        frameskip=o.frame_skip if o.obs_type else 1,
+        obs_type=o.obs_type or "rgb",
         repeat_action_probability=o.sticky,
         full_action_space=o.full_action_space,
         max_num_frames_per_episode=o.max_frames,
         **variant,
     )
-    env = gym.wrappers.AtariPreprocessing(
-        env, noop_max=o.noop_max, frame_skip=o.frame_skip, screen_size=o.size, grayscale_obs=o.grayscale
-    )
+    if not o.obs_type:
+        env = gym.wrappers.AtariPreprocessing(
+            env, noop_max=o.noop_max, frame_skip=o.frame_skip, screen_size=o.size, grayscale_obs=o.grayscale
+        )
     if o.fire_reset and env.unwrapped.get_action_meanings()[1] == "FIRE":
         env = Fire(env)
+    if o.obs_type:
+        return env
     if not o.grayscale:
         box = gym.spaces.Box(0, 255, (3, o.size, o.size), np.uint8)
         env = gym.wrappers.TransformObservation(env, lambda frame: frame.transpose(2, 0, 1), box)

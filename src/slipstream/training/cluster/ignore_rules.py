@@ -79,7 +79,8 @@ class IgnoreRules:
         self.tops = [_find_repository(root) or root for root in roots]
         self.follows_git = os.environ.get(SWITCH) != "1"
         self.scopes: dict[tuple[Path, Path], Scope] = {}
-        self.sources: dict[tuple[Path, Path], Path | None] = {}
+        self.sources: dict[tuple[Path, Path, bool], Path | None] = {}
+        self.tracked: dict[Path, set[Path]] = {}  # by repository, with their folders
 
     def find_source(self, path: Path) -> Path | None:
         """Return the file whose rule ignores a path, or what that links to; None if it may be shipped."""
@@ -93,16 +94,31 @@ class IgnoreRules:
         return None
 
     def _find_source_below(self, top: Path, path: Path) -> Path | None:
+        """Git's rules do not apply to what a repository tracks, and so not to the folders around that."""
+        source = self._find_rule_below(top, path, follows_git=True)
+        if source is not None and self._is_tracked(path):
+            return self._find_rule_below(top, path, follows_git=False)
+        return source
+
+    def _is_tracked(self, path: Path) -> bool:
+        repository = _find_repository(path.parent)
+        if repository is not None and repository not in self.tracked:
+            files = [Path(name) for name in _run_git(repository, "ls-files", "-z").split("\0") if name]
+            self.tracked[repository] = {each for file in files for each in (file, *file.parents)}
+        return repository is not None and path.relative_to(repository) in self.tracked[repository]
+
+    def _find_rule_below(self, top: Path, path: Path, follows_git: bool) -> Path | None:
         """No negation brings back the contents of an ignored folder."""
         if path == top:
             return None
-        if (top, path) not in self.sources:
-            self.sources[top, path] = self._find_source_below(top, path.parent) or self._match_rules(top, path)
-        return self.sources[top, path]
+        key = top, path, follows_git
+        if key not in self.sources:
+            self.sources[key] = self._find_rule_below(top, path.parent, follows_git) or self._match_rules(*key)
+        return self.sources[key]
 
-    def _match_rules(self, top: Path, path: Path) -> Path | None:
+    def _match_rules(self, top: Path, path: Path, follows_git: bool) -> Path | None:
         scope = self._read_scope(top, path.parent)
-        for rules in [scope.ray, *scope.git]:
+        for rules in [scope.ray, *(scope.git if follows_git else ())]:
             last = next((rule for rule in reversed(rules) if rule.matches(path)), None)
             if last is not None and not last.is_negation:
                 return last.source
@@ -130,10 +146,13 @@ def _find_repository(path: Path) -> Path | None:
 
 def _ask_git(top: Path, kind: str, name: str) -> str:
     """Return a value of Git's configuration; it is empty without Git."""
+    return _run_git(top, "config", kind, "--get", name).strip()
+
+
+def _run_git(top: Path, *arguments: str) -> str:
     with suppress(OSError, subprocess.TimeoutExpired):
-        command = ["git", "config", kind, "--get", name]
-        answer = subprocess.run(command, cwd=top, capture_output=True, timeout=GIT_SECONDS, check=False)
-        return os.fsdecode(answer.stdout).strip()
+        answer = subprocess.run(["git", *arguments], cwd=top, capture_output=True, timeout=GIT_SECONDS, check=False)
+        return os.fsdecode(answer.stdout)
     return ""
 
 

@@ -15,6 +15,8 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.source_files import ABSOLUTE
 from slipstream.envs.core.module_state import find_user_modules, is_users_module
+from slipstream.envs.core.registrations import select_own_specs
+from slipstream.envs.core.registries import GYMNASIUM
 
 OWN_FOLDER = Path(__file__).resolve().parents[2]
 
@@ -38,12 +40,16 @@ def list_code_folders(run: Run, objects: UserObjects) -> list[Path]:
     modules = list_user_modules()
     named = [Path(file).parent for file in list_named_files([run_to_dict(run), objects.env, objects.base])]
     given = objects.env, objects.torso, objects.base, objects.controller, objects.against.value
-    has_objects = any(value is not None for value in given) or objects.registered
+    has_objects = any(value is not None for value in given) or _has_own_registrations(objects)
     if not (modules or named or has_objects or run.env_kwargs or run.base or run.against or ":" in run.env):
         return []
     folders = [Path.cwd(), *named, *map(Path, sys.path), *list_package_folders()]
     unique = dict.fromkeys(folder.resolve() for folder in folders)
     return [folder for folder in unique if folder.is_dir() and not is_installation(folder)]
+
+
+def _has_own_registrations(objects: UserObjects) -> bool:
+    return bool(select_own_specs(objects.registered) or objects.registered.keys() - {GYMNASIUM})
 
 
 def list_package_folders() -> list[Path]:

@@ -143,6 +143,8 @@ class ExternalActor:
             for name, value in vars(rollout).items():
                 np.copyto(vars(slot)[name], value) if name in shared else setattr(slot, name, value)
             rollout = slot
+        if rollout.mask is not None and not rollout.mask.all():
+            self.context.row[Counter.MASKS] = 1
         self.context.row[Counter.STEPS] += rollout.samples
         self.context.row[Counter.BYTES_ROLLOUTS] += self.sink.send(rollout)
 

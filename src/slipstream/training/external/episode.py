@@ -199,6 +199,8 @@ class _TrainedPlay:
 
     def advance(self, m: Report) -> None:
         policy = self.controller.policy
+        if not (m.terminated or m.truncated):
+            policy.note_mask(m.mask is not None, "send action_mask with each observation")
         policy.state = self.state
         self.action = policy.choose(m.obs, self.controller.deterministic, m.mask)
         self.state = np.array(policy.state)

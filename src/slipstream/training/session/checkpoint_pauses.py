@@ -139,6 +139,7 @@ class Checkpointing:
         if find_learner(context.run.algorithm).keeps_best_policy:
             # The episodes of a far worse incumbent would pass for catastrophes of this one.
             recent = recent[-max(1, episodes.count // 4) :]
+        context.note_masks()
         state = {
             "config": run_to_dict(context.run),
             "parts": context.parts.to_dict(),

@@ -162,8 +162,16 @@ class Context:
         """Whether nothing is waited for, as a second signal has arrived or a kill is near."""
         return len(self.signals) > 1 or is_kill_near()
 
+    def note_masks(self) -> bool:
+        """Tell whether training has used action masks, and store that with its policy; `info` may bring one late."""
+        stored = {} if self.loaded is None else self.loaded.state.get("parts", {}).get("environment", {})
+        if (stored.get("has_masks") and self.run.action_masks) or self.store.rows[:, Counter.MASKS].any():
+            self.parts.environment["has_masks"] = True
+        return "has_masks" in self.parts.environment
+
     def copy_current_policy(self) -> SavedPolicy:
         """A copy of the newest weights and statistics."""
+        self.note_masks()
         layout = self.store.layout
         snapshot = Snapshot(np.zeros(layout.weights, np.float32), layout.moments)
         self.store.read(snapshot)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 
 from slipstream.assembly.builder import make_builder
+from slipstream.assembly.setup_messages import describe_masks
 from slipstream.config.values import Json
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
@@ -26,6 +27,7 @@ class Reporting:
         self.writer = Writer(context.directory, run.watch, context.parts.pieces, first, context.log)
         self.next_memory = self.next_metrics = 0.0
         self.disk_full, self.torn_reads = False, 0
+        self.has_told_of_masks = loaded is not None
 
     def poll(self, last_checkpoint: float) -> None:
         """Measure what is due. Memory is measured more often after a checkpoint, whose time is `time.monotonic`."""
@@ -60,6 +62,9 @@ class Reporting:
         for batch in entries:
             metrics = metrics | batch[-1]
         context.metrics = metrics
+        if not self.has_told_of_masks and context.note_masks():
+            self.has_told_of_masks = True
+            context.say(describe_masks(context.parts.description))
         shown = {"steps": context.collected_steps} if context.run.waits_or_is_expensive and not last else {}
         context.view.show(metrics | shown, last)
         if self.writer.accepts(metrics):

@@ -17,6 +17,7 @@ from typing import Any, Protocol
 import gymnasium as gym
 import numpy as np
 
+from slipstream.envs.core import registrations
 from slipstream.envs.core.infos import as_reward
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.errors import ConfigError, format_count, nearest
@@ -266,7 +267,12 @@ def load_spiel_game(env: str) -> Any:
     known = pyspiel.registered_names()
     short = name.partition("(")[0]
     if short not in known:  # before OpenSpiel is asked, which would print them all
-        hint = ", ".join(f"openspiel:{n}" for n in nearest(short, known, cutoff=0.0))
+        if defined := registrations.gone.get(f"openspiel:{short}") or registrations.gone.get(short):
+            raise ConfigError(
+                f"env: no environment {env!r}. The run's own program had registered it, with {defined}. In Python, "
+                "register it before this call; a command finds it once its class is in a module that can be imported"
+            )
+        hint = ", ".join(f"openspiel:{n}{name.removeprefix(short)}" for n in nearest(short, known, cutoff=0.0))
         raise ConfigError(f"env: no environment {env!r}. Did you mean {hint}?")
     try:
         return pyspiel.load_game(name)

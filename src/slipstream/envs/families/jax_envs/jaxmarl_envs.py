@@ -112,7 +112,8 @@ class JaxAgents(Agents):
         super().__init__(lambda: form, copies, seeds, failures, seen, made=1)
         form.rows, self.battle = self, smax.is_battle(made)
         legal = _find_mask_function(made, revised) if self.head.kind == "categorical" else None
-        self.masked = self.masked or legal is not None
+        self.has_masks = legal is not None
+        self.masked = self.masked or self.has_masks
 
         def observe_state(obs: dict[str, Any], state: Any) -> dict[str, Any]:
             first = {"obs": [obs[agent] for agent in self.ids], STATE: obs.get(STATE)}

@@ -178,6 +178,7 @@ class Agents:
         self.dtype = np.dtype(np.uint8 if kinds == {np.dtype(np.uint8)} and not seen.agent_id else np.float32)
         self.fixed = self._build_action_availability(heads)
         self.masked = not self.fixed.all()
+        self.has_masks = False  # of the environment's own, as far as is known
         self.rngs = [np.random.Generator(np.random.PCG64(s)) for s in seeds.spawn(copies)]
         self.seeds, self.histories = [0] * copies, [[] for _ in range(copies)]  # type: ignore[var-annotated]
         self.obs = np.zeros((copies, view.joint), self.dtype)  # what all observe, and constants: see View
@@ -259,11 +260,11 @@ class Agents:
         acts = acts and not self.waits[c, i]
         self.mask[c, i], self.present[c, i] = self.fixed[i], acts
         if allowed is not None and acts and self.head.choices and self.head.kind != "categorical":
-            self.masked = True
+            self.masked = self.has_masks = True
             own = infos.to_full_mask(allowed, self.decoders[i].head, self.decoders[i].space)
             self.mask[c, i, : len(own)] = own
         elif allowed is not None and acts and self.head.kind == "categorical":
-            self.masked = True
+            self.masked = self.has_masks = True
             if self.turns:
                 allowed = infos.to_full_mask(allowed, self.decoders[i].head)
             self.mask[c, i, : len(allowed)] &= np.asarray(allowed, bool)

@@ -79,6 +79,7 @@ class Turns(Agents):
         (obs, mask), i = game.observe(), game.mover
         encoder, allowed = self.encoders[i], self.mask[c, i]
         discrete = self.first_move[i] is not None and mask is not None
+        self.has_masks |= discrete
         check_move(game, mask if discrete else None, len(self.histories[c]))
         try:
             if discrete and len(mask) == len(allowed) == self.decoders[i].head.outputs and encoder.dtype == self.dtype:

@@ -28,25 +28,24 @@ HASHED_FEATURES = 1024  # features of a text
 
 def owns(env: object) -> bool:
     """Whether a name is that of a game of OpenSpiel that the faster path of `board_games/` does not take."""
-    return isinstance(env, str) and env.startswith("openspiel:") and _needs_general_adapter(env)
+    try:
+        return isinstance(env, str) and env.startswith("openspiel:") and _needs_general_adapter(env)
+    except ConfigError:  # the family of board games reports it. It is not cached, as the game may yet be registered
+        return False
 
 
 @functools.lru_cache(256)
 def _needs_general_adapter(env: str) -> bool:
-    try:
-        game = positions.load_spiel_game(env)
-    except ConfigError:  # the family of board games reports it
-        return False
+    game = positions.load_spiel_game(env)
     return bool(positions.list_refusals(game.get_type(), game.num_players()))
 
 
-def explain_refusal(kind: Any) -> str:
-    """Explain why a kind of game cannot be trained; the text is empty if it can."""
+def explain_refusal(kind: Any, parameters: str = "") -> str:
+    """Explain why a kind of game cannot be trained; the text is empty if it can. The `parameters` are in brackets."""
     dynamics = type(kind.dynamics)
     if kind.dynamics == dynamics.SIMULTANEOUS:
-        return (
-            f"has simultaneous moves; in turns it is openspiel:turn_based_simultaneous_game(game={kind.short_name}())"
-        )
+        game = f"{kind.short_name}{parameters or '()'}"
+        return f"has simultaneous moves; in turns it is openspiel:turn_based_simultaneous_game(game={game})"
     if kind.dynamics != dynamics.SEQUENTIAL:
         return "is a mean-field game, not one in turns"
     if getattr(kind, "action_structs_only", False):
@@ -63,7 +62,7 @@ def list_names() -> list[str]:
 def load(env: str) -> Any:
     """OpenSpiel's game of a name; raises ConfigError where there is none, or it cannot be trained."""
     game = positions.load_spiel_game(env)
-    if reason := explain_refusal(game.get_type()):
+    if reason := explain_refusal(game.get_type(), "".join(env.partition("(")[1:])):
         raise ConfigError(f"env: {env} {reason}")
     return game
 

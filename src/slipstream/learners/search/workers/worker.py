@@ -66,6 +66,7 @@ class SearchWorker:
             steps += episodes * (player.steps - steps_before)
         row[Counter.STEPS] += steps
         row[Counter.ROLLOUTS] += 1
+        row[Counter.MASKS] = player.episodes.copies.has_masks
         self.context.spans.add(Counter.T_ENVIRONMENT, begun + player.acting_seconds)
         self.context.spans.add(Counter.T_COLLECT, begun, 0, steps)
         report_failures(self.context, player.episodes.copies)

@@ -1,0 +1,130 @@
+"""A mask is used in training and in acting, or in neither; and a policy tells when it lacks what training had."""
+
+from __future__ import annotations
+
+import warnings
+from pathlib import Path
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+import pytest
+
+import slipstream as ss
+from slipstream import sb3
+from slipstream.tools.serve.services import Acting
+
+pytestmark = pytest.mark.trains
+QUICK = {"total_steps": 300, "workers": 1, "backend": "thread", "verdict": False}
+EMPTY = np.zeros(1, np.float32)
+OF_INFO, OF_METHOD = np.array([1, 1, 0], np.int8), np.array([False, True, True])
+
+
+class Doors(gym.Env):
+    """Each action is its reward. Its first mask comes with the first step."""
+
+    observation_space = gym.spaces.Box(0, 1, (1,))
+    action_space = gym.spaces.Discrete(3)
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        self.actions: list[int] = []
+        return EMPTY, {}
+
+    def step(self, action: int) -> Any:
+        self.actions.append(int(action))
+        is_over = len(self.actions) == 10
+        info = {f"took_{each}": self.actions[1:].count(each) for each in range(3)} if is_over else {}
+        return EMPTY, float(action), is_over, False, info | {"action_mask": OF_INFO}
+
+
+class BothDoors(Doors):
+    def action_masks(self) -> np.ndarray:
+        return OF_METHOD
+
+
+def list_taken(infos: list[dict[str, Any]]) -> set[int]:
+    return {each for info in infos for each in range(3) if info[f"took_{each}"]}
+
+
+def train(place: Path, **options: Any) -> tuple[ss.Result, set[int]]:
+    infos: list[dict[str, Any]] = []
+    run = ss.train(Doors, run=place, on_episode=lambda _, episode: infos.append(episode.info), **QUICK | options)
+    return run, list_taken(infos)
+
+
+def list_warnings(*calls: Any) -> list[str]:
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        for call in calls:
+            call()
+    return [str(each.message) for each in caught]
+
+
+@pytest.mark.exhaustive(keep=1)
+@pytest.mark.parametrize("algorithm", ["ppo", "a3c", "dqn", "cmaes"])
+def test_a_policy_that_needs_masks_says_so_wherever_it_acts(
+    algorithm: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    steps = 1_500 if algorithm in ("dqn", "cmaes") else 300
+    run, taken = train(tmp_path / "run", algorithm=algorithm, total_steps=steps, show="plain")
+    assert 2 not in taken
+    assert capsys.readouterr().out.count("the environment masks actions") == 1
+    exports = [ss.export(run, format, env=Doors) for format in ("policy", "numpy")]
+    assert all("mask in each step" in each.deployment for each in exports)
+    for source in (run, exports[0].file):
+        policy = ss.load(source)
+        (text,) = list_warnings(lambda policy=policy: [policy.act(EMPTY) for _ in range(3)])
+        assert text.startswith("act: give action_mask=")
+    assert not list_warnings(lambda: ss.load(run).act(EMPTY, action_mask=OF_INFO))
+    assert "send action_mask" in list_warnings(lambda: Acting(ss.load(run), False).episode().act(EMPTY))[0]
+    assert "argument mask" in list_warnings(lambda: ss.load(run).as_module()(EMPTY[None]))[0]
+
+
+def test_without_masks_a_policy_ignores_them_everywhere_and_a_controller_keeps_them(tmp_path: Path) -> None:
+    def take_last(obs: object, action_mask: np.ndarray) -> int:
+        return int(np.flatnonzero(action_mask)[-1])
+
+    run, taken = train(
+        tmp_path / "run", action_masks=False, against=take_last, total_steps=3_000, verdict=True, show="none"
+    )
+    assert taken == {0, 1, 2}
+    assert (run.verdict.mean, run.verdict.comparisons[0].mean) == (20, 2 + 9)
+    assert not list_warnings(lambda: ss.load(run).act(EMPTY))
+    assert [each["name"] for each in ss.export(run, "numpy", env=Doors).inputs] == ["observation"]
+    with pytest.raises(ss.ConfigError, match="action_masks: false is for a single agent"):
+        ss.train(pytest.importorskip("games").Race, action_masks=False, run=tmp_path / "game", show="none", **QUICK)
+
+
+@pytest.mark.exhaustive(keep=2)
+@pytest.mark.parametrize(
+    ("kind", "arguments", "allowed"),
+    [(sb3.PPO, {}, {0, 1, 2}), (sb3.MaskablePPO, {"use_masking": False}, {0, 1, 2}), (sb3.MaskablePPO, {}, {1, 2})],
+)
+def test_the_workers_of_a_model_use_masks_where_the_original_does(kind: Any, arguments: Any, allowed: set[int]) -> None:
+    infos: list[dict[str, Any]] = []
+
+    class Keep(ss.Callback):
+        def on_episode(self, progress: ss.Progress, episode: ss.Episode) -> None:
+            infos.append(episode.info)
+
+    model = kind("MlpPolicy", sb3.SubprocVecEnv([BothDoors]), n_steps=64, seed=0, options={"backend": "thread"})
+    model.learn(128, Keep(), **arguments)
+    assert list_taken(infos) == allowed
+    assert len(list_warnings(lambda: model.predict(EMPTY))) == (len(allowed) < 3)
+
+
+def test_the_distribution_of_maskable_ppo_takes_masks() -> None:
+    pytest.importorskip("sb3_contrib")
+    policy = sb3.MaskablePPO("MlpPolicy", BothDoors()).policy
+    distribution = policy.get_distribution(policy.obs_to_tensor(EMPTY)[0], action_masks=OF_METHOD)
+    assert distribution.distribution.probs[0].tolist() == pytest.approx([0, 0.5, 0.5], abs=0.01)
+
+
+def test_a_controller_with_state_that_is_never_reset_is_named(tmp_path: Path) -> None:
+    class Counter:
+        def __call__(self, obs: object) -> int:
+            return 1
+
+    policy = ss.load(train(tmp_path / "run", base=Counter, show="none")[0])
+    (text,) = list_warnings(lambda: [policy.act(EMPTY, action_mask=OF_INFO) for _ in range(100)])
+    assert "call policy.reset()" in text
