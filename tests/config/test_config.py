@@ -170,7 +170,7 @@ def test_a_value_of_the_wrong_type_is_rejected_by_name(name):
     [
         ("seed", 1.5),
         ("seed", True),
-        ("seed", "1"),
+        ("seed", "1st"),
         ("seed", None),
         ("total_steps", float("inf")),
         ("total_steps", float("nan")),
@@ -526,9 +526,9 @@ def test_a_file_that_is_edited_within_a_second_is_read_again(tmp_path: Path, mon
         assert import_file("base", str(tmp_path / "tuned.py")).gain == gain
 
 
-def test_a_quoted_number_or_truth_value_means_the_same() -> None:
-    run = run_from_dict({"workers": "2", "total_steps": " 1e3", "record": "false"})
-    assert (run.workers, run.total_steps, run.record) == (2, 1_000, False)
+def test_a_quoted_number_means_the_same() -> None:
+    run = run_from_dict({"workers": "2", "total_steps": " 1e3"})
+    assert (run.workers, run.total_steps) == (2, 1_000)
     with pytest.raises(ConfigError, match=r"Valid: auto\. A whole number is valid too"):
         run_from_dict({"workers": "two"})
     with pytest.raises(ConfigError, match=r"total_steps: 2\.5 is not int"):

@@ -369,3 +369,12 @@ def test_what_was_learned_from_is_part_of_the_weights(table):
     with t.store.update() as slot:
         assert not stepper.apply(slot, [c], lambda _: 0.1)
     assert t.store.current.applied.tolist() == [4, 3]  # dropped is done with
+
+
+def test_rollouts_that_arrive_past_the_largest_lag_do_not_stop_the_learner(table):
+    """The learner hears late of an actor on another node."""
+    t = table(workers=3, queue=1, batch=1, max_lag=8)
+    t.version = 20
+    for actor in range(3):
+        t.send(actor, actor, version=0)
+    assert [t.learn() for _ in range(3)] == [[0], [1], [2]]

@@ -109,6 +109,7 @@ def start_autoscaled_cluster(
         variables |= {
             "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
             "AUTOSCALER_UPDATE_INTERVAL_S": "1",
+            "RAY_AUTH_TOKEN": "token-of-a-test",  # new versions start no cluster without one
             "RAY_DASHBOARD_SUBPROCESS_MODULE_WAIT_READY_TIMEOUT": str(START_SECONDS),
             "RAY_FAKE_CLUSTER": "1",
             "RAY_RUNTIME_ENV_WORKING_DIR_CACHE_SIZE_GB": "0",  # as a cache that is full

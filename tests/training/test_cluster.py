@@ -723,3 +723,12 @@ def test_copies_of_weights_are_whole() -> None:
         assert np.unique(slot["weights"]).tolist() == [3]
         store.close()
         writer.close()
+
+
+def test_a_missing_token_is_not_called_a_missing_cluster() -> None:
+    """These are the errors of Ray 2.61, which Flower's pin keeps out of this environment."""
+    of_driver = type("AuthenticationError", (ConnectionError,), {})("RPC error: InvalidAuthToken")
+    of_client = ConnectionError("Invalid or missing authentication token. To connect to a cluster with token ...")
+    for error in (of_driver, of_client):
+        assert "needs its token" in connection.explain_refusal("auto", error)
+    assert "no Ray cluster" in connection.explain_refusal("auto", ConnectionError("Could not find any running Ray"))

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal
 
-from slipstream.config.scalars import NULLS, read_scalar, spells_value
+from slipstream.config.scalars import FLOAT, read_scalar
 from slipstream.errors import ConfigError, abbreviate_value, unknown
 
 Json = dict[str, Any]  # plain values by name, as JSON and YAML hold them
@@ -104,11 +104,9 @@ def coerce(value: Any, hint: Any, where: str) -> Any:
         return tuple(coerce(v, args[0], where) for v in value)
     if (hint is dict or origin is dict) and isinstance(value, dict):
         return dict(value)
-    if (
-        hint in (bool, int) and isinstance(value, str) and spells_value(value.strip())
-    ):  # quoted, as a template writes it
+    if hint is int and isinstance(value, str) and FLOAT.fullmatch(value.strip()):  # quoted, as a template writes it
         with suppress(ValueError):  # more digits than Python converts
-            value = read_scalar(value.strip()) if value.strip() not in NULLS else value
+            value = read_scalar(value.strip())
     if hint is bool and isinstance(value, bool):
         return value
     if hint is int and isinstance(value, numbers.Real) and not isinstance(value, bool) and value % 1 == 0:

@@ -204,6 +204,8 @@ class RolloutQueue:
         count = min(len(self.queue), s.batch)
         if count < s.batch and find_active_senders(self.store).any():
             return 0
+        if not len(collecting):  # waiting helps no rollout that has arrived late, as one from another node may
+            return count
         under_way = sorted(
             [v for v, *_ in self.queue[count:]] + [v for v in collecting for _ in range(self.run.halves)]
         )

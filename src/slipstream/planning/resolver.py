@@ -14,11 +14,12 @@ from itertools import pairwise
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Split
-from slipstream.config.presets import find_variant, (
+from slipstream.config.presets import (
     find_derived_preset,
     find_preset,
     find_preset_for_options,
     find_preset_target,
+    find_variant,
     has_preset,
 )
 from slipstream.config.registry import find_algorithm, list_built_in_names

@@ -19,7 +19,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-import cloudpickle
 import gymnasium as gym
 from gymnasium.envs.registration import EnvSpec
 
@@ -48,11 +47,14 @@ class Registrations(dict[str, Entries]):
         for registry, entries in self.items():
             for name, entry in entries.items():
                 with suppress(Exception):  # whatever a class holds on to
-                    packed[registry, name] = cloudpickle.dumps(entry)
-        return _unpack_entries, (packed, os.getpid())
+                    packed[registry, name] = registries.pickle_entry(entry)
+        return _unpack_entries, (packed, os.getpid(), dict(gone))
 
 
-def _unpack_entries(packed: dict[tuple[str, str], bytes], origin: int = 0) -> Registrations:
+def _unpack_entries(
+    packed: dict[tuple[str, str], bytes], origin: int = 0, lost: dict[str, str] | None = None
+) -> Registrations:
+    gone.update(lost or {})
     unpacked = Registrations()
     for (registry, name), data in packed.items():
         try:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-import copyreg
 import functools
 import importlib
+import io
 import sys
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
+
+import cloudpickle
 
 Entries = dict[str, Any]  # by their ids, in the library's own types
 GYMNASIUM = "gymnasium"
@@ -81,14 +83,14 @@ class PythonGame(NamedTuple):
 
 
 def _walk_subclasses(kind: type) -> Iterator[type]:
-    for subclass in kind.__subclasses__():
+    subclasses: list[type] = kind.__subclasses__()
+    for subclass in subclasses:
         yield subclass
         yield from _walk_subclasses(subclass)
 
 
 def _read_open_spiel(pyspiel: Any) -> Entries:
     """OpenSpiel does not tell the class of a name, so the classes tell their names."""
-    copyreg.pickle(pyspiel.GameInfo, _reduce_game_info)  # the class of a script takes its globals along
     registered = set(pyspiel.registered_names())
     entries: Entries = {}
     for game in _walk_subclasses(pyspiel.Game):
@@ -101,14 +103,28 @@ def _read_open_spiel(pyspiel: Any) -> Entries:
 
 @functools.cache
 def _find_game_type(game: type) -> Any:
-    for arguments in ((), ({},)):
+    for make in (game, functools.partial(game, {})):
         with suppress(Exception):  # a base class, or a game that needs parameters
-            return game(*arguments).get_type()
+            return make().get_type()
     return None
 
 
-def _reduce_game_info(info: Any) -> tuple[Any, ...]:
-    return _make_game_info, ({name: getattr(info, name) for name in GAME_INFO},)
+class _EntryPickler(cloudpickle.Pickler):  # type: ignore[misc]
+    """The class of a script is pickled with its metaclass and its globals, which OpenSpiel cannot pickle."""
+
+    def reducer_override(self, thing: object) -> Any:
+        pyspiel = sys.modules.get("pyspiel")
+        if pyspiel is not None and thing is type(pyspiel.Game):
+            return type, (pyspiel.Game,)
+        if pyspiel is not None and type(thing) is pyspiel.GameInfo:
+            return _make_game_info, ({name: getattr(thing, name) for name in GAME_INFO},)
+        return super().reducer_override(thing)
+
+
+def pickle_entry(entry: object) -> bytes:
+    """Pickle an entry for another process."""
+    _EntryPickler(buffer := io.BytesIO()).dump(entry)
+    return buffer.getvalue()
 
 
 def _make_game_info(values: dict[str, Any]) -> Any:

@@ -76,15 +76,38 @@ def connect(address: str) -> None:
             raise ConfigError("cluster: RAY_ADDRESS=local names no running cluster; unset it, or give HOST:PORT")
         if address != "auto":
             _check_reachable(address)
-        if address != "auto" and "://" not in address:
+        if address != "auto" and "://" not in address and not _lacks_token():
             _check_membership(address)
         try:
             _start_driver(address)
         except (ConnectionError, RuntimeError, ValueError, TimeoutError) as e:
-            hint = "; `ray start --head` starts one" if address == "auto" else ""
-            reason = str(e).strip().partition("\n")[0]
-            raise ConfigError(f"cluster: no Ray cluster at {address!r}{hint} ({reason})") from None
+            raise ConfigError(explain_refusal(address, e)) from None
     _grant = read_grant()
+
+
+def explain_refusal(address: str, error: Exception) -> str:
+    """Say why Ray has not joined a cluster. Ray Client reports a wrong token as a plain ConnectionError."""
+    if type(error).__name__ == "AuthenticationError" or "authentication token" in str(error).lower():
+        return (
+            f"cluster: the Ray cluster at {address!r} needs its token, and this machine has none or another one. "
+            "`ray get-auth-token` prints it on the head node; save it here as ~/.ray/auth_token. For a cluster that "
+            "was started with RAY_AUTH_MODE=disabled, set that variable here too"
+        )
+    hint = "; `ray get-auth-token --generate` and `ray start --head` start one" if address == "auto" else ""
+    reason = str(error).strip().partition("\n")[0]
+    return f"cluster: no Ray cluster at {address!r}{hint} ({reason})"
+
+
+def _lacks_token() -> bool:
+    """Tell whether Ray wants a token and has none. Its client of the cluster's store then aborts the process."""
+    try:
+        setup = importlib.import_module("ray._private.authentication.authentication_token_setup")
+        setup.ensure_token_if_auth_enabled(create_token_if_missing=False)
+    except (ImportError, AttributeError):  # a version without tokens
+        return False
+    except Exception:  # its type differs between versions; `ray.init` raises it again
+        return True
+    return False
 
 
 def get_grant() -> Grant:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -110,6 +111,11 @@ def make_mcts_player(game: Game, spec: str, number: str, rng: np.random.Generato
         raise ConfigError(f"{field}: {spec} cannot play {game.name}, which has rewards before its end")
     pyspiel = import_pyspiel(game.name)
     first, second = (int(s) for s in rng.integers(2**31, size=2))
-    evaluator = pyspiel.RandomRolloutEvaluator(1, first)
-    bot = pyspiel.MCTSBot(game.spiel, evaluator, UCT, int(number), MAX_TREE_MIB, True, second, False)
+    if type(game.spiel).__module__.startswith("pyspiel"):
+        evaluator = pyspiel.RandomRolloutEvaluator(1, first)
+        bot = pyspiel.MCTSBot(game.spiel, evaluator, UCT, int(number), MAX_TREE_MIB, True, second, False)
+    else:  # the compiled search crashes on a game that is written in Python
+        mcts = importlib.import_module("open_spiel.python.algorithms.mcts")
+        evaluator = mcts.RandomRolloutEvaluator(1, np.random.RandomState(first))
+        bot = mcts.MCTSBot(game.spiel, UCT, int(number), evaluator, random_state=np.random.RandomState(second))
     return BoardPlayer(spec, lambda positions: [int(bot.step(p.state)) for p in positions])
