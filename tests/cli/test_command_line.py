@@ -280,6 +280,8 @@ FLAGS = (
     "net.centre",
     "unit-invariant",
     "seed-globals",
+    "action-masks",
+    "only-mask-method",
 )
 # one takes long, the others are for other algorithms or environments: they are only parsed
 PARSED = (

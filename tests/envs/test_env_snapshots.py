@@ -125,12 +125,16 @@ def test_what_a_program_has_registered_is_told_from_what_every_process_has(monke
     """Also Gymnasium's own classes under another id, as tutorials register them, and an id that was changed."""
     from slipstream.envs.core import registrations
 
-    registry = {n: s for n, s in gym.registry.items() if n not in registrations.list_user_registrations()}
+    def list_ids():
+        return set(registrations.list_user_registrations().get("gymnasium", ()))
+
+    foreign = list_ids()
+    registry = {n: s for n, s in gym.registry.items() if n not in foreign}
     monkeypatch.setattr(gym.envs.registration, "registry", registry)
     monkeypatch.setattr(gym, "registry", registry)
-    assert not registrations.list_user_registrations()
+    assert not list_ids()
     lake = "gymnasium.envs.toy_text:FrozenLakeEnv"
     gym.register("Dry-v0", entry_point=lake, kwargs={"is_slippery": False})
     gym.register("Pole-v0", entry_point=type(gym.make("CartPole-v1").unwrapped))
     registry["Acrobot-v1"] = gym.envs.registration.EnvSpec("Acrobot-v1", entry_point="mine:Acrobot")
-    assert set(registrations.list_user_registrations()) == {"Dry-v0", "Pole-v0", "Acrobot-v1"}
+    assert list_ids() == {"Dry-v0", "Pole-v0", "Acrobot-v1"}

@@ -287,7 +287,6 @@ class TrainOptions(TypedDict, total=False):
     time_limit: int
     seed_globals: bool
     action_masks: bool
-    only_mask_method: bool
     divergence_limit: float
     max_rows: int
     stagger: int
@@ -350,6 +349,7 @@ class TrainOptions(TypedDict, total=False):
     processes_per_worker: int
     teacher: Literal["controller", "log"] | None
     cloning_steps: int
+    only_mask_method: bool
     plant_scales: Sequence[float] | None
     walks_data: bool | None
     controller_means: Sequence[float]

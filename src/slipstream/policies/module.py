@@ -10,9 +10,8 @@ from torch import Tensor, nn
 
 from slipstream.envs.columns import split_leaves
 from slipstream.errors import ArgumentError, unknown
-from slipstream.policies.policy import LACKS_MASK
 from slipstream.policies.standalone import Standalone
-from slipstream.policies.subjects import TrainedPolicy
+from slipstream.policies.subjects import LACKS_MASK, TrainedPolicy
 
 OUTPUTS = ("action", "probabilities", "q_values", "value", "parameters")
 

@@ -47,6 +47,7 @@ from slipstream.policies.action_distribution import ActionDistribution, describe
 from slipstream.policies.corrected import CorrectedEpisode, find_base
 from slipstream.policies.finite import require_finite
 from slipstream.policies.resizing import ResizedPolicies
+from slipstream.policies.subjects import LACKS_MASK
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
 from slipstream.store.delivery import TUNED_VALUES, read_delivery
@@ -54,10 +55,6 @@ from slipstream.verdict.decision import Delivery
 from slipstream.verdict.tuning import restore_containers
 
 ASSUMED_EPISODE_STEPS = 1_000  # where those of training are not known
-LACKS_MASK = (
-    "this policy was trained with the environment's action masks, and without one it takes forbidden actions. To act "
-    "without masks, train with action_masks=False"
-)
 
 
 class Policy:

@@ -68,7 +68,7 @@ def describe_evidence(results: Sequence[StressResult]) -> str:
     if not counts:
         return ""
     span = " to ".join(map(str, sorted({min(counts), max(counts)})))
-    text = f"each stress had {span} episode{'s' * (counts != {1})}"
+    text = f"each stress had {span} {'episode' if counts == {1} else 'episodes'}"
     held = select_results(results, *HELD)
     rates = [bound_unseen_rate(each.episodes) if each.unseen_rate is None else each.unseen_rate for each in held]
     if not any(rates):
