@@ -7,7 +7,7 @@ export PYTHONDONTWRITEBYTECODE :=
 VENV := .venv
 BIN := $(VENV)/bin
 TEST_EXTRAS := pettingzoo minigrid
-EXTRAS := export box2d atari mujoco openspiel pettingzoo minari minigrid cluster federated sumo robotics mlflow wandb
+EXTRAS := export keras box2d atari mujoco openspiel pettingzoo minari minigrid cluster federated sumo robotics mlflow wandb
 ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' TORCH='$(TORCH)' sh .ci/environment.sh
 
 .PHONY: demo test test-all guarantees test-first-tier test-quick kernels test-lowest test-jax capabilities test-windows published durations evidence evidence-learning evidence-cases docs lint extras browser compilers bench clean new-environment

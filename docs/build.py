@@ -135,6 +135,7 @@ def write_typed_options() -> str:
         "algorithm": "str | PathLike[str] | ModuleType",
         "init": "object",
         "base": "object",
+        "network": "object",
         "against": "object",
         "scenarios": "object",
         "config": "str | PathLike[str]",

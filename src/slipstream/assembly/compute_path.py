@@ -9,6 +9,7 @@ from dataclasses import replace
 import numpy as np
 
 from slipstream.algos.compiled import has_kernels
+from slipstream.assembly.own_network import get_findings
 from slipstream.config.registry import get_defaults_name, list_built_in_names
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description
@@ -34,7 +35,7 @@ def choose(run: Run, objects: UserObjects, env: Description | None = None) -> Li
     if isinstance(kernels, str):
         return f"there are no kernels: {kernels}"
     if uncovered := _find_uncovered_option(run, objects) or (
-        "" if env is None else _find_uncovered_env_feature(run, env)
+        "" if env is None else _find_uncovered_env_feature(run, objects, env)
     ):
         return f"the kernels do not cover {uncovered}"
     return kernels
@@ -83,7 +84,7 @@ def get_torso_name(run: Run, env: Description) -> str:
 def _find_uncovered_option(run: Run, objects: UserObjects) -> str:
     if run.traits.has_loss and not has_kernels(run.traits):
         return run.algorithm if run.algorithm in list_built_in_names("algorithm") else "a custom algorithm"
-    if objects.torso is not None:
+    if objects.torso is not None and not run.network:
         return "a custom torso"
     if run.net.torso != "auto" and not _is_torso_covered(run.net.torso):
         return f"net.torso {run.net.torso}"
@@ -123,7 +124,9 @@ def _find_uncovered_arithmetic(run: Run) -> str:
     return ""
 
 
-def _find_uncovered_env_feature(run: Run, env: Description) -> str:
+def _find_uncovered_env_feature(run: Run, objects: UserObjects, env: Description) -> str:
+    if run.network:
+        return str(get_findings(run, objects, env)["uncovered"])
     torso = get_torso_name(run, env)
     if len(env.groups) > 1:
         return "agents with different networks"

@@ -28,7 +28,10 @@ def list_hidden_matrices(run: Run, flat: FlatNetwork) -> tuple[HiddenMatrix, ...
         *path, leaf = piece.name.split(".")
         if len(piece.shape) < 2 or "novelty" in path or run.net.freezes(piece.name) or piece.name in left_out:
             continue
-        if HIDDEN_PARTS.intersection(path) and not any(word in leaf for word in OFFSETS):
+        if run.network:  # the names are the user's, and a head has the width of the outputs
+            if not {1, vars(flat.network)["head"].outputs} & {*piece.shape[:2]}:
+                matrices.append(HiddenMatrix(piece.offset, piece.shape[0], math.prod(piece.shape[1:])))
+        elif HIDDEN_PARTS.intersection(path) and not any(word in leaf for word in OFFSETS):
             matrices.append(HiddenMatrix(piece.offset, piece.shape[0], math.prod(piece.shape[1:])))
         elif path[-1:] == [OF_CRITICS] and len(piece.shape) == 3 and _name_next_layer(piece) in names:
             _, rows, columns = piece.shape

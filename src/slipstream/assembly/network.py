@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 from slipstream.assembly import compute_path
 from slipstream.assembly.architecture import make_relative_goals, resolve_architecture
@@ -24,6 +25,9 @@ from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.nets.torsos.kind import list_torsos
 from slipstream.store.optimizer import TargetUpdate
 
+if TYPE_CHECKING:
+    from slipstream.nets.multi_policy import Network
+
 
 def make_flat_network(run: Run, objects: UserObjects, source: Described, on_device: bool = False) -> FlatNetwork:
     """The run's network, to be filled with weights. `on_device`: they are copied to the run's device."""
@@ -37,10 +41,15 @@ def make_differentiable_network(run: Run, objects: UserObjects, env: Description
         network = make_compiled_network(path, run, env)
         return FlatNetwork(network, network.flat.weights, network.flat.gradient, network.flat.pieces, run)
     from slipstream.assembly.torch_network import build_module
+
+    return flatten_module(run, build_module(run, objects, env), on_device)
+
+
+def flatten_module(run: Run, module: Network, on_device: bool) -> FlatNetwork:
+    """Make the parameters of a torch module views of flat vectors."""
     from slipstream.nets.device import select_device
     from slipstream.nets.policy import flatten, locate_parameters
 
-    module = build_module(run, objects, env)
     return FlatNetwork(
         module, *flatten(module, on_device and select_device(run.device)), locate_parameters(module)[0], run
     )

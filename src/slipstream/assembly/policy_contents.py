@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.assembly.builder import make_policy_kind
+from slipstream.assembly.network_source import NetworkSource
 from slipstream.assembly.user_objects import locate_callables, resolve_environment
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict, run_to_dict
@@ -24,6 +25,7 @@ from slipstream.nets.pieces import Piece
 from slipstream.nets.policy_file import LEFT_OUT, OPTIONS, PolicyFile
 from slipstream.rollout import Array
 
+WHOLE = "network "  # begins `custom_torso` where that is a whole network
 # Names that only select an environment of an installed library; any other with a colon may import a module.
 REGISTERED = re.compile(
     rf"[^:]*|(openspiel|envpool|gymnax|jaxmarl):[^:]*|pettingzoo:({'|'.join(pettingzoo_envs.FAMILIES)})/\w+_v\d+"
@@ -41,7 +43,11 @@ def collect_policy_contents(
     for (section, name), default in LEFT_OUT.items():
         options[section][name] = default
     if objects.torso is not None:
-        custom = locate_callables(objects)["torso"]["defined"]
+        custom = (
+            objects.torso.title
+            if isinstance(objects.torso, NetworkSource)
+            else locate_callables(objects)["torso"]["defined"]
+        )
     stored = objects.env is None and not any(isinstance(v, arguments.External) for v in run.env_kwargs.values())
     file = PolicyFile(
         options,
@@ -51,6 +57,8 @@ def collect_policy_contents(
         env_kwargs=config["env_kwargs"] if stored else None,
         custom_torso=custom,
     )
+    if run.network:
+        file.custom_torso = WHOLE + file.custom_torso
     make_policy_kind(run).store(file, objects)
     return file
 
@@ -74,6 +82,9 @@ def restore_run(file: PolicyFile, path: Path, env: object, torso: Callable[..., 
     Raises:
         ConfigError: it needs a torso, or its options are not valid.
     """
+    if file.custom_torso.startswith(WHOLE) != isinstance(torso, NetworkSource):
+        own = f"has the {file.custom_torso}; give it as network= in Python, or as --network FILE.py:NAME"
+        raise ConfigError(f"{path} {own if file.custom_torso.startswith(WHOLE) else 'was not trained with network='}")
     if file.custom_torso and torso is None:
         raise ConfigError(f"{path} has the custom torso {file.custom_torso!r}; give it as torso= in Python")
     name = str(file.env)
@@ -83,6 +94,8 @@ def restore_run(file: PolicyFile, path: Path, env: object, torso: Callable[..., 
         run = run_from_dict(options | ({"env_kwargs": file.env_kwargs} if by_name else {}))
     except ConfigError as e:
         raise ConfigError(f"{path}: {e}") from None
+    if isinstance(torso, NetworkSource):
+        run = replace(run, network=torso.name)
     given = registry.find(env) if isinstance(env, str) else resolve_environment(env, borrow=bool(run.exclusive))
     if given is not None and given != run.env:  # the arguments were those of the other environment
         run = replace(run, env_kwargs={})

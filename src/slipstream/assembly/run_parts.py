@@ -26,6 +26,7 @@ class RunParts:
         unused: a warning for each option that has no effect, by its name.
         initial_checksum: of the weights with which the run began.
         program: the settings that the workers have taken from the user's program, and what identifies that.
+        network: the findings about the user's network; see `nets.own.examination`.
     """
 
     environment: Json
@@ -47,6 +48,7 @@ class RunParts:
     unused: dict[str, str] = field(default_factory=dict)
     initial_checksum: int = 0
     program: Json = field(default_factory=dict)
+    network: Json = field(default_factory=dict)
 
     @property
     def description(self) -> Description | None:
@@ -56,7 +58,7 @@ class RunParts:
     def to_dict(self) -> Json:
         """Return the values as they are stored, without those that the run does not have."""
         values = asdict(self)
-        for name in ("agents", "networks", "memory", "unused", "program"):
+        for name in ("agents", "networks", "memory", "unused", "program", "network"):
             if not values[name]:
                 del values[name]
         return values

@@ -8,6 +8,7 @@ from gymnasium import spaces
 from slipstream.assembly import compute_path
 from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.features import Setup
+from slipstream.assembly.own_network import get_findings
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
 from slipstream.envs.core import module_state
@@ -87,7 +88,7 @@ def describe_computation(run: Run, path: Library | str) -> str:
 def describe_unusual_compute_path(run: Run, path: Library | str) -> list[str]:
     """Say what computes the run, if code has been edited or the machine has no kernels."""
     lines = []
-    if compute_path.is_modified(run):
+    if compute_path.is_modified(run) or run.network:
         lines.append(describe_computation(run, path))
     elif run.kernels and compute_path.get_kernels(run) is None:
         lines.append(f"this run is slower than it could be: {compute_path.describe_compute_path(path)}")
@@ -96,8 +97,12 @@ def describe_unusual_compute_path(run: Run, path: Library | str) -> list[str]:
     return lines
 
 
-def describe_scaling(run: Run, env: Description) -> list[str]:
+def describe_inputs(run: Run, objects: UserObjects, env: Description) -> list[str]:
     """Describe how observations are scaled for the network, if they are."""
+    if run.network:
+        return [get_findings(run, objects, env)["description"]]
+    if env.dtype == np.uint8 and not run.normalize_observations and (objects.torso or "." in run.net.torso):
+        return [f"observations {tuple(env.shape)} are bytes: your torso gets them as they are, from 0 to 255"]
     if env.images_apart:
         return ["images among the observations go through convolutions, the rest through an MLP"]
     if env.dtype == np.uint8:

@@ -24,6 +24,7 @@ from slipstream.assembly.forgetting import plan_forgetting
 from slipstream.assembly.hidden_matrices import warn_of_muon
 from slipstream.assembly.network import can_shard
 from slipstream.assembly.normalization import get_moment_sizes
+from slipstream.assembly.own_network import get_findings
 from slipstream.assembly.program_settings import describe_program_settings
 from slipstream.assembly.run_parts import RunParts
 from slipstream.config.run import Run, UserObjects
@@ -152,7 +153,7 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         init=setup.start,
         program=describe_program_settings(setup.objects),
         messages=[
-            *setup_messages.describe_scaling(run, described),
+            *setup_messages.describe_inputs(run, setup.objects, described),
             *setup.messages,
             *setup_messages.describe_unusual_compute_path(run, path),
             *setup_messages.describe_shortened_episodes(run),
@@ -164,6 +165,10 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         unused=list_unused_options(built),
         initial_checksum=crc32(setup.weights.tobytes()),
     )
+    if run.network:
+        parts.network = get_findings(run, setup.objects, described)
+        parts.warnings += parts.network["warnings"]
+        _check_feed_forward_use(run, network)
     if run.device != "cpu":
         parts.path += f"; torch learns on {run.device}"
     if isinstance(env, agents.Agents):
@@ -171,6 +176,13 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         for number, group in enumerate(env.parts):
             parts.networks[group.name] = [env.names[agent] for agent in np.flatnonzero(env.network == number)]
     return parts
+
+
+def _check_feed_forward_use(run: Run, network: AnyNetwork) -> None:
+    """Planning refuses these for `net.core`, but does not know whether a network of the user's has a state."""
+    if network.state_size and (run.self_play != "mirror" or vars(run.algo).get("hindsight")):
+        option = "self_play" if run.self_play != "mirror" else "algo.hindsight"
+        raise ConfigError(f"{option}: it is incompatible with a recurrent network")
 
 
 def _fingerprint_environment(run: Run, objects: UserObjects, env: Environment) -> str | None:

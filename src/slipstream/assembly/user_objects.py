@@ -14,9 +14,11 @@ from typing import Any
 
 import cloudpickle
 
+from slipstream.assembly.network_source import IN_PYTHON, NetworkSource, choose_own_code, import_definition
 from slipstream.config import arguments
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import identify_value
+from slipstream.config.source_files import relocate_sources
 from slipstream.config.user_objects import ControllerSample
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
@@ -99,13 +101,36 @@ def separate_large_arguments(run: Run, objects: UserObjects) -> Run:
 
 
 def locate_callables(made: UserObjects) -> dict[str, Json]:
-    """Return the import path and the place of definition of the given environment and torso."""
-    return {name: _locate_callable(thing) for name in ("env", "torso") if (thing := getattr(made, name)) is not None}
+    """Return the import path and the place of definition of the given environment, and network or torso."""
+    things = {"env": made.env, "network" if isinstance(made.torso, NetworkSource) else "torso": made.torso}
+    return {name: _locate_callable(thing) for name, thing in things.items() if thing is not None}
+
+
+def name_own_code(objects: UserObjects) -> dict[str, str]:
+    """Return the option that names the user's network or torso in a configuration."""
+    if objects.torso is None:
+        return {}
+    if isinstance(objects.torso, NetworkSource):
+        return {"network": objects.torso.name}
+    path, defined = registrations.locate_definition(objects.torso)
+    return {"own_torso": path or defined.partition(" of ")[0] + IN_PYTHON}
+
+
+def restore_torso(name: str) -> Callable[..., Any] | None:
+    """Import the torso of the option `own_torso`; raise ConfigError if that is not possible."""
+    if name.endswith(IN_PYTHON):
+        raise ConfigError(
+            f"torso: this configuration is of a run with torso={name.removesuffix(IN_PYTHON)}, which cannot be "
+            "imported here; give it as torso= in Python, or remove own_torso from the configuration"
+        )
+    return import_definition("torso", name) if name else None
 
 
 def _locate_callable(thing: Any) -> Json:
     if isinstance(thing, Remembered):
         return thing.place
+    if isinstance(thing, NetworkSource):
+        return {"import": thing.name if thing.is_importable else None, "defined": thing.name}
     if isinstance(thing, str):
         return {"import": thing, "defined": thing, "name": True}
     if isinstance(thing, instances.Instance):
@@ -193,6 +218,10 @@ def load_user_objects(
         told = {n: {"import": None, "defined": "a callable"} for n in _read_callable_names(directory)}
     if made.env is None and "env" in told:
         made = replace(made, env=restore_callables(directory, "env", told["env"]))
+    if isinstance(made.torso, NetworkSource) and "network" not in told:
+        raise ConfigError(f"network: {directory} was not trained with one")
+    if not isinstance(made.torso, NetworkSource) and "network" in told:
+        made = replace(made, torso=choose_own_code(made.torso, relocate_sources(told, directory)["network"]["defined"]))
     if made.torso is None and "torso" in told:
         made = replace(made, torso=Remembered(directory, "torso", told["torso"]).target())
     return made

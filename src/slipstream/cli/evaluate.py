@@ -35,6 +35,8 @@ class Eval:
     """Truncate an episode after this many steps; by default where the run's verdict did."""
     env: str | None = None
     """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
+    network: str | None = None
+    """The run's network as FILE.py:NAME, where it was given in Python and cannot be imported."""
     env_kwargs: Mapping = field(default_factory=dict)
     """Environment arguments that override the run's."""
     training_data: bool = False
@@ -69,6 +71,7 @@ def run_command(arguments: list[str]) -> int:
         seed=asked.seed,
         max_episode_steps=asked.max_episode_steps,
         env=asked.env,
+        network=asked.network,
         save=asked.save,
         env_kwargs=asked.env_kwargs,
         baselines=asked.baselines,

@@ -29,6 +29,8 @@ class ExportArguments:
     """Largest difference from the original on 1,000 observations, relative to numbers above 1."""
     env: str | None = None
     """The environment's factory, `module:name` or `file.py:name`, for a run trained with a callable."""
+    network: str | None = None
+    """The run's network as FILE.py:NAME, where it was given in Python and cannot be imported."""
     opset: int | None = None
     """The ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter."""
     base: str | None = None
@@ -40,7 +42,9 @@ class ExportArguments:
 def run_command(arguments: list[str]) -> int:
     """Run `slipstream export`, and return the exit code."""
     a = parse_options(ExportArguments, arguments, "slipstream export")
-    e = export(a.run, a.format, out=a.out, tolerance=a.tolerance, env=a.env, opset=a.opset, base=a.base)
+    e = export(
+        a.run, a.format, out=a.out, tolerance=a.tolerance, env=a.env, network=a.network, opset=a.opset, base=a.base
+    )
     if a.json:
         put(e.to_dict())
         return 0

@@ -21,6 +21,8 @@ class Judge:
     run's complete test had."""
     env: str | None = None
     """The run's environment as `file.py:Name` or `module:Name`, if it cannot be imported."""
+    network: str | None = None
+    """The run's network as FILE.py:NAME, where it was given in Python and cannot be imported."""
     base: str | None = None
     """Likewise the controller of --base."""
     against: str | None = None
@@ -41,6 +43,7 @@ def run_command(arguments: list[str]) -> int:
         asked.run,
         asked.episodes,
         env=asked.env,
+        network=asked.network,
         base=asked.base,
         against=asked.against,
         show=show,

@@ -33,6 +33,8 @@ class ReplayArguments:
     """With --worker: write its rollout, gradient, loss and weights there (.npz and .json)."""
     env: str | None = None
     """The environment's factory, `module:name` or `file.py:name`, for a run trained with a callable."""
+    network: str | None = None
+    """The run's network as FILE.py:NAME, where it was given in Python and cannot be imported."""
     json: bool = False
     """Print one JSON object."""
 
@@ -44,7 +46,14 @@ def replay_command(arguments: list[str]) -> int:
 
     try:
         r = replay(
-            a.run, until_update=a.until_update, begin=a.begin, worker=a.worker, debug=a.pdb, dump=a.dump, env=a.env
+            a.run,
+            until_update=a.until_update,
+            begin=a.begin,
+            worker=a.worker,
+            debug=a.pdb,
+            dump=a.dump,
+            env=a.env,
+            network=a.network,
         )
     except Differs as e:
         if not a.json:

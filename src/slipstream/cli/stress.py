@@ -24,6 +24,8 @@ class Stress:
     """The controller (`file.py:NAME`), run or policy file to compare with; default: the run's own."""
     env: str | None = None
     """The run's environment as `file.py:Name` or `module:Name`, if it cannot be imported."""
+    network: str | None = None
+    """The run's network as FILE.py:NAME, where it was given in Python and cannot be imported."""
     base: str | None = None
     """Likewise the controller of --base."""
     json: bool = False
@@ -38,6 +40,7 @@ def run_command(arguments: list[str]) -> int:
         None if asked.sizes is None else parse_ranges(asked.sizes, "sizes"),
         episodes=asked.episodes,
         env=asked.env,
+        network=asked.network,
         base=asked.base,
         against=asked.against,
         show="none" if asked.json else "auto",

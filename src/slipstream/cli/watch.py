@@ -35,6 +35,8 @@ class WatchArguments:
     """Show a window instead of writing a file."""
     env: str | None = None
     """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
+    network: str | None = None
+    """The run's network as FILE.py:NAME, where it was given in Python and cannot be imported."""
     env_kwargs: Mapping = field(default_factory=dict)
     """Environment arguments that override the run's."""
     base: str | None = None
@@ -58,6 +60,7 @@ def run_command(arguments: list[str]) -> int:
         max_steps=a.max_steps,
         live=a.live,
         env=a.env,
+        network=a.network,
         env_kwargs=a.env_kwargs,
         base=a.base,
     )

@@ -41,7 +41,8 @@ class Access:
 
     Attributes:
         by_id: it is named by an id, so it may have a preset.
-        own_torso: the user gives the feature extractor in Python.
+        own_torso: the user gives the feature extractor in Python, or the whole network.
+        own_names: the option `network` or `own_torso`, with the name of that.
         most_copies: in one process, where its family has a limit.
         borrowed: why the user's own object is stepped, which has `borrowed_copies` environments; else empty.
         unsendable: why the user's objects cannot be sent to another process; empty if they can.
@@ -53,6 +54,7 @@ class Access:
     borrowed: str = ""
     borrowed_copies: int = 1
     unsendable: str = ""
+    own_names: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True)

@@ -77,8 +77,8 @@ class Net:
 
     torso: str = option("auto", needs=tuple(replace(each, only_for=("table",)) for each in SUITS_TABLES))
     """The feature extractor: `mlp`; the CNNs `nature`, `nips`, `biasfree`, `a3c`, `impala`; `small`, `codes` or
-    `board` for small grids; `table`; or `package.module.Torso`, a callable from observation shape to an nn.Module with
-    `out_features`. auto: a CNN for images, table where random play shows one, else mlp."""
+    `board` for small grids; `table`; or `package.module.Torso` or `file.py:NAME`, a callable from observation shape to
+    an nn.Module with `out_features`. auto: a CNN for images, table where random play shows one, else mlp."""
     parts: bool | None = on_in_new_runs()
     """Images in Dict and Tuple observations go through CNNs, and the other entries through the MLP."""
     centre: bool = option(True, acts_if=(HAS_CNN,))

@@ -138,6 +138,11 @@ class Run(Compatibility):
     """What the run starts from: the weights of a run, checkpoint, policy file or Stable-Baselines3 zip; or the clone of
     a controller (`file.py:NAME`, or a function or class in Python) or of a log (.csv, .npz, or a DataFrame). A policy
     whose weights do not fit the algorithm is cloned too."""
+    network: str = option("", kw_only=True)
+    """Your whole network: `file.py:NAME`, or in Python an nn.Module, a Keras model, its class, or a function that makes
+    one. It returns the policy and the value, or Q-values for dqn."""
+    own_torso: str = option("", documented=False, kw_only=True)
+    """The name of what `torso=` was given, so that this configuration trains no other network."""
     base: str = option(
         "",
         needs=(

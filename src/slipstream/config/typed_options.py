@@ -278,6 +278,7 @@ class TrainOptions(TypedDict, total=False):
     agent_id: bool
     seed: int
     init: object
+    network: object
     base: object
     tune: Mapping[str, object]
     critic_steps: int
@@ -347,6 +348,7 @@ class TrainOptions(TypedDict, total=False):
     keep_workers: bool
     one_per_process: bool
     processes_per_worker: int
+    own_torso: str
     teacher: Literal["controller", "log"] | None
     cloning_steps: int
     only_mask_method: bool

@@ -6,6 +6,7 @@ import inspect
 from pathlib import Path
 
 from slipstream.assembly.metrics import list_missing_metrics
+from slipstream.assembly.network_source import NetworkSource
 from slipstream.assembly.user_objects import locate_callables
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.controllers import is_controller
@@ -25,7 +26,8 @@ def fit_advice(text: str, run: Run, objects: UserObjects) -> str:
 
 def name_lacking_objects(run: Run, objects: UserObjects) -> dict[str, str]:
     """Name what only the run's own program has, by the keywords that take it; `...` stands for one without a name."""
-    given = {name: vars(objects)[name] for name, place in locate_callables(objects).items() if not place["import"]}
+    own = vars(objects) | {"network": objects.torso.given if isinstance(objects.torso, NetworkSource) else None}
+    given = {name: own[name] for name, place in locate_callables(objects).items() if not place["import"]}
     if run.base and not is_controller(run.base):
         given["base"] = objects.base
     is_built_in = is_program(run.against) and objects.against.value is None

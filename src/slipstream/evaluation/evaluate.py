@@ -14,6 +14,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any, ParamSpec
 
+from slipstream.assembly.network_source import choose_own_code
 from slipstream.assembly.program_settings import explain_other_program
 from slipstream.assembly.user_objects import (
     collect_user_objects,
@@ -115,6 +116,7 @@ def evaluate(
     scenarios: object = None,
     metrics: Mapping[str, object] | None = None,
     constraints: Mapping[str, float | str] | None = None,
+    network: object = None,
 ) -> Evaluation:
     """Evaluate a run's latest policy, a loaded one, or your own controller, in fresh environments.
 
@@ -133,6 +135,7 @@ def evaluate(
         env: replaces the run's environment; anything that `train` takes. It gets those of the run's arguments for
             which it has parameters.
         torso: the torso's factory, for a run trained with a callable.
+        network: the network of a run that had one, where it cannot be imported.
         save: a .csv or .npz file for every step of the episodes; `init` and `replay.demonstrations` read both.
         env_kwargs: arguments that override the run's.
         baselines: also play the same episodes at random and with a few constant actions; traffic gets the untrained
@@ -148,6 +151,7 @@ def evaluate(
         ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved.
         RunFailed: the environment has raised in every episode of a side.
     """
+    torso = choose_own_code(torso, network)
     if env is None and (isinstance(episodes, str) or callable(episodes) or instances.is_instance(episodes)):
         env, episodes = episodes, None
     for name, value in (("episodes", episodes), ("copies", copies), ("max_episode_steps", max_episode_steps)):

@@ -16,7 +16,9 @@ from zlib import crc32
 import gymnasium as gym
 import numpy as np
 
-from slipstream.assembly.environment import build_request, make_environment
+from slipstream.assembly import compute_path
+from slipstream.assembly.environment import build_request, get_description, make_environment
+from slipstream.assembly.own_network import get_findings
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_to_dict
 from slipstream.config.request import Request
@@ -174,6 +176,8 @@ def check_env(
             if isinstance(text, MemoryShortage):
                 outcome.problems.append(Problem("warning", text.problem, text.REMEDY))
         outcome.reasons = [*plan.describe(), f"processes: {run.processes.topology}"]
+        if run.network:
+            outcome.reasons += _check_network(run, objects, outcome)
         if not outcome.measured:
             outcome.reasons.append("the checks by random play were left out, as residual.limit or noise is given")
         outcome.sources = {
@@ -182,6 +186,18 @@ def check_env(
         }
     outcome.problems.sort(key=lambda problem: problem.severity != "error")
     return outcome
+
+
+def _check_network(run: Run, objects: UserObjects, outcome: EnvCheck) -> list[str]:
+    """Return what `train` would say of the user's network, or add its problem."""
+    try:
+        env = get_description(run, objects)
+        findings = get_findings(run, objects, env)
+    except ConfigError as error:
+        outcome.problems.append(Problem("error", str(error), "correct the network"))
+        return []
+    outcome.problems += [Problem("warning", *text.split(". ", 1)) for text in findings["warnings"]]
+    return [findings["description"], compute_path.describe_compute_path(compute_path.choose(run, objects, env))]
 
 
 class _Unusable(Exception):

@@ -13,10 +13,13 @@ from gymnasium.vector import VectorEnv
 from slipstream.assembly import compute_path
 from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.fine_tuning.inheritance import inherit_options
+from slipstream.assembly.network_source import NetworkSource, choose_own_code
 from slipstream.assembly.user_objects import (
     capture_further_modules,
     collect_user_objects,
     find_unsendable,
+    name_own_code,
+    restore_torso,
     separate_large_arguments,
 )
 from slipstream.config import arguments
@@ -30,6 +33,7 @@ from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import (
     is_controller,
+    make_name_absolute,
 )
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
@@ -43,6 +47,7 @@ from slipstream.planning.checks import check_section
 from slipstream.planning.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.planning.env_limits import WORKER_MIB
 from slipstream.planning.features import list_features
+from slipstream.planning.own_network import DEFAULT_ALGORITHM
 from slipstream.planning.plan import Plan
 from slipstream.planning.resolver import draft_run, is_derived, resolve, resolve_again
 from slipstream.processes.launcher import Launcher
@@ -54,6 +59,7 @@ DIFFERENCE_REMEDY = (
     "A worker imports the modules of the simulator and the controller afresh, so make this program's changes to them, "
     "such as a patched method or a private setting, in env_kwargs or in the constructor of either"
 )
+OWN_CODE = ("network", "own_torso")
 Examine = Callable[[Run, UserObjects], Facts]
 
 
@@ -65,7 +71,10 @@ def make_request(
     preset: bool = True,
 ) -> tuple[Request, UserObjects]:
     """Split the arguments of `train` into a request and the Python objects that no file can hold."""
+    settings = dict(settings)
+    network = settings.pop("network", None)
     request = read_request(env if isinstance(env, str) else None, settings, config, preset)
+    request, torso = _take_own_code(request, choose_own_code(torso, network))
     borrow = request.exclusive and request.stated.get("backend") != "process"
     kwargs = request.stated.get("env_kwargs", request.config.env_kwargs if request.config else None)
     objects = collect_user_objects(request.env if env is None else env, torso, kwargs, borrow)
@@ -74,6 +83,26 @@ def make_request(
             name, objects = name_player(request.stated[option], objects)
             request = request.with_arguments({option: name})
     return request if objects.env is None else replace(request, env=registry.get_env_name(objects.env)), objects
+
+
+def _take_own_code(
+    request: Request, given: Callable[..., object] | None
+) -> tuple[Request, Callable[..., object] | None]:
+    """Take the network or the torso that a configuration names, unless the call gives one."""
+    named = (vars(request.config) if request.config else {}) | request.stated
+    if given is None:
+        given = choose_own_code(None, named.get("network")) or restore_torso(named.get("own_torso", ""))
+    request = replace(
+        request,
+        arguments={name: value for name, value in request.arguments.items() if name not in OWN_CODE},
+        file={name: value for name, value in request.file.items() if name not in OWN_CODE},
+        config=request.config and replace(request.config, network="", own_torso=""),
+    )
+    if isinstance(torso := request.stated.get("net.torso"), str) and ".py:" in torso:
+        request = request.with_arguments({"net.torso": make_name_absolute(torso)})
+    if isinstance(given, NetworkSource) and request.config is None and "algorithm" not in request.stated:
+        request = request.with_arguments({"algorithm": DEFAULT_ALGORITHM})
+    return request, given
 
 
 def make_plan(request: Request, objects: UserObjects, examine: Examine | None = None) -> Plan:
@@ -174,6 +203,7 @@ def find_access(request: Request, objects: UserObjects) -> Access:
     access = Access(
         by_id=objects.env is None and not registry.is_python(request.env),
         own_torso=objects.torso is not None,
+        own_names=tuple(name_own_code(objects).items()),
         most_copies=registry.find_family(objects.env or request.env).copies,
     )
     if isinstance(env := objects.env, instances.Instance) and env.borrowed:

@@ -10,6 +10,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from slipstream.assembly.network_source import choose_own_code
 from slipstream.config.machine import use_one_thread
 from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json
@@ -99,6 +100,7 @@ def export(
     env_kwargs: dict[str, Any] | None = None,
     opset: int | None = None,
     base: Any = None,
+    network: object = None,
 ) -> Export:
     """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original.
 
@@ -114,6 +116,7 @@ def export(
         tolerance: the largest difference from the original on 1,000 observations, relative to numbers above 1.
         env: the environment's factory, for a run trained with a callable.
         torso: the torso's factory, for a run trained with a callable.
+        network: the network of a run that had one, where it cannot be imported.
         env_kwargs: arguments that override the run's, for the environment that the file is verified with.
         opset: the ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter.
         base: the controller of a run with `base`, if it cannot be imported. The file holds only its correction.
@@ -122,6 +125,7 @@ def export(
         ConfigError: no policy there, a format that cannot take its network, or an extra that is missing.
         RunFailed: the file differs from the original; it is not kept.
     """
+    torso = choose_own_code(torso, network)
     if format is None:
         format = FORMAT_BY_SUFFIX.get(Path(out or "").suffix.lower())
     if format is not None and format not in KINDS + OF_VALUES:
@@ -238,9 +242,10 @@ def _write_verified_files(
             )
             formats.write(kind, format, standalone, temporary, about)
             theirs = verify.run_exported_policy(standalone, kind.read(temporary, standalone), seen)
-            for name, gap in verify.measure_differences(
-                subject.head, verify.run_original_policy(policy, subject, seen), theirs
-            ).items():
+            ours = verify.run_original_policy(policy, subject, seen)
+            if policy.run.network and subject.head.choices and not standalone.by_value:
+                ours, theirs = (verify.centre_logits(subject.head, each) for each in (ours, theirs))
+            for name, gap in verify.measure_differences(subject.head, ours, theirs).items():
                 deviations[name] = max(gap, deviations.get(name, 0.0))
         worst = max(deviations, key=lambda name: deviations[name])
         if not deviations[worst] <= tolerance:

@@ -288,6 +288,10 @@ class Translation:
     # -- policies
 
     def _check_torsos(self) -> None:
+        if self.network.torso is None:
+            raise ConfigError(
+                f"format: {self.format} takes no network of your own; the formats onnx and torch.export do"
+            )
         for torso in (self.network.torso, self.network.value_torso or self.network.torso):
             if type(torso) not in (MLP, TableTorso, Board):
                 raise ConfigError(

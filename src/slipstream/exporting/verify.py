@@ -29,6 +29,7 @@ from slipstream.policies.standalone import Standalone, list_input_affines, split
 from slipstream.policies.subjects import Subject
 from slipstream.rollout import Array, Environment
 
+LEAST_LOGIT = -60.0  # below it, float32 has no probability
 COPIES = 4
 MAX_EPISODE_STEPS = 60  # episodes are truncated here, so that the data contains resets
 
@@ -215,6 +216,13 @@ def decode_to_raw_inputs(standalone: Standalone, encoded: Array) -> list[Array]:
     if not np.array_equal(encoder.encode(nest_values(space, iter(parts)), (len(encoded),)), encoded):
         raise RunFailed(f"observations of {space} could not be told from what the policy sees of them")
     return parts
+
+
+def centre_logits(head: distributions.Head, outputs: Outputs) -> Outputs:
+    """Subtract the largest logit. A network of the user's may normalize its logits, which the kernels leave out."""
+    parts = np.split(outputs["parameters"], np.cumsum(head.sizes)[:-1], -1)
+    centred = np.concatenate([part - part.max(-1, keepdims=True) for part in parts], -1)
+    return outputs | {"parameters": np.maximum(centred, LEAST_LOGIT)}
 
 
 def measure_differences(head: distributions.Head, one: Outputs, other: Outputs) -> dict[str, float]:

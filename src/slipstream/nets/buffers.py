@@ -14,7 +14,7 @@ from slipstream.nets.frozen import has_running_statistics, set_module_mode
 TRIAL_BATCH = 4
 
 
-def freeze_buffers(torso: nn.Module, shape: tuple[int, ...], name: str) -> None:
+def freeze_buffers(torso: nn.Module, shape: tuple[int, ...], name: str, option: str = "net.torso") -> None:
     """Turn finite float32 buffers into parameters without a gradient, so that checkpoints and policy files hold them.
 
     Raises:
@@ -24,7 +24,7 @@ def freeze_buffers(torso: nn.Module, shape: tuple[int, ...], name: str) -> None:
         return
     if changing := _find_changing_buffer(torso, shape):
         raise ConfigError(
-            f"net.torso: {name} changes its buffer {changing} (running statistics, as in BatchNorm), which workers "
+            f"{option}: {name} changes its buffer {changing} (running statistics, as in BatchNorm), which workers "
             "do not share; use LayerNorm, or keep the statistics of a pretrained layer by calling its eval() or "
             "requires_grad_(False) in the constructor"
         )

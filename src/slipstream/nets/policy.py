@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 from torch import Tensor, nn
 
 from slipstream.config.options import Net
+from slipstream.config.registry import import_file
 from slipstream.errors import ConfigError, nearest
 from slipstream.nets.buffers import freeze_buffers
 from slipstream.nets.cores import LSTM, Attention
@@ -261,7 +262,10 @@ def make_torso(
         provided = _import_torso(net.torso)
     torso = provided(shape)
     if not isinstance(torso, nn.Module) or not hasattr(torso, "out_features"):
-        raise ConfigError(f"net.torso: {net.torso} must return an nn.Module with an attribute out_features")
+        raise ConfigError(
+            f"net.torso: {net.torso} must return an nn.Module with an attribute out_features; "
+            "a whole network is for network="
+        )
     if net.fixed_modules:
         mark_fixed_modules(torso)
     freeze_buffers(torso, shape, net.torso)
@@ -277,8 +281,10 @@ def _find_kind(shape: tuple[int, ...], net: Net) -> Torso | None:
 
 def _import_torso(name: str) -> Callable[..., Any]:
     path, _, attribute = name.replace(":", ".").rpartition(".")
+    file = name.rpartition(":")[0]
     try:
-        factory: Callable[..., Any] = getattr(importlib.import_module(path), attribute)
+        module = import_file("net.torso", file) if file.endswith(".py") else importlib.import_module(path)
+        factory: Callable[..., Any] = getattr(module, attribute)
         if not callable(factory):
             raise ValueError("not callable")
     except (ImportError, ValueError, AttributeError) as error:
@@ -286,8 +292,8 @@ def _import_torso(name: str) -> Callable[..., Any]:
         hint = "".join(f" Did you mean {near}?" for near in nearest(name, names)[:1])
         cause = f" ({error})" if path else ""
         raise ConfigError(
-            f"net.torso: {name!r} is neither one of {', '.join(names)} nor an importable 'package.module.Torso'"
-            f"{cause}.{hint}"
+            f"net.torso: {name!r} is neither one of {', '.join(names)} nor an importable 'package.module.Torso' "
+            f"or FILE.py:NAME{cause}.{hint}"
         ) from None
     return factory
 

@@ -13,6 +13,7 @@ from slipstream.config.registry import find_algorithm, find_rule, list_built_in_
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError, unknown
 from slipstream.planning.learner_kind import find_learner
+from slipstream.planning.own_network import check_own_network
 from slipstream.planning.time_limits import parse_duration
 
 TRAIT = "run.traits."  # the message of a condition on a trait may name the algorithms that have it, as {able}
@@ -25,6 +26,8 @@ EXTRAS = {  # an option of `watch` -> its module, and the extra that installs it
 
 def check_run(run: Run) -> None:
     """Raise ConfigError for invalid options; it names the option, its value and what is allowed."""
+    if run.network:
+        check_own_network(run)
     find_rule(run.update)
     settings = list(list_run_settings(run))
     for setting in settings:

@@ -36,6 +36,7 @@ from slipstream.planning.decisions.conditions import REFERENCE_WORKERS, count_re
 from slipstream.planning.env_limits import fit_environments
 from slipstream.planning.features import list_features
 from slipstream.planning.learner_kind import find_learner
+from slipstream.planning.own_network import check_own_network, drop_network_defaults
 from slipstream.planning.plan import OptionSource, Origin, Plan, list_values
 from slipstream.planning.throughput import Costs, scale_overheads
 from slipstream.planning.time_limits import estimate_speed, get_time_limit, shorten_rollouts
@@ -69,8 +70,20 @@ def resolve(request: Request, access: Access, facts: Facts | None, machine: Mach
     if request.config is None:
         plan = _ignore_redundant_options(blank, stated, plan)
     if access.own_torso:
-        find_learner(plan.run.algorithm).check_own_torso(plan.run)
+        plan = _adopt_own_code(plan, request.fixed)
     return _record_stated_origins(plan)
+
+
+def _adopt_own_code(plan: Plan, stated: Json) -> Plan:
+    names: Json = dict(plan.access.own_names)
+    run = replace(plan.run, **names)
+    if not run.network:
+        find_learner(run.algorithm).check_own_torso(run)
+        return replace(plan, run=run)
+    if plan.request.config is None:
+        run = drop_network_defaults(run, stated)
+    check_own_network(run)
+    return replace(plan, run=run)
 
 
 def resolve_again(plan: Plan, arguments: Mapping[str, object] | None = None, cores: int = 0) -> Plan:

@@ -14,6 +14,7 @@ import numpy as np
 
 from slipstream.assembly import store_contents
 from slipstream.assembly.environment import find_spare_index
+from slipstream.assembly.network_source import choose_own_code
 from slipstream.assembly.policy_contents import restore_run
 from slipstream.assembly.user_objects import drop_foreign_arguments, load_user_objects, override_env_kwargs
 from slipstream.config.argument_values import are_same
@@ -42,6 +43,7 @@ def load(
     env_kwargs: dict[str, Any] | None = None,
     base: Any = None,
     check_base: bool = True,
+    network: object = None,
 ) -> Policy:
     """Load the policy of a policy file, of a run's newest intact checkpoint, of a checkpoint, or of a pool member.
 
@@ -54,6 +56,7 @@ def load(
         env: an environment for evaluation, in the place of the run's environment; anything that `train` takes. It
             is not opened here, except for runs of formats 1 and 2.
         torso: the torso's factory, for a run trained with a callable.
+        network: the network of a run that had one, where it cannot be imported.
         env_kwargs: arguments that override the run's, likewise.
         base: the controller, for a run with `base`. A run imports it by its name if it can; a policy file never does.
         check_base: ask that controller for its actions on some stored observations. False accepts a retuned one, for
@@ -62,6 +65,7 @@ def load(
     Raises:
         ConfigError: nothing there to load, it is damaged, or the controller has changed.
     """
+    torso = choose_own_code(torso, network)
     policy = _load_policy(run, which, env, torso, env_kwargs)
     if base is not None:
         if not policy.run.base:

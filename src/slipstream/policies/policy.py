@@ -22,6 +22,7 @@ from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.environment import get_description, make_environment, make_stand_in
 from slipstream.assembly.flat_network import TorchFree
 from slipstream.assembly.normalization import make_normalizer
+from slipstream.assembly.own_network import check_same_network, get_findings
 from slipstream.assembly.policy_contents import collect_policy_contents
 from slipstream.config.options import Net
 from slipstream.config.run import Run, UserObjects
@@ -40,6 +41,7 @@ from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.envs.residual.parameters import Parameters
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ArgumentError, ConfigError, format_one_line
+from slipstream.experience.normalizer import CLIP
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy_file import PolicyFile, Usage
@@ -75,6 +77,9 @@ class Policy:
         self.env: Any = make_stand_in(run, self.description)
         self.kind = make_policy_kind(run)
         self._flat = flat = self.kind.build(objects, self.description, on_device=False)
+        if run.network:
+            stored = loaded.state.get("parts", {}).get("network", {})
+            check_same_network(stored, get_findings(run, objects, self.description))
         if loaded.arrays["weights"].shape != flat.weights.shape:
             raise ConfigError(f"{loaded.path}: its weights do not fit a network of {len(flat.weights):,} parameters")
         flat.weights[:] = loaded.arrays["weights"]
@@ -204,12 +209,28 @@ class Policy:
         arrays = {"weights": self._flat.weights.copy(), "moments": self._moments.copy()}
         return checkpoint.SavedPolicy(self.checkpoint, state, arrays)
 
-    @cached_property
+    @property
     def network(self) -> Any:
         """The inner torch module, which shares its weights with `act`. It takes encoded, normalized observations.
 
-        `as_module` gives one that takes the environment's.
+        For a run with `network`, it is of your own class. `as_module` gives one that takes the environment's.
         """
+        if not self.run.network:
+            return self.inner_module
+        if self.normalizer.obs:
+            warnings.warn("this network needs standardized observations; see observation_statistics", stacklevel=2)
+        return self.inner_module.original
+
+    @property
+    def observation_statistics(self) -> tuple[Array, Array, float] | None:
+        """The mean, scale and limit of a single agent's network, which gets clip((x - mean) * scale, -limit, limit)."""
+        if self.description.team is not None or not self.normalizer.obs:
+            return None
+        return self.normalizer.mean.copy(), self.normalizer.scale.copy(), CLIP
+
+    @cached_property
+    def inner_module(self) -> Any:
+        """The torch module with the interface of `nets.policy.Policy`, which shares its weights with `act`."""
         if not self.compiled:
             return self._flat.network
         from slipstream.nets.policy import adopt
@@ -429,7 +450,8 @@ class Policy:
 
     def _name_state(self) -> str:
         if self.state_size:
-            return f"is recurrent (net.core {self.run.net.core}), and has kept its hidden state"
+            core = "" if self.run.network else f" (net.core {self.run.net.core})"
+            return f"is recurrent{core}, and has kept its hidden state"
         if self.description.has_levels:
             return "is hierarchical, and has kept its subgoal and its clock"
         if self.needs_base and not inspect.isroutine(find_base(self.run, self.objects)):

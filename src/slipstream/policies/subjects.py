@@ -43,7 +43,7 @@ class TrainedPolicy(Protocol):
     @property
     def needs_mask(self) -> bool: ...
     @property
-    def network(self) -> Any: ...
+    def inner_module(self) -> Any: ...
     @property
     def value_unit(self) -> float: ...
 
@@ -82,7 +82,7 @@ def list_subjects(policy: TrainedPolicy) -> list[Subject]:
         tables = locate_raw_tables(policy.run.net, policy.description)
         return [
             Subject(
-                copy.deepcopy(policy.network),
+                copy.deepcopy(policy.inner_module),
                 env.encoder,
                 env.decoder,
                 env.head,
@@ -95,7 +95,7 @@ def list_subjects(policy: TrainedPolicy) -> list[Subject]:
 
 
 def _make_team_subject(policy: TrainedPolicy, g: int) -> Subject:
-    env, team, part = policy.env, policy.network, policy.env.parts[g]
+    env, team, part = policy.env, policy.inner_module, policy.env.parts[g]
     agents = {i: env.names[i] for i in np.flatnonzero(env.network == g).tolist()}
     first, several = next(iter(agents)), isinstance(team, MultiPolicy)
     encoder, network = env.encoders[first], copy.deepcopy(team.each[g] if several else team)

@@ -39,7 +39,8 @@ KEPT_POLICY = re.compile(
     r"checkpoints/(best(-until-\d+)?|clone|peak|filmed\.safetensors)|pool/\d+\.safetensors"
     r"|proof/policy(-\d+)*\.safetensors"
 )
-NAMING_CODE = ("env", "algorithm", "net.torso", "update", "compress", "replay.kind")  # options that may be imported
+# The options that may be imported.
+NAMING_CODE = ("env", "algorithm", "network", "net.torso", "update", "compress", "replay.kind")
 WISH = ".save"  # this file's presence requests a checkpoint
 
 
@@ -304,9 +305,8 @@ def _is_of_run(config: Json, directory: Path) -> bool:
     """Whether a configuration names the same code as one that the run has had."""
 
     def list_code_options(options: Json) -> list[tuple[str, object]]:
-        return [
-            (name, value) for name, value in sorted(flatten_options(options).items()) if name.lower() in NAMING_CODE
-        ]
+        named = sorted(flatten_options(options).items())
+        return [(name, value) for name, value in named if name.lower() in NAMING_CODE and value != ""]
 
     if list_code_options(config) == list_code_options(read_config(directory / "config.yaml")):
         return True

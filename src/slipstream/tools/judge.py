@@ -10,6 +10,7 @@ from numbers import Integral
 from pathlib import Path
 
 from slipstream.assembly.metrics import list_missing_metrics
+from slipstream.assembly.network_source import choose_own_code
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import count_listed_episodes, select_split
@@ -48,6 +49,7 @@ def judge(
     show: str = "auto",
     evaluate_time_limit: int | None = None,
     recorded: bool = False,
+    network: object = None,
 ) -> Verdict:
     """Test a run's newest policy against its controller, and keep the new verdict. A correction that wins is delivered.
 
@@ -55,7 +57,7 @@ def judge(
         run: a run directory, or the result of `train`.
         episodes: of each player. Default: 100, or as few as 12 if they take minutes; never fewer than the run's
             complete test had. A list of scenarios is played once.
-        env, torso, base, against, metrics: those of the run, where they cannot be imported.
+        env, network, torso, base, against, metrics: those of the run, where they cannot be imported.
         show: `none` prints nothing.
         evaluate_time_limit: as in `train`, for a run that was not given one. Its later tests keep it; 0 clears it.
         recorded: compute the verdict of the last test again from its record. That needs no simulator, and changes
@@ -66,6 +68,7 @@ def judge(
         RunFailed: the test has failed; the earlier verdict stays.
         Interrupted: Ctrl-C; the scenarios until then give the verdict, unless the earlier one had more.
     """
+    torso = choose_own_code(torso, network)
     if episodes is not None and not (isinstance(episodes, Integral) and episodes >= MIN_EPISODES):
         raise ConfigError(f"episodes: {abbreviate_value(episodes)} is not a whole number of at least {MIN_EPISODES}")
     directory = require_run(run)

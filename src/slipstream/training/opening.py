@@ -15,6 +15,7 @@ from typing import NamedTuple
 from gymnasium.vector import VectorEnv
 
 from slipstream.assembly.features import list_features
+from slipstream.assembly.network_source import choose_own_code
 from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
 from slipstream.config.argument_values import are_same
 from slipstream.config.arguments import External, separate_arguments
@@ -256,6 +257,8 @@ def reopen_run(
     directory = Path(run)
     _require_run_directory(directory)
     secure_proof(directory)
+    settings.pop("own_torso", None)
+    torso = choose_own_code(torso, settings.pop("network", None))
     given = UserObjects()
     if "against" in settings:
         settings["against"], given = name_opponent(settings["against"], given)

@@ -8,7 +8,7 @@ import warnings
 from dataclasses import replace
 from pathlib import Path
 
-from slipstream.assembly.user_objects import separate_large_arguments
+from slipstream.assembly.user_objects import name_own_code, separate_large_arguments
 from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.request import Request
 from slipstream.config.user_objects import UserObjects
@@ -64,6 +64,10 @@ def get_finished_result(directory: Path, settings: Json, objects: UserObjects, e
     if not (checkpoint.list_checkpoints(directory) and (directory / "summary.json").exists()):
         return None
     state, old = checkpoint.load_newest(directory).state, load_config(directory / "config.yaml")
+    if (network := name_own_code(objects).get("network", "")) != old.network:
+        raise ConfigError(
+            f"network: {directory} is a run of {old.network or 'a built-in one'}, not of {network or 'that'}"
+        )
     total = settings.get("total_steps", old.total_steps)
     ended_early = state["solved_at"] is not None or (directory / "budget.json").exists()
     if state["steps"] < total and (not ended_early or total != old.total_steps):

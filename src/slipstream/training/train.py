@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Unpack
 
+from slipstream.assembly.network_source import choose_own_code
 from slipstream.config.files import load_config
 from slipstream.config.request import read_request
 from slipstream.config.run import Run
@@ -59,7 +60,8 @@ def train(
         resume: continue the run in `run` if there is one, or return its result if it has finished. A job that SLURM
             has requeued does so by itself.
         run: directory of the run; default `runs/<env>-<algorithm>-<time>`.
-        torso: a callable from observation shape to an nn.Module with `out_features`.
+        torso: a callable from observation shape to an nn.Module with `out_features`. A whole network of yours, with
+            its heads and its recurrent state, is the option `network`.
         show: `auto` (live on a terminal, else lines), `plain` or `none`.
         options: a whole configuration; without it the preset or the derived configuration is the base.
         launcher: a launcher that is already importing (the command line starts one early).
@@ -115,8 +117,8 @@ def resume(
 ) -> Result:
     """Resume a run from its newest intact checkpoint, with its own configuration.
 
-    `settings` override that configuration, and every difference is shown and logged. `env` and `torso` are needed where
-    the run's own cannot be imported. The other arguments are as in `train`.
+    `settings` override that configuration, and every difference is shown and logged. `env`, `network` and `torso` are
+    needed where the run's own cannot be imported. The other arguments are as in `train`.
 
     With another `env` or `env_kwargs`, or after the environment's code was edited, the best policy so far is kept as
     `checkpoints/best-until-STEP`, and evaluations and targets start again.
@@ -133,6 +135,7 @@ def resume(
         on_checkpoint=on_checkpoint,
     )
     run = make_lasting(run)
+    torso = choose_own_code(torso, settings.pop("network", None))
     pending = reopen_run(run, env, torso, read_request(None, settings).stated, Segments(show, launcher, called))
     return finish(pending, notify)
 

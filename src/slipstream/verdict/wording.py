@@ -84,12 +84,12 @@ OPTIONS = {  # as a flag, and as a keyword
 }
 # The function of each command, and the run's Python objects that it takes.
 FUNCTIONS = {
-    "resume": ("resume", ("env", "torso", "base", "against", "metrics")),
-    "judge": ("judge", ("env", "torso", "base", "against", "metrics")),
-    "eval": ("evaluate", ("env", "torso", "base")),
-    "export": ("export", ("env", "torso", "base")),
-    "stress": ("stress", ("env", "torso", "base", "against")),
-    "replay": ("replay", ("env", "torso")),
+    "resume": ("resume", ("env", "network", "torso", "base", "against", "metrics")),
+    "judge": ("judge", ("env", "network", "torso", "base", "against", "metrics")),
+    "eval": ("evaluate", ("env", "network", "torso", "base")),
+    "export": ("export", ("env", "network", "torso", "base")),
+    "stress": ("stress", ("env", "network", "torso", "base", "against")),
+    "replay": ("replay", ("env", "network", "torso")),
 }
 
 

@@ -69,6 +69,7 @@ class Writer:
         # the gradient asked for at the last poll, if a worker has left one
         gradient = store.gradients[-1] if not store.control[Word.SAMPLE_WANTED] and store.gradients[-1].any() else None
         for name, shape, offset in self.pieces:
+            name = name.removeprefix("network.")  # the user's own names
             span = slice(offset, offset + int(np.prod(shape)))
             self.events.write_histogram(f"weights/{name}", steps, snapshot.weights[span])
             if gradient is not None:

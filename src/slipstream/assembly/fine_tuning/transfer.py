@@ -24,6 +24,7 @@ POLICY = "the policy"
 SMALL = "the small policy"
 GROUPS = {  # by the first part of a parameter's name; a group is taken whole or not at all
     "torso": POLICY,
+    "network": POLICY,
     "core": POLICY,
     "pi": POLICY,
     "log_std": "the action noise",
@@ -119,6 +120,7 @@ def _check(
         if here.get(name) != there.get(name):
             was, now = (list(shapes[name]) if name in shapes else "missing" for shapes in (there, here))
             torso = f", and torso= must be {source.custom_torso}" if source.custom_torso else ""
+            torso = torso.replace("torso= must be network ", "network= must be ")
             if not torso and (own := source.options["net"]["torso"]) != run.net.torso:
                 torso = f", and net.torso is {own} there and {run.net.torso} here"
             origin = f"; it was trained on {source.env}" if source.env and source.env != run.env else ""

@@ -30,6 +30,7 @@ from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.experience import inference_client
 from slipstream.policies.kinds.network import NetworkKind
+from slipstream.policies.kinds.own_network import OwnNetworkKind
 from slipstream.rollout import Environment
 from slipstream.store.layout import Layout
 from slipstream.store.optimizer import get_state_layout
@@ -50,7 +51,7 @@ class GradientBuilder(Builder):
         self.add_storage = add_storage
 
     def make_policy(self) -> PolicyKind:
-        return NetworkKind(self.run)
+        return OwnNetworkKind(self.run) if self.run.network else NetworkKind(self.run)
 
     def plan_layout(self, env: Environment, flat: FlatNetwork, traits: Traits, parts: RunParts) -> Layout:
         return self.add_storage(_plan_layout(self.run, env, flat, traits), self.run, env, flat.network, parts)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from copy import copy
 from dataclasses import replace
 from functools import partial
@@ -51,6 +52,7 @@ class CompiledPolicy:
 
     resting: tuple[tuple[int, int], ...] = ()
     beginnings = (0,)  # of each network in the flat vector
+    units: tuple[Array, Array] | None = None  # a diagonal matrix and a bias, from the network's Gaussian to the raw one
 
     def __init__(
         self,
@@ -65,7 +67,9 @@ class CompiledPolicy:
         vectors: tuple[Array, Array] | None = None,
     ) -> None:
         """`own`: with a centralized critic, the features that the actor sees. `vectors`: its weights and gradient."""
-        self.make_alike = partial(CompiledPolicy, library, shape, head, net, own=own, relative=relative, tables=tables)
+        self.make_alike: Callable[..., CompiledPolicy] = partial(
+            CompiledPolicy, library, shape, head, net, own=own, relative=relative, tables=tables
+        )
         self.library = copy(library)  # its own, for `Library.record_calls`
         self.shape = shape
         self.head = head
@@ -92,14 +96,14 @@ class CompiledPolicy:
             self.log_std = flat.get_weight("log_std")[None]
             self.by_log_std = flat.get_gradient("log_std")
 
-        self.lstm = None
+        self.lstm: lstm.CompiledLSTM | None = None
         self.state_size = 0
         if net.core == "lstm":
             weights = [*map(flat.get_weight, lstm.NAMES)]
             self.lstm = lstm.CompiledLSTM(self.library, weights, [*map(flat.get_gradient, lstm.NAMES)])
             self.state_size = 2 * net.core_size
 
-        self.encoder = self.kind.make_compiled(flat, "torso", of_actor, net)
+        self.encoder: CompiledTorso = self.kind.make_compiled(flat, "torso", of_actor, net)
         self.torso: Layers | None = None
         self.pi: CompiledHead
         own_head = self.encoder.make_head()
@@ -159,7 +163,12 @@ class CompiledPolicy:
             log_std = np.empty((1, self.head.deviations), F32)
             self.library.product(self.log_std, self.ties, None, False, log_std)
         self.library.assign(log_std, False, params[:, self.outputs :])
-        return params
+        return params if self.units is None else self._change_units(params, *self.units)
+
+    def _change_units(self, params: Array, matrix: Array, bias: Array | None) -> Array:
+        changed = np.empty(params.shape, F32)
+        self.library.product(params, matrix, bias, False, changed)
+        return changed
 
     def act(self, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
         """Distribution parameters `[B, P]` of one step, and the next state."""
@@ -207,6 +216,8 @@ class CompiledPolicy:
     def backward(self, params: Array, value: Array | None) -> None:
         """Set the gradients, given those of the first rows' parameters and values; `value` None: it is not used."""
         by_params = params if params.ndim == 2 else params.reshape(-1, params.shape[-1])
+        if self.units is not None:
+            by_params = self._change_units(by_params, self.units[0], None)
         if self.log_std is not None:
             self._set_gradient_of_log_std(by_params[:, self.outputs :])
             by_params = by_params[:, : self.outputs]

@@ -73,7 +73,7 @@ UNIT_DECISIONS = (
         ),
         sets={},
         reason="the torso may rely on their units",
-        note="your torso gets observations as they are; normalize_observations standardizes them",
+        note="your network gets observations as they are; normalize_observations standardizes them",
     ),
     Decision(
         "offset",

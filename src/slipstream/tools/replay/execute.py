@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.assembly.builder import make_builder
+from slipstream.assembly.network_source import choose_own_code
 from slipstream.assembly.recorded_run import Inspection, RecordedRun, find_first_checkpoint
 from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
 from slipstream.config.files import read_config, run_from_dict
@@ -37,6 +38,7 @@ def replay(
     env: object = None,
     torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
+    network: object = None,
 ) -> Replay:
     """Re-execute a recorded run deterministically, and verify it.
 
@@ -51,12 +53,14 @@ def replay(
         dump: write its inputs and results into this directory, or to this file (.npz, and .json beside it).
         env: the environment's factory, for a run trained with a callable.
         torso: the torso's factory, likewise.
+        network: the network of a run that had one, where it cannot be imported.
         env_kwargs: those arguments of the environment that the run could not store.
 
     Raises:
         ConfigError: the run was not recorded, or cannot be, or cannot begin with that checkpoint.
         Differs: at the first difference; names worker, rollout and update.
     """
+    torso = choose_own_code(torso, network)
     directory = Path(run)
     if worker is None and (debug or dump is not None):
         raise ConfigError(f"{'pdb' if debug else 'dump'}: of which worker? Give worker, and until_update")

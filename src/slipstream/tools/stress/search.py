@@ -9,6 +9,7 @@ from dataclasses import replace
 from numbers import Integral
 
 from slipstream.assembly.metrics import list_missing_metrics
+from slipstream.assembly.network_source import choose_own_code
 from slipstream.config.metrics import read_yardstick
 from slipstream.config.robust import normalize_robust
 from slipstream.config.scenario_lists import select_split
@@ -61,6 +62,7 @@ def stress(
     base: Controller | None = None,
     against: object = None,
     show: str = "auto",
+    network: object = None,
 ) -> Margins:
     """Find, for each perturbation, the largest size at which a run's policy still beats your controller.
 
@@ -73,7 +75,7 @@ def stress(
         sizes: the perturbations to try, with their ranges as in `robust`. Default: delay, lag, gain, offset, noise and
             bias, and the others of the run's `robust`.
         episodes: of each player at each size; default 24. A list of scenarios is played once.
-        env, torso, base: those of the run, where they cannot be imported.
+        env, network, torso, base: those of the run, where they cannot be imported.
         against: the controller, run or policy to compare with; default: the run's own.
         show: `none` prints nothing.
 
@@ -83,6 +85,7 @@ def stress(
         RunFailed: the environment cannot be made.
         Interrupted: Ctrl-C; the margins until then are kept.
     """
+    torso = choose_own_code(torso, network)
     if episodes is not None and not (isinstance(episodes, Integral) and episodes >= MIN_EQUAL_EPISODES):
         least = MIN_EQUAL_EPISODES
         raise ConfigError(f"episodes: {abbreviate_value(episodes)} is not a whole number of at least {least}")

@@ -13,6 +13,7 @@ from typing import Any
 import gymnasium
 import numpy as np
 
+from slipstream.assembly.network_source import choose_own_code
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import use_one_thread
 from slipstream.config.seeding import Role, derive_seeds
@@ -80,6 +81,7 @@ def record_video(
     torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
     base: Any = None,
+    network: object = None,
 ) -> Video:
     """Record a video of a run's latest policy.
 
@@ -95,6 +97,7 @@ def record_video(
         env: the environment's factory, for a run trained with a callable. It is given `render_mode`, unless its
             environments already render.
         torso: the torso's factory, for a run trained with a callable.
+        network: the network of a run that had one, where it cannot be imported.
         env_kwargs: arguments that override the run's.
         base: the controller of a policy with `base`, if it cannot be imported.
 
@@ -102,6 +105,7 @@ def record_video(
         ConfigError: no policy there, the environment does not render, or an extra is missing.
         Interrupted: Ctrl-C or SIGTERM; the video has what was played until then.
     """
+    torso = choose_own_code(torso, network)
     for name, value in (("episodes", episodes), ("max_steps", max_steps)):
         if value < 1:
             raise ConfigError(f"{name}: {value} is too small; the minimum is 1")

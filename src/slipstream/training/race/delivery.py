@@ -102,7 +102,7 @@ def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects,
         options.pop("against", None)
         base = name_controller(trained.base) if objects.base else repr(trained.base)
         keywords = [f"{name}={value!r}" for name, value in nest_options(options).items()]
-        keywords += ["torso=..."] if objects.torso else []
+        keywords += [f"{'network' if trained.network else 'torso'}=..."] if objects.torso else []
         keywords += [f"init={name_controller(objects.controller)}"] if objects.controller else []
         keywords += [f"base={base}"] if trained.base else []
         against = name_lacking_objects(trained, objects).get("against", repr(trained.against))

@@ -6,6 +6,7 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
+from slipstream.assembly.own_network import check_same_network
 from slipstream.assembly.program_settings import explain_other_program
 from slipstream.assembly.updates import make_kl_control
 from slipstream.assembly.user_objects import locate_callables, write_user_objects
@@ -38,6 +39,7 @@ class Resumption(Start):
 
     def check_environment(self) -> None:
         compare_environments(self.context, self.loaded, self.changes)
+        check_same_network(self.loaded.state.get("parts", {}).get("network", {}), self.context.parts.network)
 
     def fill_store(self) -> None:
         context = self.context

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+from slipstream.assembly.network_source import NetworkSource
 from slipstream.assembly.run_parts import RunParts
 from slipstream.config.machine import use_one_thread
 from slipstream.config.registry import shorten_name
@@ -107,6 +108,8 @@ class Session:
         objects = dataclasses.replace(context.objects, description=None, reward_model=b"")
         values, arrays = prepare(run, objects, context.directory, self.pool, lambda: context.signal)
         context.parts = RunParts.from_dict(values["parts"])
+        if isinstance(objects.torso, NetworkSource):  # workers then need no torch where the kernels cover it
+            objects.torso.findings = context.parts.network
         context.objects = dataclasses.replace(objects, description=context.parts.description, clone={})
         if "reward_model" in arrays:
             context.objects = dataclasses.replace(context.objects, reward_model=arrays["reward_model"].tobytes())

@@ -4,11 +4,14 @@ After background subtraction, all windows that see only background have the same
 layer. One row of activations per image stands for all of them, and their gradients are summed into it. The other
 windows are gathered and multiplied as usual. So outputs and gradients are exact, the cost follows the fraction of
 changed windows, and at worst it is that of a dense convolution.
+
+A network of the user's subtracts no background. There the first image of a batch is computed whole, and a window of
+another image that equals the first image's at the same place has the same output.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
@@ -66,12 +69,19 @@ class CompiledConvolutions(CompiledTorso):
         convolutions: tuple[tuple[int, int, int], ...],
         centre: bool,
         bias_free: bool = False,
+        *,
+        names: Sequence[tuple[str, ...]] = (),
+        scale: float = 1.0,
     ) -> None:
+        """`names`: of each layer's parameters in a network of the user's, whose input is `scale` * bytes / 255."""
+        kinds = ("weight",) if bias_free else ("weight", "bias")
+        self.names = names or [tuple(f"torso.layers.{i}.{kind}" for kind in kinds) for i in range(len(convolutions))]
+        self.follows_first = bool(names)
+        self.scale = np.float32(scale)
         self.parameters, self.library, self.centre = parameters, parameters.library, centre
         *planar, self.channels_last = images.require_image_layout(shape)
         self.shape = shape
         self.convolutions = convolutions
-        self.bias_free = bias_free
         self.layers = _plan_normalized_layer(parameters) if bias_free else plan_of(parameters, "torso.fc", "relu")
         stored = "torso.background" in parameters.places
         self.background = parameters.get_weight("torso.background") if stored else np.zeros(planar, F32)
@@ -107,16 +117,21 @@ class CompiledConvolutions(CompiledTorso):
         library, pixels = self.library, self.to_planar(obs)
         n = len(pixels)
         changed, mean = np.empty((n, *pixels.shape[2:]), np.uint8), np.zeros(pixels.shape[:2], F32)
-        library.compare_pixels(pixels, self.background, changed, mean if self.centre else None)
+        reference = pixels[0].astype(F32) if self.follows_first else self.background
+        library.compare_pixels(pixels, reference, changed, mean if self.centre else None)
+        if self.follows_first:
+            changed[0] = 1
         stages: list[ConvolutionStage] = []
         for i, (channels, side, stride) in enumerate(self.convolutions):
             size = n, (changed.shape[1] - side) // stride + 1, (changed.shape[2] - side) // stride + 1
             active, rows = np.empty(size, np.uint8), np.empty(size, np.int32)
             windows = np.empty((rows.size + n, 3), np.int32)
             count = int(library.select_windows(changed, side, stride, active, rows, windows))
-            weights = self.parameters.get_weight(f"torso.layers.{i}.weight")
-            bias = None if self.bias_free else self.parameters.get_weight(f"torso.layers.{i}.bias")
-            weights = (weights.transpose(0, 2, 3, 1) if i else weights).reshape(channels, -1)
+            if self.follows_first:
+                np.copyto(rows, rows[0].copy(), where=active == 0)
+            weights, *biases = map(self.parameters.get_weight, self.names[i])
+            bias = next(iter(biases), None)
+            weights = (weights.transpose(0, 2, 3, 1) if i else self._apply_scale(weights)).reshape(channels, -1)
             stage = ConvolutionStage(side, rows, windows[:count], weights, np.empty((count, channels), F32))
             stages.append(stage)
             for part, patches in self._gather_patches(pixels, mean, stages, count):
@@ -128,6 +143,9 @@ class CompiledConvolutions(CompiledTorso):
         if keep:
             self.kept = pixels, mean, stages
         return maps.reshape(n, -1)
+
+    def _apply_scale(self, weights: Array) -> Array:
+        return weights if self.scale == 1 else weights * self.scale
 
     def _gather_patches(
         self, pixels: Array, mean: Array, stages: list[ConvolutionStage], count: int
@@ -154,8 +172,8 @@ class CompiledConvolutions(CompiledTorso):
         by_maps = by_features.reshape(learned, grad.shape[1], -1)
         library.scatter_maps(grad, last.rows[:learned].reshape(learned, -1), by_maps)
         for i, stage in reversed(list(enumerate(stages))):
-            dw = self.parameters.get_gradient(f"torso.layers.{i}.weight")
-            db = None if self.bias_free else self.parameters.get_gradient(f"torso.layers.{i}.bias")
+            dw, *of_biases = map(self.parameters.get_gradient, self.names[i])
+            db = next(iter(of_biases), None)
             library.relu_backward(stage.outputs, grad, db)
             count = len(pixels) + int(np.searchsorted(stage.windows[len(pixels) :, 0], learned))
             by_weights = np.zeros_like(stage.weights)
@@ -166,4 +184,5 @@ class CompiledConvolutions(CompiledTorso):
                     library.product(grad[part], stage.weights, None, False, patches)
                     library.scatter_windows(by_inputs, stages[i - 1].rows, stage.windows[part], stage.side, patches)
             ordered = dw.transpose(0, 2, 3, 1) if i else dw
-            ordered[:], grad = by_weights.reshape(ordered.shape), by_inputs
+            ordered[:] = (by_weights if i else self._apply_scale(by_weights)).reshape(ordered.shape)
+            grad = by_inputs

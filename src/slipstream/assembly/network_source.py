@@ -1,0 +1,146 @@
+"""What `network=` was given, in a form that a worker imports only if it needs the module."""
+
+from __future__ import annotations
+
+import functools
+import os
+import pickle
+import re
+import sys
+from collections.abc import Callable
+from contextlib import nullcontext, suppress
+from copy import deepcopy
+from typing import Any
+
+import cloudpickle
+
+from slipstream.config.values import Json
+from slipstream.envs import factories
+from slipstream.envs.controllers import make_name_absolute
+from slipstream.envs.core.registrations import locate_definition
+from slipstream.errors import ConfigError, abbreviate_value, format_one_line, nearest
+
+IMPORTABLE = re.compile(r".+:[\w.]+")
+IN_PYTHON = " (given in Python)"
+
+
+class NetworkSource:
+    """A class, a factory, an instance, or the name of one. It takes the place of a torso in `UserObjects`.
+
+    Attributes:
+        name: the value of the option `network`.
+        title: a name for messages.
+        given: the class, the factory or the instance; None until this process has needed it.
+        findings: those of the last examination; see `nets.own.examination`.
+    """
+
+    def __init__(self, given: Any) -> None:
+        self.findings: Json = {}
+        self.given: Any = None
+        self._packed = b""
+        keras = sys.modules.get("keras")
+        self._has_keras = keras is not None and keras.backend.backend() == "torch"
+        if isinstance(given, str | os.PathLike):
+            self.name = _check_name(os.fspath(given))
+            self.title = self.name.rpartition(":")[2]
+        elif not callable(given):
+            raise ConfigError(
+                f"network: {abbreviate_value(given)} is not a network; give an nn.Module, its class, a function that "
+                "makes one, or FILE.py:NAME"
+            )
+        elif hasattr(given, "get_weights") and not isinstance(given, type):  # a Keras model
+            self._name_object(type(given).__name__, None)
+            self.given = given
+        elif hasattr(given, "state_dict") and not isinstance(given, type):
+            self._name_object(type(given).__name__, None)
+            self.given = _copy_instance(given)
+        else:
+            inner = given.func if isinstance(given, functools.partial) else given
+            title = getattr(inner, "__name__", type(inner).__name__).replace("<lambda>", "the network")
+            self._name_object(title, locate_definition(given)[0])
+            self.given = given
+
+    def _name_object(self, title: str, path: str | None) -> None:
+        self.title = title
+        is_of_file = path is not None and path.partition(":")[0] in factories.FILE_MODULES
+        self.name = title + IN_PYTHON if path is None or is_of_file else path
+
+    @property
+    def is_importable(self) -> bool:
+        """Whether a later command finds it by its name."""
+        return not self.name.endswith(IN_PYTHON)
+
+    def __call__(self) -> Any:
+        """Return the class, the factory or the instance."""
+        if self._has_keras and "keras" not in sys.modules:  # in a worker
+            os.environ["KERAS_BACKEND"] = "torch"
+        if self.given is None:
+            self.given = _unpack(self._packed) if self._packed else import_definition("network", self.name)
+        return self.given
+
+    def __getstate__(self) -> Json:
+        is_named = self.given is None or (self.is_importable and not self._packed)
+        if not is_named and not self._packed:
+            self._packed = _pack(self.given)
+        return vars(self) | {"given": None}
+
+
+def _pack(given: Any) -> bytes:
+    """Keras pickles a model in its file format, which names the user's classes without their code."""
+    layers = given.modules() if hasattr(given, "get_weights") and not isinstance(given, type) else ()
+    classes = {type(each).__name__: type(each) for each in layers if hasattr(each, "get_config")}
+    own = {name: kind for name, kind in classes.items() if not kind.__module__.startswith("keras.")}
+    return bytes(cloudpickle.dumps((own, cloudpickle.dumps(given))))
+
+
+def _unpack(packed: bytes) -> Any:
+    classes, data = pickle.loads(packed)
+    with sys.modules["keras"].saving.custom_object_scope(classes) if classes else nullcontext():
+        return pickle.loads(data)
+
+
+def _copy_instance(module: Any) -> Any:
+    try:
+        return deepcopy(module).cpu()
+    except Exception as error:
+        raise ConfigError(
+            f"network: this instance cannot be copied ({format_one_line(error)}); give its class"
+        ) from None
+
+
+def _check_name(name: str) -> str:
+    if name.endswith(IN_PYTHON):
+        raise ConfigError(
+            f"network: the run had {name.removesuffix(IN_PYTHON)}, which cannot be imported here; give it as "
+            "network= in Python, or as --network FILE.py:NAME"
+        )
+    if not IMPORTABLE.fullmatch(name):
+        raise ConfigError(f"network: {name!r} is neither FILE.py:NAME nor module:NAME")
+    return make_name_absolute(name)
+
+
+def import_definition(option: str, name: str) -> Any:
+    """Import `FILE.py:NAME` or `module:NAME`.
+
+    Raises:
+        ConfigError: there is no such thing; names the nearest.
+    """
+    place, _, path = name.rpartition(":")
+    try:
+        module = factories.import_env_module(place, name)
+    except ConfigError as error:
+        raise ConfigError(option + str(error).removeprefix("env").replace("--env", f"--{option}")) from None
+    with suppress(AttributeError):
+        return functools.reduce(getattr, path.split("."), module)
+    own = [key for key, value in vars(module).items() if callable(value)]
+    hint = "".join(f" Did you mean {near}?" for near in nearest(path, own, 1))
+    raise ConfigError(f"{option}: {place} has no {path!r}.{hint}")
+
+
+def choose_own_code(torso: Callable[..., Any] | None, network: object) -> Callable[..., Any] | None:
+    """Return `UserObjects.torso` for these two arguments of a public function."""
+    if network is None or (isinstance(network, str) and not network):
+        return torso
+    if torso is not None:
+        raise ConfigError("network: it replaces the whole network, so it is incompatible with torso")
+    return network if isinstance(network, NetworkSource) else NetworkSource(network)

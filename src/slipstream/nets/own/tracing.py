@@ -1,0 +1,177 @@
+"""Follows a call of the user's module, and finds the layers that the kernels would have to compute.
+
+The result is a hypothesis, which `examination.py` compares with torch. That comparison shows any misuse of a smooth
+operation, but not of one such as `clamp`, which may act only on other values. So only smooth ones are passed over.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from dataclasses import replace
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.overrides import TorchFunctionMode
+
+from slipstream.nets.own import inputs
+from slipstream.nets.own.form import DISTRIBUTION, MEANS, list_outputs, make_arguments
+from slipstream.nets.own.outputs import ROWS, read_gaussian
+from slipstream.nets.own.plan import CONVOLUTION, LINEAR, LSTM, Plan, Step
+from slipstream.nets.own.policy import OwnPolicy, skip_validation
+from slipstream.nets.own.probe import are_close, draw_observations, draw_state
+
+SHAPING = "view reshape flatten squeeze unsqueeze contiguous permute transpose t float to as_tensor clone getitem get"
+OF_DISTRIBUTIONS = "softmax log_softmax logsumexp sub sum div exp expand expand_as broadcast_tensors"
+PASSED_OVER = {*SHAPING.split(), *OF_DISTRIBUTIONS.split()}
+SCALING = {"mul", "rmul", "truediv", "true_divide", "divide", "multiply"}
+READING_VALUES = {"bool", "item", "tolist", "numpy", "array", "int", "index", "float"}
+ACTIVATIONS = {"relu", "tanh", "silu"}
+Chain = tuple[Step, ...]
+
+
+class Uncovered(Exception):
+    """Names what the kernels lack."""
+
+
+class Tracer(TorchFunctionMode):
+    """Notes for each tensor the layers that it has passed.
+
+    Attributes:
+        uncovered: the first operation that the kernels lack, with its layer.
+        first_input: the largest number that the first layer has got.
+    """
+
+    def __init__(self, policy: OwnPolicy) -> None:
+        super().__init__()
+        self.names = {id(parameter): name for name, parameter in policy.named_parameters()}
+        self.chains: dict[int, tuple[Tensor, Chain]] = {}  # the tensor is kept, so that no other gets its id
+        self.layers: list[str] = []
+        self.uncovered = ""
+        self.first_input: float | None = None
+
+    def __torch_function__(
+        self, func: Callable[..., Any], types: object, args: Any = (), kwargs: Mapping[str, Any] | None = None
+    ) -> Any:
+        result = func(*args, **(kwargs or {}))
+        name = getattr(func, "__name__", "").strip("_")
+        given = [each for each in list_outputs([args, kwargs]) if isinstance(each, Tensor)]
+        made = [each for each in list_outputs(result) if isinstance(each, Tensor)]
+        if not given or not (made or name in READING_VALUES):
+            return result
+        chain = max(map(self.get_chain, given), key=len)
+        if self.first_input is None and name in ("linear", "matmul", "conv2d"):
+            self.first_input = float(given[0].detach().abs().max())
+        extended = self._extend(chain, name, args, kwargs or {}, given) if made else None
+        if extended is None and not self.uncovered:
+            self.uncovered = f"{name} in {self.layers[-1] if self.layers else 'the forward of the network'}"
+        for tensor in made:
+            self.chains[id(tensor)] = tensor, extended or chain
+        return result
+
+    def get_chain(self, tensor: Tensor) -> Chain:
+        """Return the layers that a tensor has passed."""
+        return self.chains[id(tensor)][1] if id(tensor) in self.chains else ()
+
+    def _extend(
+        self, chain: Chain, name: str, args: Any, kwargs: Mapping[str, Any], given: list[Tensor]
+    ) -> Chain | None:
+        own = tuple(self.names[id(each)] for each in given if id(each) in self.names)
+        last = chain[-1] if chain and chain[-1].activation == "none" and chain[-1].kind != LSTM else None
+        if name in ("linear", "matmul") and own:
+            return *chain, Step(LINEAR, own, inputs_first=name == "matmul")
+        if name == "add" and last and len(last.parameters) == len(own) == 1:  # Keras adds a bias by itself
+            return *chain[:-1], replace(last, parameters=last.parameters + own)
+        if name == "conv2d" and own and (stride := _read_stride(args, kwargs)):
+            return *chain, Step(CONVOLUTION, own, stride=stride)
+        if name in ("lstm_cell", "lstm") and len(own) == 4:
+            return *chain, Step(LSTM, own)
+        if name in ACTIVATIONS and last:
+            return *chain[:-1], replace(last, activation=name)
+        return chain if name in PASSED_OVER or (name in SCALING and not chain) or _is_ratio(name, given) else None
+
+    def watch_layers(self, module: nn.Module, hooks: ExitStack) -> None:
+        """Keep the names of the layers that are running."""
+
+        def leave(*_: object) -> None:
+            self.layers.pop()
+
+        for name, layer in module.named_modules():
+            if name:
+                title = f"the layer {name} ({type(layer).__name__})"
+                hooks.enter_context(layer.register_forward_pre_hook(lambda *_, title=title: self.layers.append(title)))
+                hooks.enter_context(layer.register_forward_hook(leave))
+
+
+def _is_ratio(name: str, given: list[Tensor]) -> bool:
+    """A Categorical divides its probabilities by their sum."""
+    return name == "truediv" and len(given) == 2
+
+
+def _read_stride(args: Any, kwargs: Mapping[str, Any]) -> int:
+    """Return the stride of a plain convolution with square windows, or else 0."""
+    values = {"stride": 1, "padding": 0, "dilation": 1, "groups": 1}
+    values |= dict(zip(values, args[3:], strict=False)) | {name: kwargs[name] for name in values if name in kwargs}
+    stride, padding, dilation, groups = (set(list_outputs(each)) for each in values.values())
+    is_plain = padding <= {0, "valid"} and dilation == groups == {1} and args[1].shape[2] == args[1].shape[3]
+    return int(stride.pop()) if is_plain and len(stride) == 1 else 0
+
+
+def trace_module(policy: OwnPolicy) -> tuple[Tracer, list[Any]]:
+    """Call the module on drawn observations, and return its outputs too."""
+    tracer = Tracer(policy)
+    arguments = make_arguments(
+        policy.form, policy.task, draw_observations(policy.task, ROWS), draw_state(policy.form, ROWS)
+    )
+    with ExitStack() as hooks, skip_validation(), torch.no_grad():
+        tracer.watch_layers(policy.network, hooks)
+        with tracer:
+            return tracer, list_outputs(policy.network(*arguments))
+
+
+def make_plan(policy: OwnPolicy, tracer: Tracer, outputs: list[Any]) -> Plan:
+    """Divide the layers between the heads.
+
+    Raises:
+        Uncovered: names what the kernels lack.
+    """
+    form, task = policy.form, policy.task
+    if tracer.uncovered:
+        raise Uncovered(tracer.uncovered)
+    if form.layout not in (inputs.AS_IT_IS, inputs.FLAT, inputs.CHANNELS_FIRST):
+        raise Uncovered(f"observations {form.layout}")
+    if frozen := [name for name, each in policy.network.named_parameters() if not each.requires_grad]:
+        raise Uncovered(f"the frozen parameter {frozen[0]}")
+    output = outputs[form.policy]
+    if form.meaning == DISTRIBUTION:
+        output = read_gaussian(output)[0] if task.is_continuous else output._param
+    of_policy = list(tracer.get_chain(output))
+    of_value = None if form.value is None else list(tracer.get_chain(outputs[form.value]))
+    shared = []
+    while len(of_policy) > 1 and (of_policy[0].kind != LINEAR if of_value is None else of_policy[:1] == of_value[:1]):
+        shared.append(of_policy.pop(0))
+        of_value = of_value and of_value[1:]
+    if not of_policy or of_value == []:
+        raise Uncovered("an output without a layer of its own")
+    return Plan(
+        [(name, tuple(parameter.shape)) for name, parameter in policy.named_parameters()],
+        (tracer.first_input or 0.0) / float(draw_observations(task, ROWS).float().abs().max()),
+        shared,
+        of_policy,
+        of_value,
+        _name_log_std(policy, outputs[form.policy]) if task.is_continuous else "",
+    )
+
+
+def _name_log_std(policy: OwnPolicy, output: Any) -> str:
+    width = policy.head.outputs
+    used: Tensor
+    if policy.form.meaning == MEANS:
+        used = policy.network.get_parameter(policy.form.log_std) if policy.log_std is None else policy.log_std
+    else:
+        used = read_gaussian(output)[1].reshape(-1, width)[0].log()
+    for name, parameter in policy.named_parameters():
+        if parameter.numel() == width and are_close(parameter.detach(), used.detach()):
+            return name
+    raise Uncovered("a standard deviation that is not the exponential of one parameter for each action")

@@ -1,0 +1,52 @@
+"""The kind of policy that is a whole network of the user's."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from slipstream.assembly import compute_path, own_network
+from slipstream.assembly.flat_network import FlatNetwork, Traits
+from slipstream.assembly.network import flatten_module
+from slipstream.assembly.network_source import IN_PYTHON
+from slipstream.config.options import Net
+from slipstream.config.user_objects import UserObjects
+from slipstream.envs.description import Description
+from slipstream.nets.kernels.library import Library
+from slipstream.nets.own.compiled import TracedPolicy
+from slipstream.policies.kinds.network import NetworkKind
+from slipstream.rollout import Environment
+
+if TYPE_CHECKING:
+    from torch import nn
+
+
+class OwnNetworkKind(NetworkKind):
+    """The option `network` names it."""
+
+    def build(self, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:
+        run = self.run
+        path = compute_path.choose(run, objects, env)
+        if not isinstance(path, Library) or (on_device and run.device != "cpu"):
+            return flatten_module(run, own_network.build_own_module(run, objects, env), on_device)
+        network = own_network.make_traced_network(path, run, objects, env)
+        return FlatNetwork(network, network.flat.weights, network.flat.gradient, network.flat.pieces, run)
+
+    def initialize(self, flat: FlatNetwork, env: Environment, own_torso: bool) -> Traits:
+        network = flat.network
+        trained = [True] * len(flat.pieces)
+        if isinstance(network, TracedPolicy):
+            flat.weights[:] = network.make_initial_weights()
+        else:
+            trained = [parameter.requires_grad for parameter in network.parameters()]  # type: ignore[union-attr, call-arg]
+        pieces = (piece for piece, is_trained in zip(flat.pieces, trained, strict=True) if is_trained)
+        decaying = tuple((piece.offset, piece.end) for piece in pieces if len(piece.shape) > 1 and piece.shape[0] > 1)
+        return Traits(mlp=False, images=False, decaying=decaying)
+
+    def make_module(self, objects: UserObjects, env: Description) -> nn.Module:
+        return own_network.build_own_module(self.run, objects, env)
+
+    def describe_layers(self, env: Description | None, own_torso: bool) -> str:
+        return self.run.network.removesuffix(IN_PYTHON).rpartition(":")[2]
+
+    def list_burdens(self, default: Net) -> list[str]:
+        return []

@@ -1,0 +1,184 @@
+"""A whole network of the user's has the guarantees of a built-in one, and its weights act alike in a plain loop."""
+
+from __future__ import annotations
+
+import copy
+import json
+import os
+import subprocess
+import sys
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+import own_networks as own
+import pytest
+import torch
+from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
+
+import slipstream as ss
+from slipstream.cli.main import run as run_command
+
+pytestmark = pytest.mark.trains
+QUICK = {"total_steps": 600, "workers": 2, "copies": 2, "verdict": False, "show": "none", "backend": "thread"}
+SERVER = {"algorithm": "impala", "split": {"inference": "server"}, "backend": "process"}
+KERAS = """
+import keras, numpy as np, slipstream as ss
+
+if __name__ == "__main__":
+    layers = [keras.layers.Dense(16, activation={activation!r}), keras.layers.Dense(2)]
+    mine = keras.Sequential([keras.Input((4,)), *layers])
+    before = mine.get_weights()
+    options = dict(total_steps=1500, workers=1, replay=dict(start=200), verdict=False, show="plain")
+    ss.train("CartPole-v1", network=mine, algorithm="dqn", run="run", **options)
+    assert all((one == other).all() for one, other in zip(before, mine.get_weights()))
+    policy = ss.load("run", network=mine)
+    mine.set_weights(policy.network.get_weights())
+    assert (before[0] != mine.get_weights()[0]).any()
+    obs = np.random.default_rng(0).normal(size=(20, 4)).astype("float32")
+    np.testing.assert_allclose(mine.predict(obs, verbose=0), policy.outputs(obs), atol=1e-5)
+"""
+
+
+def read_parts(run: Any) -> dict[str, Any]:
+    return json.loads((Path(run) / "parts.json").read_text())[-1]["parts"]
+
+
+def slow(*values: object) -> Any:
+    return pytest.param(*values, marks=pytest.mark.slow)
+
+
+@pytest.mark.parametrize(
+    ("env", "network", "options", "is_compiled"),
+    [
+        ("CartPole-v1", own.WithCell, {"algorithm": "a3c", "backend": "process"}, True),
+        slow("CartPole-v1", own.DeepGRU, {}, False),
+        ("CartPole-v1", own.OneArgument, {"algorithm": "a3c"}, False),
+        ("Pendulum-v1", own.WithNormal, {}, True),
+        ("CartPole-v1", own.make_q_network, {"algorithm": "dqn", "replay": {"start": 100}}, True),
+        slow("CartPole-v1", own.Dueling, {"algorithm": "dqn", "replay": {"start": 100}}, False),
+        slow("CartPole-v1", own.make_q_network, {"algorithm": "nstep_q"}, True),
+        slow("CartPole-v1", own.Dropped, {"algorithm": "appo"}, False),
+        slow("CartPole-v1", own.WithCell, SERVER, True),
+        slow("CartPole-v1", own.DeepLSTM, SERVER, False),
+        slow("Pendulum-v1", own.WithLogStd, {"kernels": False, "normalize_observations": True}, False),
+        *(
+            slow("CartPole-v1", own.Shared, {"algorithm": "a3c", "update": rule}, True)
+            for rule in ("server", "sync", "gossip")
+        ),
+    ],
+)
+def test_it_trains_resumes_replays_and_is_exported(
+    env: str, network: Any, options: dict[str, Any], is_compiled: bool, tmp_path: Path
+) -> None:
+    first = ss.train(env, network=network, run=tmp_path / "run", **QUICK | options)
+    assert read_parts(first)["compiled"] == is_compiled
+    before = ss.load(first).weights.copy()
+    ss.resume(tmp_path / "run", total_steps=first.steps + 600, show="none")
+    assert (ss.load(tmp_path / "run").weights != before).any()
+    if options is not SERVER:
+        ss.replay(tmp_path / "run")  # it raises at the first update that differs
+    ss.export(tmp_path / "run", "torch.export")  # it compares the file with the policy
+
+
+@pytest.mark.parametrize("network", [own.WithCategorical, slow(own.WithCell), slow(own.DeepGRU), slow(own.DeepLSTM)])
+def test_onnx_takes_it(network: Any, tmp_path: Path) -> None:
+    pytest.importorskip("onnxruntime")
+    run = ss.train("CartPole-v1", network=network, run=tmp_path / "run", **QUICK)
+    assert Path(ss.export(run, "onnx").file).exists()
+    with pytest.raises(ss.ConfigError, match="takes no network of your own"):
+        ss.export(run, "c")
+
+
+def test_an_instance_starts_from_its_weights_and_they_come_back_for_a_plain_loop(tmp_path: Path) -> None:
+    mine = own.WithNormal(3, 1)
+    before = copy.deepcopy(mine.state_dict())
+    untrained = ss.train("Pendulum-v1", network=mine, run=tmp_path / "start", **QUICK | {"total_steps": 0})
+    torch.testing.assert_close(ss.load(untrained).network.state_dict(), before)
+    options = {"total_steps": 10_000, "env_kwargs": {"max_episode_steps": 20}, "verdict": True}
+    run = ss.train("Pendulum-v1", network=mine, run=tmp_path / "run", **QUICK | options)
+    torch.testing.assert_close(mine.state_dict(), before)
+    with pytest.raises(ss.ConfigError, match="WithNormal, which cannot be imported here; give it as network="):
+        ss.load(tmp_path / "run")
+    mine.load_state_dict(ss.load(tmp_path / "run", network=own.WithNormal).network.state_dict())
+    env, returns = gym.make("Pendulum-v1"), []
+    for seed in run.verdict.seeds:
+        obs, total = env.reset(seed=seed)[0], 0.0
+        for _ in range(20):
+            obs, reward, *_ = env.step(mine(torch.from_numpy(obs)[None])[0].mean.detach().numpy()[0])
+            total += reward
+        returns.append(total)
+    assert np.mean(returns) == pytest.approx(run.verdict.mean, rel=0.01)
+    events = EventAccumulator(str(tmp_path / "run" / "tensorboard")).Reload()
+    assert {f"weights/{name}" for name in before} <= {*events.Tags()["histograms"]}
+
+
+def test_nothing_stored_trains_or_loads_another_network_in_silence(tmp_path: Path, capsys: Any) -> None:
+    file = tmp_path / "net.py"
+    file.write_text(Path(own.__file__).read_text())
+    quick = "--total-steps 300 --workers 1 --backend thread --no-verdict"
+    first, second = tmp_path / "first", tmp_path / "second"
+    assert run_command(f"train CartPole-v1 --network {file}:Separate --run {first} {quick}".split()) == 0
+    assert "network Separate: forward(x) gets floats [B, 4], not normalized" in capsys.readouterr().out
+    assert run_command(f"train --config {first}/config.yaml --run {second}".split()) == 0
+    assert read_parts(second)["pieces"] == read_parts(first)["pieces"]
+    saved = ss.load(first).save(tmp_path / "policy.safetensors")
+    with pytest.raises(ss.ConfigError, match="has the network Separate; give it as network="):
+        ss.load(saved)
+    assert (ss.load(saved, network=own.Separate).weights == ss.load(first).weights).all()
+    with pytest.raises(ss.ConfigError, match="is a run of"):
+        ss.train("CartPole-v1", run=first, resume=True, total_steps=300)
+    file.write_text(file.read_text().replace("nn.Tanh()", "nn.ReLU()"))
+    for call in (ss.load, lambda run: ss.resume(run, total_steps=2_000, show="none")):
+        with pytest.raises(ss.ConfigError, match="computes other outputs than the network of the run"):
+            call(first)
+
+
+def test_a_configuration_repeats_its_torso_or_names_it(tmp_path: Path) -> None:
+    class Torso(torch.nn.Linear):
+        def __init__(self, shape: tuple[int, ...]) -> None:
+            super().__init__(shape[0], 8)
+
+    ss.train("CartPole-v1", torso=Torso, run=tmp_path / "run", **QUICK)
+    with pytest.raises(ss.ConfigError, match=r"torso=.*Torso, which cannot be imported"):
+        ss.train(config=tmp_path / "run" / "config.yaml", run=tmp_path / "again")
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"algorithm": "sac"}, "take your feature extractor as torso="),
+        ({"algorithm": "cmaes"}, "network: it is for a3c"),
+        ({"net": {"core": "lstm"}}, "net.core: it is incompatible with network="),
+        ({"torso": own.Separate}, "incompatible with torso"),
+    ],
+)
+def test_what_would_change_the_network_is_refused(options: dict[str, Any], message: str, tmp_path: Path) -> None:
+    with pytest.raises(ss.ConfigError, match=message):
+        ss.train("Pendulum-v1", network=own.WithNormal, run=tmp_path / "run", **options)
+
+
+def test_check_describes_it_or_names_its_problem() -> None:
+    assert "computed by" in ss.check_env("CartPole-v1", network=own.Separate).reasons[-1]
+    problems = ss.check_env("CartPole-v1", network=own.make_q_network).problems
+    assert "give algorithm='dqn'" in str(problems[0])
+
+
+@pytest.mark.slow
+def test_a_time_budget_trains_only_that_network(tmp_path: Path) -> None:
+    run = ss.train("CartPole-v1", network=own.Separate, time_budget=20, run=tmp_path / "run", show="none")
+    assert isinstance(ss.load(run).network, own.Separate)
+    assert run.verdict.mean > 50
+
+
+@pytest.mark.skipif(not find_spec("keras"), reason="needs Keras")
+@pytest.mark.parametrize(("activation", "path"), [("relu", "compiled kernels"), slow("gelu", "torch")])
+def test_a_keras_model_trains_in_processes(activation: str, path: str, tmp_path: Path) -> None:
+    (tmp_path / "script.py").write_text(KERAS.format(activation=activation))
+    variables = os.environ | {"KERAS_BACKEND": "torch", "KERAS_HOME": str(tmp_path)}
+    command = [sys.executable, "script.py"]
+    done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert f"computed by {path}" in done.stdout

@@ -1,0 +1,152 @@
+"""The form of a user's `forward` is found or refused, and the kernels compute only what they agree on."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+import own_networks as own
+import pytest
+import torch
+from gymnasium import spaces
+from torch import Tensor, nn
+
+from slipstream.config.options import Net
+from slipstream.errors import ConfigError
+from slipstream.nets.distributions import Head
+from slipstream.nets.kernels import library
+from slipstream.nets.own.compiled import TracedPolicy
+from slipstream.nets.own.construction import make_module
+from slipstream.nets.own.examination import examine_module
+from slipstream.nets.own.form import Form
+from slipstream.nets.own.plan import Plan
+from slipstream.nets.own.policy import OwnPolicy
+from slipstream.nets.own.task import Task
+from slipstream.nets.policy import flatten
+
+pytestmark = pytest.mark.skipif(library.get_library() is None, reason="needs the kernels")
+
+
+def make_task(space: Any = None, numbers: int = 0, by_value: bool = False) -> Task:
+    space = space or spaces.Box(-1, 1, (4,))
+    shape = space.shape or (spaces.flatdim(space),)
+    head = Head("gaussian", (1,) * numbers) if numbers else Head("categorical", (3,))
+    actions = spaces.Box(-1, 3, (numbers,)) if numbers else spaces.Discrete(3)
+    units = np.ones(numbers, np.float32), np.full(numbers, 2, np.float32)
+    return Task(space, actions, shape, space.dtype == np.uint8, False, head, by_value, *units)
+
+
+def examine(source: Any, task: Task) -> dict[str, Any]:
+    return examine_module(make_module(source, task, 0, "Mine"), task, "Mine", library.get_library())
+
+
+def with_forward(forward: Any, base: type = own.Separate) -> type:
+    return type("Mine", (base,), {"forward": forward})
+
+
+DISCRETE, CONTINUOUS, BY_VALUE = make_task(), make_task(numbers=2), make_task(by_value=True)
+IMAGES, CHANNELS_LAST = (make_task(spaces.Box(0, 255, shape, np.uint8)) for shape in ((2, 40, 40), (40, 40, 2)))
+
+
+@pytest.mark.parametrize(
+    ("source", "task", "said", "uncovered"),
+    [
+        (own.Separate, DISCRETE, "returns logits, a value", ""),
+        (own.Shared, DISCRETE, "returns a value, probabilities", ""),
+        (own.WithCategorical, DISCRETE, "returns a distribution", ""),
+        (own.Clamped, DISCRETE, "returns logits", "clamp in the forward"),
+        (own.Dropped, DISCRETE, "returns logits", "the layer actor.2 (Dropout)"),
+        (own.Separate, CONTINUOUS, "a log_std that Slipstream adds", ""),
+        (own.WithNormal, CONTINUOUS, "in the environment's units", ""),
+        (own.WithLogStd, make_task(numbers=1), "means (with log_std), a value", ""),
+        (own.make_q_network, BY_VALUE, "returns Q-values", ""),
+        (own.Dueling, BY_VALUE, "returns Q-values", "add in the forward"),
+        (own.WithCell, DISCRETE, "its state [B, 16], [B, 16]", ""),
+        (own.OneArgument, DISCRETE, "forward((x, state))", "elu"),
+        (own.ReadsItsState, DISCRETE, "forward(x, state)", "add"),
+        (own.DeepGRU, DISCRETE, "one step on axis 1", "the layer memory (GRU)"),
+        (own.DeepLSTM, DISCRETE, "returns its state [2, B, 16], [2, B, 16]", "the layer memory (LSTM)"),
+        (own.TwoCells, DISCRETE, "its state [B, 9], [B, 16], [B, 16]", "gru_cell"),
+        (own.Convolutional, IMAGES, "from 0 to 255", ""),
+        (lambda: own.Convolutional(2, 3, 128), IMAGES, "from 0 to 255", ""),
+        (lambda: own.Convolutional(2, 3), CHANNELS_LAST, "with the channels first", ""),
+        (lambda: own.make_mlp(6, 3), make_task(spaces.Box(0, 1, (2, 3)), by_value=True), "flattened", ""),
+        (lambda: nn.Embedding(5, 3), make_task(spaces.Discrete(5), by_value=True), "as whole numbers", "embedding"),
+        (lambda: nn.LazyLinear(3), BY_VALUE, "returns Q-values", ""),
+    ],
+)
+def test_a_form_is_found_and_every_way_to_compute_it_agrees(source: Any, task: Task, said: str, uncovered: str) -> None:
+    findings = examine(source, task)
+    assert said in findings["description"]
+    assert uncovered in findings["uncovered"]
+    assert (findings["plan"] is None) == bool(uncovered)
+    policy = OwnPolicy(make_module(source, task, 1, "Mine"), task, Form(**findings["form"]), Net(), has_kernels=True)
+    assert policy.form.unrolls == (bool(policy.state_size) and source is not own.ReadsItsState)
+
+    rng = np.random.default_rng(0)
+    obs = rng.random((9, 4, *task.shape), np.float32)
+    if task.has_bytes:  # a background with a few other pixels
+        obs = np.where(obs < 0.003, 255, 100 * obs[0, 0]).astype(np.uint8)
+    state, starts = rng.random((4, policy.state_size), np.float32), rng.random((9, 4)) < 0.3
+    weights, _ = flatten(policy)
+    tensors = [torch.from_numpy(each) for each in (obs, state, starts)]
+    with torch.no_grad():
+        (params, value), _ = policy(*tensors)
+        torch.testing.assert_close(policy(*tensors, carry=False)[0], (params, value), atol=1e-5, rtol=1e-4)
+    if not uncovered:
+        twin = TracedPolicy(library.get_library(), Plan.from_dict(findings["plan"]), task, weights.copy)
+        twin.flat.weights[:] = weights
+        theirs, values = map(torch.from_numpy, twin.evaluate(obs, 36, state, starts))
+        read = (lambda x: x) if task.is_continuous or task.by_value else (lambda x: x.softmax(1))
+        torch.testing.assert_close((read(theirs), values), (read(params.flatten(0, 1)), value.flatten()))
+
+
+def return_both_from_layers(self: Any, x: Tensor) -> Any:
+    return self.actor(x), self.actor(-x), self.critic(x)
+
+
+def keep_own_state(self: Any, x: Tensor) -> Any:
+    self.last = x + getattr(self, "last", 0)
+    return self.actor(self.last), self.critic(x)
+
+
+@pytest.mark.parametrize(
+    ("source", "task", "problem"),
+    [
+        (own.Separate, make_task(numbers=1), "do not tell the mean from the value"),
+        (with_forward(return_both_from_layers), CONTINUOUS, "do not tell the means from a standard deviation"),
+        (own.make_q_network, DISCRETE, "give algorithm='dqn'"),
+        (own.Separate, BY_VALUE, "an actor and a critic are for a3c"),
+        (with_forward(nn.Module.forward), DISCRETE, "is not defined"),
+        (with_forward(keep_own_state), DISCRETE, "keeps a state of its own"),
+        (with_forward(lambda self, x: (self.actor(x).softmax(0), self.critic(x))), DISCRETE, "mixes the observations"),
+        (with_forward(lambda self, x: (self.actor(x.view(1, -1)), self.critic(x))), DISCRETE, "raised RuntimeError"),
+        (lambda: own.Separate(4, 5), DISCRETE, r"returns \[B, 5\], \[B, 1\], and it should be 3 logits"),
+    ],
+)
+def test_an_unclear_form_is_refused_with_the_lines_to_write(source: Any, task: Task, problem: str) -> None:
+    with pytest.raises(ConfigError, match=rf"(?s){problem}.*def forward\(self, x\):"):
+        examine(source, task)
+
+
+def test_a_layer_that_is_used_twice_is_left_to_torch() -> None:
+    layer = nn.Linear(4, 4)
+    assert "joins its layers" in examine(nn.Sequential(layer, nn.Tanh(), layer, nn.Linear(4, 3)), BY_VALUE)["uncovered"]
+
+
+def test_images_that_are_not_scaled_get_a_warning() -> None:
+    assert "x = x / 255" in examine(lambda: own.Convolutional(2, 3, 1), IMAGES)["warnings"][0]
+    assert not examine(own.Convolutional, IMAGES)["warnings"]
+
+
+def test_a_dictionary_reaches_the_module_by_its_keys() -> None:
+    task = make_task(spaces.Dict(a=spaces.Box(0, 1, (1,)), b=spaces.Box(0, 1, (3,))))
+    source = with_forward(lambda self, x: own.Separate.forward(self, {**x}["b"]))
+    assert "as a dictionary" in examine(lambda: source(3, 3), task)["description"]
+
+
+def test_what_cannot_be_made_or_shared_is_named() -> None:
+    with pytest.raises(ConfigError, match="Mine needs width; give an instance"):
+        examine(lambda obs_dim, width: None, DISCRETE)
+    with pytest.raises(ConfigError, match="network: Mine changes its buffer"):
+        examine(nn.Sequential(nn.BatchNorm1d(4), nn.Linear(4, 3)), BY_VALUE)
