@@ -195,3 +195,18 @@ def test_the_repeats_of_few_listed_scenarios_are_little_evidence() -> None:
         )
     (result,) = decide(add_stresses(lead(5, checks=listed.checks), {DELAY: listed})).findings.stresses
     assert (result.outcome, result.unseen_rate) == ("no loss seen", pytest.approx(1 - 0.05 ** (1 / 6)))
+
+
+@pytest.mark.parametrize(
+    ("is_mixed", "where"), [(False, "all actuators have that error"), (True, "the actuators differ")]
+)
+def test_a_win_with_some_combinations_of_actuators_hides_no_loss_with_the_others(is_mixed: bool, where: str) -> None:
+    stressed = lead(20)
+    for player in (FINAL, PID):
+        stressed = change_episodes(stressed, player, slice(None), has_mixed_errors=not is_mixed)
+        stressed = change_episodes(stressed, player, slice(8), has_mixed_errors=is_mixed)
+    for ours, theirs in zip(stressed.plays[FINAL].episodes[:8], stressed.plays[PID].episodes, strict=False):
+        ours.total = theirs.total - 2
+    _, verdict = judge_case(Case(add_stresses(lead(5), {Stress("offset", 0.02): stressed})))
+    assert verdict.stresses[-1].outcome == "lost"
+    assert where in str(verdict)

@@ -103,6 +103,8 @@ def describe_inputs(run: Run, objects: UserObjects, env: Description) -> list[st
         return [get_findings(run, objects, env)["description"]]
     if env.dtype == np.uint8 and not run.normalize_observations and (objects.torso or "." in run.net.torso):
         return [f"observations {tuple(env.shape)} are bytes: your torso gets them as they are, from 0 to 255"]
+    if run.net.torso == "codes":  # they are categories, as the plan has said
+        return []
     if env.images_apart:
         return ["images among the observations go through convolutions, the rest through an MLP"]
     if env.dtype == np.uint8:

@@ -212,6 +212,7 @@ class EpisodeLoop:
                 episode.last_info = episode.last_info | {METRIC_ERRORS_KEY: dict(errors)}
         if "perturber" in vars(self.env):
             episode.is_unperturbed = self.env.envs[copy].is_unperturbed
+            episode.has_mixed_errors = self.env.envs[copy].has_mixed_errors
         if not math.isfinite(episode.total):
             episode.error = NOT_FINITE
         episode.corrections = self.player.get_corrections(copy)

@@ -524,7 +524,9 @@ def run_in_worker(
         except RunFailed as e:
             if not file.exists():  # a step that raises, crashes or hangs is left to training, which restarts workers
                 raise
-            failed = [f"random play before training did not finish: {str(e).splitlines()[0]}"]
+            first, *trace = str(e).strip().splitlines()
+            cause = f" {trace[-1].strip()}" if trace and first.endswith(":") else ""
+            failed = [f"random play before training did not finish: {first}{cause}"]
         finally:
             pool.close(keep=True)
         return json.loads(file.read_text(encoding="utf-8")), failed

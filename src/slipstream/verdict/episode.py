@@ -54,6 +54,7 @@ class PlayedEpisode:
         unit: equal for the entries of that list that repeat one scenario; None without a list.
         travel: the sum of |change of the action| of each actuator, where that is measured.
         is_unperturbed: its errors of the actuators and the sensors have changed no action and no observation.
+        has_mixed_errors: under a stress, some of its actuators had the opposite error.
     """
 
     key: tuple[int, int]
@@ -80,6 +81,7 @@ class PlayedEpisode:
     unit: int | None = None
     travel: list[float] = field(default_factory=list)
     is_unperturbed: bool = False
+    has_mixed_errors: bool = False
 
     @property
     def has_raised(self) -> bool:

@@ -19,6 +19,7 @@ from slipstream.verdict.statistics.intervals import bound_unseen_rate
 from slipstream.verdict.statistics.repeats import drop_repeats
 
 SURVIVED_SCENARIOS = 24  # so many miss a failure of one episode in eight with a probability of 4 %
+COMBINATIONS = {False: "all actuators have that error", True: "the actuators differ"}
 
 
 def count_least_scenarios(checks: Checks) -> int:
@@ -72,7 +73,27 @@ class StressJudge:
             return replace(result, outcome="not tested", note="")
         if estimates[0] is not None:
             result = self._apply_limits(result, estimates[0], estimates[1])
+        if result.outcome in ("survived", "undecided"):
+            result = self._decide_combinations(result, own.episodes[:count], other)
         return _weigh_evidence(result, own.episodes[:played]) if result.outcome == "survived" else result
+
+    def _decide_combinations(self, result: StressResult, own: list[PlayedEpisode], other: Play | None) -> StressResult:
+        """Errors that cancel in some episodes must not hide a loss in those where they add up."""
+        for is_mixed, where in COMBINATIONS.items():
+            chosen = [index for index, each in enumerate(own) if each.has_mixed_errors == is_mixed]
+            if len(chosen) in (0, len(own)):
+                break
+            ours = _estimate([own[index] for index in chosen], len(chosen))
+            theirs = None if other is None else _estimate([other.episodes[index] for index in chosen], len(chosen))
+            if ours is None:
+                continue
+            part = self._apply_limits(self._compare(replace(result, note=""), ours, theirs), ours, theirs)
+            note = f"{part.violations} where {where}".lstrip()
+            if part.outcome in ("lost", "infeasible") and len(chosen) >= claims.MIN_EQUAL_EPISODES:
+                return replace(part, note=note, violations=part.violations and note)
+            if part.violations or (part.other_mean is not None and ours.interval.mean < part.other_mean):
+                result = replace(part, outcome="undecided", note=note, violations="")
+        return result
 
     def _add_violations_alone(self, result: StressResult, own: Play) -> StressResult:
         played = len(own.episodes)

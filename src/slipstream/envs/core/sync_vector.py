@@ -34,8 +34,8 @@ OLD_API = (
     "(obs, reward, terminated, truncated, info) from step"
 )
 OTHER_THREAD = (
-    "The environment object is stepped in another thread than the one that made it. If it is tied to its thread, give "
-    "its class or a function that makes it, or step it yourself and ask ss.Agent for the actions."
+    "The environment is stepped in another thread than your program's. If a part of it is tied to its thread, give "
+    "its class or a function that makes it and that part anew, or step it yourself and ask ss.Agent for the actions."
 )
 WITH_COST = (
     "env: step returned a cost as a sixth value, which a wrapper around it does not take; give the environment's "
@@ -127,7 +127,8 @@ def replace_failed_environment(rows: Kept, b: int, raised: Exception | SystemExi
     KEPT.close()
     rows.envs[b] = None
     if isinstance(error, RunFailed) or not rows.recent.absorb_failure(error, rows.max_restarts):
-        moved = borrowed and not rows.recent.steps and threading.current_thread() is not threading.main_thread()
+        is_tied = borrowed or "thread" in str(error)
+        moved = is_tied and not rows.recent.steps and threading.current_thread() is not threading.main_thread()
         text = f"environment failed {rows.restarts} times; last in {where}:\n{trace}{OTHER_THREAD if moved else ''}"
         raise RunFailed(text) from error
     rows.failures.append(f"{where}, environment recreated: {trace}")

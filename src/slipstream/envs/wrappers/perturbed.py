@@ -103,18 +103,18 @@ class Perturber:
     def draw_actuator_sizes(self, sizes: Sizes, seed: int, count: int) -> dict[str, Array]:
         """Give each actuator its own size of the perturbations without a target, or differences would cancel them.
 
-        One actuator has the size of the episode. Under a stress each other one has that or the opposite.
+        One actuator has the size of the episode. Under a stress all have it, or else some others have the opposite.
         """
         drawn = {name: np.full(count, sizes[name], np.float64) for name in OWN_ERRORS if name in sizes}
         if self.shares_errors or count == 1:
             return drawn
         rng = np.random.default_rng([ACTUATOR_STREAM, seed])
         for name, own in drawn.items():
-            for index in rng.permutation(count)[1:]:
-                if self.opposite is None:
-                    own[index] = _interpolate(name, rng.random(), *self.ranges[name])
-                elif rng.random() < 0.5:
-                    own[index] = self.opposite
+            others = rng.permutation(count)[1:]
+            if self.opposite is None:
+                own[others] = [_interpolate(name, rng.random(), *self.ranges[name]) for _ in others]
+            elif rng.random() < 0.5:
+                own[others[: rng.integers(1, count)]] = self.opposite
         return drawn
 
     def draw_arguments(self, seed: int) -> Json:
@@ -256,6 +256,7 @@ class Perturbed(Delegate):
         self._features = name_features(env.observation_space)
         self._actuators: _Actuators | None = None
         self._sensors: _Sensors | None = None
+        self.has_mixed_errors = False
         if len(self._scales.deviations) != len(self._features):
             raise ConfigError("robust: its scales were measured for other spaces than this environment has")
 
@@ -273,8 +274,10 @@ class Perturbed(Delegate):
         result: Reset = self.env.reset(**arguments)
         self._actuators = None
         self._sensors = None
+        self.has_mixed_errors = False
         if kinds.intersection(OF_ACTUATORS):
             own = self._perturber.draw_actuator_sizes(sizes, seed, count_actuators(self.env.action_space))
+            self.has_mixed_errors = self._perturber.opposite is not None and any(map(np.ptp, own.values()))
             self._actuators = _Actuators(self.env.action_space, sizes | own, self._scales)
         if not kinds.intersection(OF_SENSORS):
             return result

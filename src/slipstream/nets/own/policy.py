@@ -86,8 +86,7 @@ class OwnPolicy(Policy):
             if not self.state_size:
                 params, value, _ = self._compute_rows(obs.reshape(T * B, *self.shape), state)
             elif self.form.unrolls and not carry:
-                states = inputs.split_state(state, self.form.state)
-                with unroll_cells(self.network, states, starts, self.has_kernels):
+                with unroll_cells(self.network, self.form.state, state, starts, self.has_kernels):
                     unused = state.new_zeros(T * B, self.state_size)
                     params, value, _ = self._compute_rows(obs.reshape(T * B, *self.shape), unused)
             else:

@@ -9,44 +9,60 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
 from slipstream.nets import compiled_lstm
-from slipstream.nets.own.form import list_outputs
-from slipstream.nets.own.inputs import list_recurrent_modules, pack_state
-from slipstream.nets.transfers import move
+from slipstream.nets.cores import LSTM
+from slipstream.nets.own.inputs import StateShape, count_state, list_recurrent_modules, pack_state, split_state
+
+
+class Unrolled(LSTM):
+    """Any cell or recurrent layer, with the resets of `cores.LSTM`. It computes only the outputs of its last layer."""
+
+    cell: Any
+
+    def __init__(self, cell: Any, shapes: list[StateShape], in_kernels: bool) -> None:
+        nn.Module.__init__(self)
+        self.cell = cell
+        self.shapes = shapes
+        if in_kernels and isinstance(cell, nn.LSTMCell | nn.LSTM) and cell.bias and len([*cell.parameters()]) == 4:
+            self.accelerator = compiled_lstm.run_lstm
+
+    def _run(self, x: Tensor, state: Tensor) -> tuple[Tensor, Tensor]:
+        cell, (parts,) = self.cell, split_state(state, [self.shapes])
+        if isinstance(cell, nn.RNNBase):
+            axis = int(cell.batch_first)
+            return type(cell).forward(cell, x.transpose(0, axis), pack_state(parts))[0].transpose(0, axis), state
+        name = "lstm" if isinstance(cell, nn.LSTMCell) else "gru" if isinstance(cell, nn.GRUCell) else ""
+        run_layer = getattr(torch, name or f"rnn_{cell.nonlinearity}")
+        before = pack_state([part[None] for part in parts])
+        return run_layer(x, before, [*cell.parameters()], cell.bias, 1, 0.0, True, False, False)[0], state
+
+    def make_forward(self, state: Tensor, starts: Tensor) -> Any:
+        """Make what replaces the cell's `forward`. A module that reads more than its outputs fails the check."""
+
+        def forward(x: Tensor, hx: object = None) -> Any:
+            rows = self(x.reshape(*starts.shape, -1), state, starts, carry=False)[0].flatten(0, 1)
+            after = pack_state([rows.expand(layers, -1, -1) if layers else rows for layers, _ in self.shapes])
+            return (rows.reshape(*x.shape[:-1], -1), after) if isinstance(self.cell, nn.RNNBase) else after
+
+        return forward
 
 
 @contextmanager
-def unroll_cells(module: nn.Module, states: list[list[Tensor]], starts: Tensor, in_kernels: bool) -> Iterator[None]:
-    """Let each cell run through the timesteps of `starts [T, B]`, from its own of the `states`."""
+def unroll_cells(
+    module: nn.Module, shapes: list[list[StateShape]], state: Tensor, starts: Tensor, in_kernels: bool
+) -> Iterator[None]:
+    """Let each cell run through the timesteps of `starts [T, B]`, from its part of the `state [B, S]`."""
     cells = list_recurrent_modules(module)
-    for cell, state in zip(cells, states, strict=True):
-        vars(cell)["forward"] = partial(_unroll, cell, state, starts, in_kernels)
+    parts = torch.split(state, [sum(map(count_state, own)) for own in shapes], 1)
+    for cell, own, part in zip(cells, shapes, parts, strict=True):
+        vars(cell)["forward"] = Unrolled(cell, own, in_kernels).make_forward(part, starts)
     try:
         yield
     finally:
         for cell in cells:
             del vars(cell)["forward"]
-
-
-def _unroll(cell: Any, state: list[Tensor], starts: Tensor, in_kernels: bool, x: Tensor, hx: object = None) -> Any:
-    steps = x.reshape(*starts.shape, -1)
-    if in_kernels and type(cell) is nn.LSTMCell and cell.bias and x.is_cpu and x.dtype == torch.float32:
-        hidden = compiled_lstm.learn(cell, steps, torch.cat(state, 1), starts).flatten(0, 1)  # type: ignore[arg-type]
-        return hidden, hidden  # a module that reads the cell values fails the check
-    is_cell = isinstance(cell, nn.RNNCellBase)
-    outputs, history = [], []
-    for step, is_start in zip(steps, move(starts, x.device), strict=True):
-        state = [torch.where(is_start.unsqueeze(-1), 0.0, part) for part in state]
-        given = step if is_cell else step.unsqueeze(int(cell.batch_first))
-        results = list_outputs(type(cell).forward(cell, given, pack_state(state)))
-        state = results if is_cell else results[1:]
-        outputs.append(results[0])
-        history.append(state)
-    states = pack_state([torch.cat(parts, -2) for parts in zip(*history, strict=True)])
-    return states if is_cell else (torch.cat(outputs, int(not cell.batch_first)), states)

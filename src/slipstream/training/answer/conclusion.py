@@ -97,7 +97,7 @@ def conclude_run(
     if is_interactive(show) or (show == "auto" and is_in_notebook()):
         print(f"\n{format_ending(summary)}", flush=True)
     elif shown:
-        if spent := describe_time(summary.get("time")):
+        if timeline.is_limited and (spent := describe_time(summary.get("time"))):
             print(f"time: {spent}", flush=True)
         print(f"\n{verdict}", flush=True)
     if signals:

@@ -143,5 +143,8 @@ def describe_single_test(
     if control.lacks_whole_episodes(plan.run):
         lines.append(f"an episode of {control.player} has not ended in {control.episode_steps:,} steps; {HOW_TO_END}")
     if (seconds := test.estimate_seconds(portion.episodes)) > LONG_TEST_SECONDS:
-        lines.append(f"the test against {control.player} will take about {format_duration(seconds)}; {HOW_TO_SKIP}")
+        longest = format_duration(seconds)
+        lines.append(
+            f"the test against {control.player} takes up to {longest}, and less for a clear lead; {HOW_TO_SKIP}"
+        )
     return lines
