@@ -91,7 +91,9 @@ def test_a_form_is_found_and_every_way_to_compute_it_agrees(source: Any, task: T
     weights, _ = flatten(policy)
     tensors = [torch.from_numpy(each) for each in (obs, state, starts)]
     with torch.no_grad():
-        (params, value), _ = policy(*tensors)
+        (params, value), after = policy(*tensors)
+        with torch.inference_mode():
+            torch.testing.assert_close(policy(*tensors), ((params, value), after))
         torch.testing.assert_close(policy(*tensors, carry=False)[0], (params, value), atol=1e-5, rtol=1e-4)
     if not uncovered:
         twin = TracedPolicy(library.get_library(), Plan.from_dict(findings["plan"]), task, weights.copy)

@@ -17,7 +17,7 @@ from slipstream.nets.own.form import DISTRIBUTION, MEANS, PROBABILITIES, Form, c
 from slipstream.nets.own.keras_model import KerasModule
 from slipstream.nets.own.outputs import read_gaussian
 from slipstream.nets.own.task import Task
-from slipstream.nets.own.unrolling import unroll_cells
+from slipstream.nets.own.unrolling import act_in_kernels, unroll_cells
 from slipstream.nets.policy import Policy
 from slipstream.nets.transfers import move
 
@@ -90,7 +90,9 @@ class OwnPolicy(Policy):
                     unused = state.new_zeros(T * B, self.state_size)
                     params, value, _ = self._compute_rows(obs.reshape(T * B, *self.shape), unused)
             else:
-                params, value, state = self._compute_timesteps(obs, state, starts)
+                is_acting = self.has_kernels and not is_traced and obs.is_cpu and torch.is_inference_mode_enabled()
+                with act_in_kernels(self.network) if is_acting else nullcontext():
+                    params, value, state = self._compute_timesteps(obs, state, starts)
         return (params.reshape(T, B, -1), value.reshape(T, B)), state
 
     def _compute_timesteps(self, obs: Tensor, state: Tensor, starts: Tensor) -> tuple[Tensor, Tensor, Tensor]:

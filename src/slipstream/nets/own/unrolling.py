@@ -8,7 +8,8 @@ cells, which `examination.py` checks.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from typing import Any
 
 import torch
@@ -53,16 +54,35 @@ class Unrolled(LSTM):
 
 
 @contextmanager
-def unroll_cells(
-    module: nn.Module, shapes: list[list[StateShape]], state: Tensor, starts: Tensor, in_kernels: bool
-) -> Iterator[None]:
-    """Let each cell run through the timesteps of `starts [T, B]`, from its part of the `state [B, S]`."""
-    cells = list_recurrent_modules(module)
-    parts = torch.split(state, [sum(map(count_state, own)) for own in shapes], 1)
-    for cell, own, part in zip(cells, shapes, parts, strict=True):
-        vars(cell)["forward"] = Unrolled(cell, own, in_kernels).make_forward(part, starts)
+def _replace_forwards(forwards: dict[nn.Module, Any]) -> Iterator[None]:
+    for cell, forward in forwards.items():
+        vars(cell)["forward"] = forward
     try:
         yield
     finally:
-        for cell in cells:
+        for cell in forwards:
             del vars(cell)["forward"]
+
+
+def unroll_cells(
+    module: nn.Module, shapes: list[list[StateShape]], state: Tensor, starts: Tensor, in_kernels: bool
+) -> AbstractContextManager[None]:
+    """Let each cell run through the timesteps of `starts [T, B]`, from its part of the `state [B, S]`."""
+    parts = torch.split(state, [sum(map(count_state, own)) for own in shapes], 1)
+    each = zip(list_recurrent_modules(module), shapes, parts, strict=True)
+    return _replace_forwards(
+        {cell: Unrolled(cell, own, in_kernels).make_forward(part, starts) for cell, own, part in each}
+    )
+
+
+def _step_in_kernels(cell: Any, input: Tensor, hx: tuple[Tensor, Tensor] | None = None) -> Any:
+    if hx is None or input.dim() != 2 or input.dtype != torch.float32:
+        return nn.LSTMCell.forward(cell, input, hx)
+    _, state = compiled_lstm.act(cell, input[None], torch.cat(hx, 1), torch.zeros(1, len(input), dtype=torch.bool))
+    return state.chunk(2, 1)
+
+
+def act_in_kernels(module: nn.Module) -> AbstractContextManager[None]:
+    """Let the kernels compute one step of each LSTM cell, which is faster for a few rows."""
+    cells = [each for each in module.modules() if type(each) is nn.LSTMCell and len([*each.parameters()]) == 4]
+    return _replace_forwards({cell: partial(_step_in_kernels, cell) for cell in cells})
