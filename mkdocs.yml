@@ -84,6 +84,7 @@ nav:
       - guides/traffic.md
       - guides/atari.md
   - Extending Slipstream:
+      - guides/own-network.md
       - guides/custom-networks.md
       - guides/modify-an-algorithm.md
       - guides/custom-algorithms.md
