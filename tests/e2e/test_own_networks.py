@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import json
 import os
+import signal
 import subprocess
 import sys
 from importlib.util import find_spec
@@ -16,6 +17,7 @@ import numpy as np
 import own_networks as own
 import pytest
 import torch
+from harness import Live, train
 from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
 
 import slipstream as ss
@@ -28,7 +30,7 @@ KERAS = """
 import keras, numpy as np, slipstream as ss
 
 if __name__ == "__main__":
-    layers = [keras.layers.Dense(16, activation={activation!r}), keras.layers.Dense(2)]
+    layers = [keras.layers.Dense(16), keras.layers.{layer}, keras.layers.Dense(2)]
     mine = keras.Sequential([keras.Input((4,)), *layers])
     before = mine.get_weights()
     options = dict(total_steps=1500, workers=1, replay=dict(start=200), verdict=False, show="plain")
@@ -128,12 +130,37 @@ def test_nothing_stored_trains_or_loads_another_network_in_silence(tmp_path: Pat
     with pytest.raises(ss.ConfigError, match="has the network Separate; give it as network="):
         ss.load(saved)
     assert (ss.load(saved, network=own.Separate).weights == ss.load(first).weights).all()
+    with pytest.raises(ss.ConfigError, match=r"init: .* has the network Separate; give it as network="):
+        ss.train("CartPole-v1", init=first, run=tmp_path / "third", **QUICK)
     with pytest.raises(ss.ConfigError, match="is a run of"):
         ss.train("CartPole-v1", run=first, resume=True, total_steps=300)
     file.write_text(file.read_text().replace("nn.Tanh()", "nn.ReLU()"))
-    for call in (ss.load, lambda run: ss.resume(run, total_steps=2_000, show="none")):
-        with pytest.raises(ss.ConfigError, match="computes other outputs than the network of the run"):
-            call(first)
+    edited = {"network": f"{file}:Separate"}
+    for call in (
+        lambda: ss.load(first),
+        lambda: ss.load(saved, **edited),
+        lambda: ss.resume(first, total_steps=2_000, show="none"),
+        lambda: ss.train("CartPole-v1", init=first, run=tmp_path / "third", **QUICK | edited),
+    ):
+        with pytest.raises(ss.ConfigError, match="computes other outputs than the stored network"):
+            call()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("network", ["WithCell", "DeepGRU"])
+def test_a_killed_worker_is_replaced_and_the_run_is_replayed(network: str, tmp_path: Path) -> None:
+    def script(live: Live) -> bool:
+        live.steps_reach(200)
+        pid = live.worker(0)
+        os.kill(pid, signal.SIGKILL)
+        live.worker(0, but=pid)
+        live.steps_reach(live.steps + 400)
+        return True
+
+    options = {"algorithm": "a3c", "workers": 2, "total_steps": 10**9, "target_return": None, "check_reads": True}
+    run = train(tmp_path / "run", script, env="CartPole-v1", network=f"own_networks:{network}", **options)
+    assert (run.summary["restarts"], run.summary["reads_bad"]) == (1, 0)
+    ss.replay(tmp_path / "run")
 
 
 def test_a_configuration_repeats_its_torso_or_names_it(tmp_path: Path) -> None:
@@ -174,11 +201,19 @@ def test_a_time_budget_trains_only_that_network(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(not find_spec("keras"), reason="needs Keras")
-@pytest.mark.parametrize(("activation", "path"), [("relu", "compiled kernels"), slow("gelu", "torch")])
-def test_a_keras_model_trains_in_processes(activation: str, path: str, tmp_path: Path) -> None:
-    (tmp_path / "script.py").write_text(KERAS.format(activation=activation))
+@pytest.mark.parametrize(
+    ("layer", "said"),
+    [
+        ("Activation('relu')", "computed by compiled kernels"),
+        slow("Dropout(0.5)", "computed by torch"),
+        slow("Lambda(lambda x: x - keras.ops.mean(x, 1, keepdims=True))", "workers are threads"),
+        slow("BatchNormalization()", "which workers do not share"),
+    ],
+)
+def test_a_keras_model_trains_or_is_refused(layer: str, said: str, tmp_path: Path) -> None:
+    (tmp_path / "script.py").write_text(KERAS.format(layer=layer))
     variables = os.environ | {"KERAS_BACKEND": "torch", "KERAS_HOME": str(tmp_path)}
     command = [sys.executable, "script.py"]
     done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    assert f"computed by {path}" in done.stdout
+    assert done.returncode == layer.startswith("Batch"), done.stderr
+    assert said in done.stdout + done.stderr

@@ -44,6 +44,15 @@ def with_forward(forward: Any, base: type = own.Separate) -> type:
     return type("Mine", (base,), {"forward": forward})
 
 
+class CellFirst(own.WithCell):
+    def make_memory(self) -> Any:
+        return nn.LSTMCell(4, 16)
+
+    def forward(self, x: Tensor, state: Any) -> Any:
+        hx, cx = self.memory(x, state)
+        return self.actor(hx), self.critic(hx), (hx, cx)
+
+
 DISCRETE, CONTINUOUS, BY_VALUE = make_task(), make_task(numbers=2), make_task(by_value=True)
 IMAGES, CHANNELS_LAST = (make_task(spaces.Box(0, 255, shape, np.uint8)) for shape in ((2, 40, 40), (40, 40, 2)))
 
@@ -62,6 +71,7 @@ IMAGES, CHANNELS_LAST = (make_task(spaces.Box(0, 255, shape, np.uint8)) for shap
         (own.make_q_network, BY_VALUE, "returns Q-values", ""),
         (own.Dueling, BY_VALUE, "returns Q-values", "add in the forward"),
         (own.WithCell, DISCRETE, "its state [B, 16], [B, 16]", ""),
+        (CellFirst, DISCRETE, "its state", ""),
         (own.OneArgument, DISCRETE, "forward((x, state))", "elu"),
         (own.ReadsItsState, DISCRETE, "forward(x, state)", "add"),
         (own.DeepGRU, DISCRETE, "one step on axis 1", "the layer memory (GRU)"),
@@ -71,7 +81,12 @@ IMAGES, CHANNELS_LAST = (make_task(spaces.Box(0, 255, shape, np.uint8)) for shap
         (lambda: own.Convolutional(2, 3, 128), IMAGES, "from 0 to 255", ""),
         (lambda: own.Convolutional(2, 3), CHANNELS_LAST, "with the channels first", ""),
         (lambda: own.make_mlp(6, 3), make_task(spaces.Box(0, 1, (2, 3)), by_value=True), "flattened", ""),
-        (lambda: nn.Embedding(5, 3), make_task(spaces.Discrete(5), by_value=True), "as whole numbers", "embedding"),
+        (
+            lambda: nn.Embedding(5, 3),
+            make_task(spaces.Discrete(5), by_value=True),
+            "gets whole numbers [B]",
+            "embedding",
+        ),
         (lambda: nn.LazyLinear(3), BY_VALUE, "returns Q-values", ""),
     ],
 )
@@ -107,6 +122,10 @@ def return_both_from_layers(self: Any, x: Tensor) -> Any:
     return self.actor(x), self.actor(-x), self.critic(x)
 
 
+def normalize_in_acting(self: Any, x: Tensor) -> Any:
+    return (self.actor(x) if self.training else self.actor(x).softmax(1)), self.critic(x)
+
+
 def keep_own_state(self: Any, x: Tensor) -> Any:
     self.last = x + getattr(self, "last", 0)
     return self.actor(self.last), self.critic(x)
@@ -120,6 +139,7 @@ def keep_own_state(self: Any, x: Tensor) -> Any:
         (own.make_q_network, DISCRETE, "give algorithm='dqn'"),
         (own.Separate, BY_VALUE, "an actor and a critic are for a3c"),
         (with_forward(nn.Module.forward), DISCRETE, "is not defined"),
+        (with_forward(normalize_in_acting), DISCRETE, r"other outputs in train\(\) mode"),
         (with_forward(keep_own_state), DISCRETE, "keeps a state of its own"),
         (with_forward(lambda self, x: (self.actor(x).softmax(0), self.critic(x))), DISCRETE, "mixes the observations"),
         (with_forward(lambda self, x: (self.actor(x.view(1, -1)), self.critic(x))), DISCRETE, "raised RuntimeError"),
@@ -143,12 +163,14 @@ def test_images_that_are_not_scaled_get_a_warning() -> None:
 
 def test_a_dictionary_reaches_the_module_by_its_keys() -> None:
     task = make_task(spaces.Dict(a=spaces.Box(0, 1, (1,)), b=spaces.Box(0, 1, (3,))))
-    source = with_forward(lambda self, x: own.Separate.forward(self, {**x}["b"]))
-    assert "as a dictionary" in examine(lambda: source(3, 3), task)["description"]
+    source = with_forward(lambda self, x: own.Separate.forward(self, x["b"]))
+    assert "gets a dictionary of a [B, 1], b [B, 3]" in examine(lambda: source(3, 3), task)["description"]
 
 
 def test_what_cannot_be_made_or_shared_is_named() -> None:
     with pytest.raises(ConfigError, match="Mine needs width; give an instance"):
         examine(lambda obs_dim, width: None, DISCRETE)
+    with pytest.raises(ConfigError, match="is TorchScript"):
+        examine(torch.jit.trace(nn.Linear(4, 3), torch.zeros(1, 4)), BY_VALUE)
     with pytest.raises(ConfigError, match="network: Mine changes its buffer"):
         examine(nn.Sequential(nn.BatchNorm1d(4), nn.Linear(4, 3)), BY_VALUE)

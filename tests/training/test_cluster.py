@@ -725,6 +725,18 @@ def test_copies_of_weights_are_whole() -> None:
         writer.close()
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("as_name", [True, False])
+def test_a_network_of_the_user_acts_on_the_nodes(as_name: bool, nodes: Any, tmp_path: Path) -> None:
+    import own_networks
+
+    network = f"{own_networks.__file__}:DeepGRU" if as_name else own_networks.WithCell(4, 2)
+    options = {"algorithm": "impala", "workers": 2, "total_steps": 3_000, "verdict": False, "show": "none"}
+    run = ss.train("CartPole-v1", network=network, cluster=nodes.address, run=tmp_path / "run", **options)
+    assert run.steps >= 3_000
+    assert json.loads((tmp_path / "run" / "metrics.jsonl").read_text().splitlines()[-1])["bytes_network"] > 0
+
+
 def test_a_missing_token_is_not_called_a_missing_cluster() -> None:
     """These are the errors of Ray 2.61, which Flower's pin keeps out of this environment."""
     of_driver = type("AuthenticationError", (ConnectionError,), {})("RPC error: InvalidAuthToken")

@@ -341,6 +341,17 @@ def test_an_rnn_that_flattens_its_parameters_is_trained(device, tmp_path):
     assert not torch.equal(before, after)
 
 
+@pytest.mark.trains
+@pytest.mark.exhaustive(keep=1)
+@pytest.mark.parametrize("name", ["WithCell", "DeepGRU", "WithNormal"])
+def test_a_whole_network_of_the_user_learns_there(name, device, tmp_path):
+    env = "Pendulum-v1" if name == "WithNormal" else "CartPole-v1"
+    options = {"backend": "thread", "workers": 1, "network": f"own_networks:{name}", "device": device, **PPO, **QUIET}
+    runs = [ss.train(env, total_steps=steps, run=tmp_path / str(steps), **options) for steps in (0, 300)]
+    before, after = (ss.load(run).network.state_dict() for run in runs)
+    assert not any(torch.equal(before[name], after[name]) for name in before)
+
+
 class Projected(torch.nn.Module):
     out_features = 8
 

@@ -56,7 +56,7 @@ class NetworkSource:
             self.given = _copy_instance(given)
         else:
             inner = given.func if isinstance(given, functools.partial) else given
-            title = getattr(inner, "__name__", type(inner).__name__).replace("<lambda>", "the network")
+            title = getattr(inner, "__name__", type(inner).__name__)
             self._name_object(title, locate_definition(given)[0])
             self.given = given
 
@@ -87,10 +87,15 @@ class NetworkSource:
 
 def _pack(given: Any) -> bytes:
     """Keras pickles a model in its file format, which names the user's classes without their code."""
-    layers = given.modules() if hasattr(given, "get_weights") and not isinstance(given, type) else ()
-    classes = {type(each).__name__: type(each) for each in layers if hasattr(each, "get_config")}
+    if isinstance(given, type) or not hasattr(given, "get_weights"):
+        return bytes(cloudpickle.dumps(({}, cloudpickle.dumps(given))))
+    classes = {type(each).__name__: type(each) for each in given._flatten_layers()}
     own = {name: kind for name, kind in classes.items() if not kind.__module__.startswith("keras.")}
-    return bytes(cloudpickle.dumps((own, cloudpickle.dumps(given))))
+    if "Lambda" not in classes:  # its function would lose its globals
+        with suppress(Exception):
+            _unpack(packed := cloudpickle.dumps((own, cloudpickle.dumps(given))))
+            return bytes(packed)
+    raise TypeError("Keras cannot save and load this model; a function that makes it would train in processes")
 
 
 def _unpack(packed: bytes) -> Any:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -72,24 +73,26 @@ def get_findings(run: Run, objects: UserObjects, env: Description) -> Json:
     """Examine the module, unless another process has. Raises ConfigError if it does not suit the run."""
     source, task = get_source(run, objects), describe_task(run, env)
     if source.findings.get("key") != task.key:
+        import torch
+
         from slipstream.nets.own.construction import make_module
         from slipstream.nets.own.examination import examine_module
         from slipstream.nets.torch_defaults import use_float32
 
         module = make_module(source(), task, 0, source.title)
-        with use_float32():
+        with use_float32(), torch.random.fork_rng(devices=[]):  # dropout draws from the program's generator
             source.findings = examine_module(module, task, source.title, library.get_library())
     return source.findings
 
 
-def check_same_network(stored: Json, findings: Json) -> None:
+def check_same_network(signature: Sequence[float], findings: Json) -> None:
     """Raise ConfigError if a module computes something else than that of a stored run, from the same weights."""
-    before, now = (np.array(each.get("signature", ())) for each in (stored, findings))
+    before, now = np.array(signature), np.array(findings.get("signature", ()))
     if not len(before):
         return
     if before.shape != now.shape or np.linalg.norm(before - now) > SIGNATURE_TOLERANCE * np.linalg.norm(before):
         raise ConfigError(
-            "network: from the same weights it computes other outputs than the network of the run; give it with the "
+            "network: from the same weights it computes other outputs than the stored network; give it with the "
             "layers and the forward that it was trained with"
         )
 

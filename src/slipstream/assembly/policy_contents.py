@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.assembly.builder import make_policy_kind
-from slipstream.assembly.network_source import NetworkSource
+from slipstream.assembly.network_source import IN_PYTHON, NetworkSource
 from slipstream.assembly.user_objects import locate_callables, resolve_environment
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict, run_to_dict
@@ -42,12 +42,10 @@ def collect_policy_contents(
     options["net"]["torso"] = "auto" if custom else run.net.torso
     for (section, name), default in LEFT_OUT.items():
         options[section][name] = default
-    if objects.torso is not None:
-        custom = (
-            objects.torso.title
-            if isinstance(objects.torso, NetworkSource)
-            else locate_callables(objects)["torso"]["defined"]
-        )
+    if run.network:
+        custom = WHOLE + run.network.removesuffix(IN_PYTHON).rpartition(":")[2]
+    elif objects.torso is not None:
+        custom = locate_callables(objects)["torso"]["defined"]
     stored = objects.env is None and not any(isinstance(v, arguments.External) for v in run.env_kwargs.values())
     file = PolicyFile(
         options,
@@ -57,8 +55,6 @@ def collect_policy_contents(
         env_kwargs=config["env_kwargs"] if stored else None,
         custom_torso=custom,
     )
-    if run.network:
-        file.custom_torso = WHOLE + file.custom_torso
     make_policy_kind(run).store(file, objects)
     return file
 

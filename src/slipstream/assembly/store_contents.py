@@ -24,7 +24,8 @@ from slipstream.assembly.forgetting import plan_forgetting
 from slipstream.assembly.hidden_matrices import warn_of_muon
 from slipstream.assembly.network import can_shard
 from slipstream.assembly.normalization import get_moment_sizes
-from slipstream.assembly.own_network import get_findings
+from slipstream.assembly.own_network import check_same_network, get_findings
+from slipstream.assembly.policy_contents import WHOLE
 from slipstream.assembly.program_settings import describe_program_settings
 from slipstream.assembly.run_parts import RunParts
 from slipstream.config.run import Run, UserObjects
@@ -102,6 +103,11 @@ def _take_source_policy(run: Run, setup: Setup, flat: FlatNetwork) -> None:
     """Start from the weights that `init` names, and keep a copy of them in the run's directory."""
     trained = source.read(run.init, setup.directory)
     described = description.describe(setup.env)
+    if trained.custom_torso.startswith(WHOLE) != bool(run.network):
+        own = f"has the {trained.custom_torso}; give it as network="
+        raise ConfigError(f"init: {run.init} {'has a built-in network; leave out network=' if run.network else own}")
+    if run.network:
+        check_same_network(trained.signature, get_findings(run, setup.objects, described))
     setup.start = transfer.put_weights(trained, run, described, flat)
     with explain_read_errors(f"init: {run.init} has no valid spaces"):
         before = description.read_description({"environment": trained.description})
@@ -168,6 +174,8 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
     if run.network:
         parts.network = get_findings(run, setup.objects, described)
         parts.warnings += parts.network["warnings"]
+        if not any(piece.name == "log_std" for piece in setup.pieces) and run.net.log_std and env.head.deviations:
+            parts.unused["net.log_std"] = "net.log_std changes nothing, as your network has its own standard deviation"
         _check_feed_forward_use(run, network)
     if run.device != "cpu":
         parts.path += f"; torch learns on {run.device}"

@@ -70,7 +70,8 @@ def collect_user_objects(
 
 def find_unsendable(objects: UserObjects, **others: object) -> str:
     """Say which of the user's objects cannot be pickled for a worker process; the text is empty if all can."""
-    own = {"env": objects.env, "torso": objects.torso, "init": objects.controller, "base": objects.base}
+    part = "network" if isinstance(objects.torso, NetworkSource) else "torso"
+    own = {"env": objects.env, part: objects.torso, "init": objects.controller, "base": objects.base}
     for name, thing in (own | objects.arguments | objects.anchors | others).items():
         try:
             cloudpickle.dumps(thing)

@@ -75,6 +75,7 @@ class PolicyFile:
         notes: plain values of the program that saved it.
         base_sample: the fields of the `ControllerSample` of a policy with `base`.
         design: the arrays of the linear model on which a regulator rests, in the copy that a run starts from.
+        signature: some outputs of a whole network of the user's, by which another one is refused.
     """
 
     options: Json
@@ -90,6 +91,7 @@ class PolicyFile:
     usage: Usage = field(default_factory=Usage)
     base_sample: Json | None = None
     design: Arrays = field(default_factory=dict)
+    signature: list[float] = field(default_factory=list)
 
     def write(self, path: Path) -> None:
         """Write it atomically; of existing files, only a policy file is replaced.
@@ -104,6 +106,8 @@ class PolicyFile:
         values = {name: value for name, value in vars(self).items() if name not in ("weights", "moments", "design")}
         if self.base_sample is None:  # earlier versions then read the file
             del values["base_sample"]
+        if not self.signature:
+            del values["signature"]
         values = {MARKER: FORMAT, **values, "usage": vars(self.usage), "order": list(self.weights)}
         arrays = {PREFIX + name: array for name, array in self.weights.items()} | {"moments": self.moments}
         arrays |= {DESIGN_PREFIX + name: array for name, array in self.design.items()}
@@ -148,6 +152,7 @@ def read(path: Path) -> PolicyFile:
         net = file.options.get("net", {}) | ({"torso": None} if file.custom_torso else {})
         check_sizes(file.options | {"net": net}, file.description, file.weights)
         file.steps, file.version, file.notes = int(file.steps), int(file.version), file.notes or {}
+        file.signature = [float(each) for each in file.signature]
     return file
 
 

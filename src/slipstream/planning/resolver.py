@@ -70,18 +70,19 @@ def resolve(request: Request, access: Access, facts: Facts | None, machine: Mach
     if request.config is None:
         plan = _ignore_redundant_options(blank, stated, plan)
     if access.own_torso:
-        plan = _adopt_own_code(plan, request.fixed)
+        plan = _adopt_own_code(plan)
     return _record_stated_origins(plan)
 
 
-def _adopt_own_code(plan: Plan, stated: Json) -> Plan:
+def _adopt_own_code(plan: Plan) -> Plan:
     names: Json = dict(plan.access.own_names)
     run = replace(plan.run, **names)
     if not run.network:
         find_learner(run.algorithm).check_own_torso(run)
         return replace(plan, run=run)
     if plan.request.config is None:
-        run = drop_network_defaults(run, stated)
+        inherited = {name: value for name, value in plan.request.inherited.items() if name == "normalize_observations"}
+        run = drop_network_defaults(run, inherited | plan.request.stated)
     check_own_network(run)
     return replace(plan, run=run)
 

@@ -127,6 +127,7 @@ def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kw
         piece.view_in(weights)[...] = file.weights[piece.name]
     state: Json = {"steps": file.steps, "version": file.version, "parts": {"environment": file.description}}
     state["usage"] = file.usage
+    state["parts"]["network"] = {"signature": file.signature}
     if description.read_description(state["parts"]) is None:
         raise ConfigError(f"{path} has no spaces, so it only serves as `init` of a run")
     policy = Policy(run, objects, checkpoint.SavedPolicy(path, state, {"weights": weights, "moments": file.moments}))

@@ -78,7 +78,7 @@ class Policy:
         self.kind = make_policy_kind(run)
         self._flat = flat = self.kind.build(objects, self.description, on_device=False)
         if run.network:
-            stored = loaded.state.get("parts", {}).get("network", {})
+            stored = loaded.state.get("parts", {}).get("network", {}).get("signature", ())
             check_same_network(stored, get_findings(run, objects, self.description))
         if loaded.arrays["weights"].shape != flat.weights.shape:
             raise ConfigError(f"{loaded.path}: its weights do not fit a network of {len(flat.weights):,} parameters")
@@ -219,7 +219,7 @@ class Policy:
             return self.inner_module
         if self.normalizer.obs:
             warnings.warn("this network needs standardized observations; see observation_statistics", stacklevel=2)
-        return self.inner_module.original
+        return self.inner_module.network
 
     @property
     def observation_statistics(self) -> tuple[Array, Array, float] | None:
@@ -311,6 +311,8 @@ class Policy:
             raise ConfigError("save: the agents' ids must be texts, numbers or tuples of these to be stored")
         if self.file is not None:
             made.env, made.env_kwargs, made.notes = self.file.env, self.file.env_kwargs, self.file.notes
+        if self.run.network:
+            made.signature = get_findings(self.run, self.objects, self.description)["signature"]
         made.usage = self.usage
         made.notes = made.notes if notes is None else notes
         made.write(file := Path(path).expanduser())

@@ -52,5 +52,6 @@ def _read_run_policy(path: Path) -> PolicyFile:
     run = run_from_dict(loaded.state["config"])
     stored = collect_policy_contents(run, UserObjects(), pieces, loaded.arrays["weights"], loaded.arrays["moments"])
     stored.steps, stored.description = int(loaded.state["steps"]), parts.get("environment")
+    stored.signature = parts.get("network", {}).get("signature", [])
     stored.design = make_builder(run).read_design(loaded.path, loaded.arrays["weights"])
     return stored

@@ -95,6 +95,8 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
     for piece in network.pieces:
         if any(piece.name in here[group] for group in fitting):
             piece.view_in(network.weights)[...] = weights[piece.name]
+    fitting = ["the whole network" if run.network and group == POLICY else group for group in fitting]
+    here = {group: shapes for group, shapes in here.items() if not (run.network and group == POLICY)}
     statistics = zip(("observation statistics", "reward statistics"), _choose_statistics(source, run), strict=True)
     taken = fitting + [f"the {name}" for name, applies in statistics if applies]
     if SMALL in here:
@@ -120,7 +122,6 @@ def _check(
         if here.get(name) != there.get(name):
             was, now = (list(shapes[name]) if name in shapes else "missing" for shapes in (there, here))
             torso = f", and torso= must be {source.custom_torso}" if source.custom_torso else ""
-            torso = torso.replace("torso= must be network ", "network= must be ")
             if not torso and (own := source.options["net"]["torso"]) != run.net.torso:
                 torso = f", and net.torso is {own} there and {run.net.torso} here"
             origin = f"; it was trained on {source.env}" if source.env and source.env != run.env else ""

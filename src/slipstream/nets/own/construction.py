@@ -83,6 +83,8 @@ def make_module(source: Any, task: Task, seed: int, name: str) -> nn.Module:
         made = source if is_instance(source) else _call_factory(source, task, name)
         if not is_instance(made):
             raise ConfigError(f"network: {name} gives a {type(made).__name__}, not an nn.Module or a Keras model")
+        if isinstance(made, torch.jit.ScriptModule):
+            raise ConfigError(f"network: {name} is TorchScript; give the nn.Module that it was made from")
         # A factory may return an object that the user keeps.
         module = KerasModule(made, task.shape) if is_keras_model(made) else _copy_module(made, task)
     if next(module.parameters(), None) is None:

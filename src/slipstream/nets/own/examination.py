@@ -18,13 +18,21 @@ from slipstream.nets.own.form import MEANS, Form
 from slipstream.nets.own.keras_model import KerasModule
 from slipstream.nets.own.plan import Plan
 from slipstream.nets.own.policy import OwnPolicy
-from slipstream.nets.own.probe import are_close, draw_observations, draw_state, draw_weights, find_form
+from slipstream.nets.own.probe import (
+    are_close,
+    compute_outputs,
+    compute_signature,
+    describe_input,
+    draw_observations,
+    draw_state,
+    draw_weights,
+    find_form,
+)
 from slipstream.nets.own.task import Task
 from slipstream.nets.policy import flatten, locate_parameters
 from slipstream.rollout import Array
 
 TIMESTEPS, COLUMNS = 3, 2
-SIGNATURE_SIZE = 16
 LARGE_INPUT = 8  # an image with larger values has not been scaled
 
 
@@ -113,7 +121,7 @@ def examine_module(module: nn.Module, task: Task, name: str, library: Library | 
         comparison = Comparison(policy)
     except USER_ERRORS as error:
         raise ConfigError(f"network: {name} has no gradient ({type(error).__name__}: {error})") from error
-    findings["signature"] = comparison.outputs.ravel()[-SIGNATURE_SIZE:].tolist()
+    findings["signature"] = compute_signature(module, form, task)
     findings["description"] = describe_form(form, task, name)
     try:
         if library is not None:
@@ -129,6 +137,11 @@ def _verify_plan(plan: Plan, comparison: Comparison, library: Library) -> None:
     task = comparison.policy.task
     if layer := find_uncovered_layer(plan, task):
         raise tracing.Uncovered(layer)
+    policy = comparison.policy
+    if not compute_outputs(policy.network, policy.form, task, True).equal(
+        compute_outputs(policy.network, policy.form, task)
+    ):
+        raise tracing.Uncovered("noise in training, such as dropout")
     try:
         twin = TracedPolicy(library, plan, task, comparison.weights.copy)
         agrees = comparison.agrees(*comparison.differentiate_in_kernels(twin)) and comparison.agrees_in_acting(twin)
@@ -152,14 +165,14 @@ def _can_unroll(comparison: Comparison) -> bool:
 def describe_form(form: Form, task: Task, name: str) -> str:
     """Say what the module gets and returns."""
     scale = "from 0 to 255" if task.has_bytes else "standardized" if task.is_normalized else "not normalized"
-    layout = "" if form.layout == inputs.AS_IT_IS else f", {form.layout}"
+    layout = "" if form.layout in (inputs.AS_IT_IS, inputs.INDEX, inputs.DICTIONARY) else f", {form.layout}"
     steps = "" if form.time_axis is None else f", as a sequence of one step on axis {form.time_axis}"
     outputs = {form.policy: form.meaning}
     if form.meaning == MEANS:
         outputs[form.policy] += f" (with {form.log_std or 'a log_std that Slipstream adds'})"
     if form.value is not None:
         outputs[form.value] = "a value"
-    text = f"network {name}: {form.call} gets floats [B, {', '.join(map(str, task.shape))}], {scale}{layout}{steps}"
+    text = f"network {name}: {form.call} gets {describe_input(form.layout, task)}, {scale}{layout}{steps}"
     if form.state:
         shapes = ", ".join(
             f"[{layers}, B, {width}]" if layers else f"[B, {width}]" for layers, width in form.state_shapes

@@ -42,7 +42,7 @@ LAYOUTS: dict[str, Callable[[Tensor, Task], Any]] = {
     CHANNELS_FIRST: lambda x, task: x.permute(0, 3, 1, 2),
     CHANNELS_LAST: lambda x, task: x.permute(0, 2, 3, 1),
     ONE_CHANNEL: lambda x, task: x.unsqueeze(1),
-    INDEX: lambda x, task: x.argmax(1),
+    INDEX: lambda x, task: x.argmax(1) + int(vars(task.observation_space)["start"]),
     DICTIONARY: _split_entries,
 }
 
@@ -50,7 +50,7 @@ LAYOUTS: dict[str, Callable[[Tensor, Task], Any]] = {
 def list_layouts(task: Task) -> list[list[str]]:
     """List the layouts in groups. The first group in which one fits the module decides."""
     space = task.observation_space
-    if isinstance(space, spaces.Discrete) and not task.is_normalized and space.start == 0:
+    if isinstance(space, spaces.Discrete) and not task.is_normalized:
         return [[AS_IT_IS, INDEX]]
     if isinstance(space, spaces.Dict) and all(isinstance(leaf, spaces.Box) for leaf in space.values()):
         return [[DICTIONARY, AS_IT_IS]]

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import sys
 from contextlib import suppress
-from copy import deepcopy
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 
 
 def is_keras_model(thing: object) -> bool:
@@ -19,60 +19,67 @@ def is_keras_model(thing: object) -> bool:
     return keras is not None and isinstance(thing, keras.Model)
 
 
+class _Uncopied:
+    """Keras copies a model through its file format, which loses many a subclass and lambda."""
+
+    def __init__(self, model: Any) -> None:
+        self.model = model
+
+    def __deepcopy__(self, memo: dict[int, object]) -> _Uncopied:
+        return self
+
+
 class KerasModule(nn.Module):
-    """Holds a copy of a model. Its weights are named by their places, as Keras numbers layers through a process."""
+    """Calls a model with weights of its own, so the model stays as it is.
 
-    model: Any
+    The weights are named by their places, as Keras numbers its layers through a process.
+    """
 
-    def __init__(self, original: Any, shape: tuple[int, ...]) -> None:
+    def __init__(self, model: Any, shape: tuple[int, ...]) -> None:
         """`shape` is that of an observation, with which a model is built that has no input yet."""
         super().__init__()
-        if not isinstance(original, nn.Module):
+        if not isinstance(model, nn.Module):
             raise ConfigError(
                 "network: a Keras model needs Keras 3 on its torch back end; set KERAS_BACKEND=torch before keras is "
                 "imported"
             )
-        model: Any = _copy_model(original)
-        if not model.built:
+        self.kept = _Uncopied(model)
+        if not self.kept.model.built:
             with suppress(Exception):  # the probe reports it
                 model(torch.zeros(2, *shape))
-        vars(self)["model"] = model  # as a child it would have each parameter twice
-        self.shape = shape
-        for number, variable in enumerate(model.weights):
-            if "moving_" in variable.name and _is_batch_norm_trained(model):
-                raise ConfigError(
-                    "network: BatchNormalization changes its statistics, which workers do not share; use "
-                    "LayerNormalization, or set the layer's trainable to False"
-                )
-            variable.value.requires_grad_(variable.trainable)
-            self.register_parameter(f"{number}_{variable.name}", variable.value)
+        for number, variable in enumerate(self.kept.model.weights):
+            own = nn.Parameter(variable.value.detach().cpu().clone(), requires_grad=variable.trainable)
+            self.register_parameter(f"{number}_{variable.name}", own)
 
-    def __deepcopy__(self, memo: dict[int, object]) -> KerasModule:
-        made = KerasModule(self.model, self.shape)
-        for theirs, ours in zip(made.parameters(), self.parameters(), strict=True):
-            theirs.requires_grad_(ours.requires_grad)
-        return made.train(self.training)
+    def get_weights(self) -> list[Array]:
+        """Return the weights as `set_weights` of the model takes them."""
+        return [parameter.detach().cpu().numpy().copy() for parameter in self.parameters()]
 
     @property
     def state_sizes(self) -> list[int]:
         """The widths of the inputs after the first, which are its recurrent state."""
         with suppress(AttributeError, TypeError, ValueError):  # a subclassed model declares none
-            return [int(each.shape[-1]) for each in self.model.inputs[1:]]
+            return [int(each.shape[-1]) for each in self.kept.model.inputs[1:]]
         return []
 
     def forward(self, obs: object, *state: Tensor) -> Any:
-        """Call the model."""
-        return self.model([obs, *state] if state else obs, training=self.training)
+        """Call the model; raise ConfigError if that changes one of its weights."""
+        keras, model = sys.modules["keras"], self.kept.model
+        weights = list(zip(model.weights, self.parameters(), strict=True))
+        seeds = self._draw_seeds() if self.training else []
+        with keras.device(str(weights[0][1].device)), keras.StatelessScope([*weights, *seeds]) as scope:
+            before = [scope.get_current_value(variable) for variable, _ in weights]
+            outputs = model([obs, *state] if state else obs, training=self.training)
+        for (variable, _), value in zip(weights, before, strict=True):
+            if scope.get_current_value(variable) is not value:
+                raise ConfigError(
+                    f"network: training changes {variable.path} (running statistics, as in BatchNormalization), which "
+                    "workers do not share; use LayerNormalization, or set that layer's trainable to False"
+                )
+        return outputs
 
-
-def _is_batch_norm_trained(model: Any) -> bool:
-    kind = sys.modules["keras"].layers.BatchNormalization
-    return any(isinstance(layer, kind) and layer.trainable for layer in model.modules())
-
-
-def _copy_model(model: Any) -> Any:
-    """Keras copies a model through its file format, in which a class of the user's must be known by its name."""
-    classes = {type(each).__name__: type(each) for each in model.modules() if hasattr(each, "get_config")}
-    own = {name: kind for name, kind in classes.items() if not kind.__module__.startswith("keras.")}
-    with sys.modules["keras"].saving.custom_object_scope(own):
-        return deepcopy(model)
+    def _draw_seeds(self) -> list[tuple[Any, Tensor]]:
+        """Dropout then follows the generator of torch, which each update seeds."""
+        model = self.kept.model
+        weights = set(map(id, model.weights))
+        return [(each, torch.randint(2**30, each.shape)) for each in model.variables if id(each) not in weights]

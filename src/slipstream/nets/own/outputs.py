@@ -97,7 +97,8 @@ def _read_others(outputs: dict[int, Any], form: Form, task: Task, module: nn.Mod
     if task.is_continuous:
         return _read_means(outputs, form, task, module)
     if len(outputs) != 2 or len(wide) != 1 or len(values) != 1:
-        raise Unclear(f"it should be {task.head.outputs} logits and a value")
+        joined = ", joined by torch.cat," if len(task.head.sizes) > 1 else ""
+        raise Unclear(f"it should be {task.head.outputs} logits{joined} and a value")
     meaning = PROBABILITIES if _are_probabilities(outputs[wide[0]], task) else LOGITS
     return replace(form, policy=wide[0], value=values[0], meaning=meaning)
 

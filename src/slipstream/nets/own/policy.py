@@ -14,7 +14,6 @@ from slipstream.config.options import Net
 from slipstream.nets.frozen import set_module_mode
 from slipstream.nets.own import inputs
 from slipstream.nets.own.form import DISTRIBUTION, MEANS, PROBABILITIES, Form, call_module
-from slipstream.nets.own.keras_model import KerasModule
 from slipstream.nets.own.outputs import read_gaussian
 from slipstream.nets.own.task import Task
 from slipstream.nets.own.unrolling import act_in_kernels, unroll_cells
@@ -57,11 +56,6 @@ class OwnPolicy(Policy):
         if form.meaning == MEANS and not form.log_std:
             self.log_std = nn.Parameter(net.log_std + self.stretch.log())
         self.network = network
-
-    @property
-    def original(self) -> Any:
-        """The module or the Keras model, as the user has defined it."""
-        return self.network.model if isinstance(self.network, KerasModule) else self.network
 
     @property
     def state_size(self) -> int:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import inspect
 import math
+import re
+import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
@@ -14,12 +16,15 @@ from gymnasium import spaces
 from torch import Tensor, distributions, nn
 
 from slipstream.errors import USER_ERRORS, ConfigError, format_one_line
+from slipstream.nets.frozen import set_module_mode
 from slipstream.nets.own import inputs
 from slipstream.nets.own.form import Form, call_module, make_arguments
 from slipstream.nets.own.keras_model import KerasModule
 from slipstream.nets.own.outputs import ROWS, Unclear, describe_outputs, read_gaussian, read_outputs
 from slipstream.nets.own.task import Task
 
+COLOURS = re.compile(r"\x1b\[\d*m")  # in the messages of Keras
+SIGNATURE_SIZE = 32
 TOLERANCE = 2e-3  # of a difference, relative to the size of what is compared
 
 
@@ -61,6 +66,22 @@ def are_close(first: Any, second: Any) -> bool:
     return one.shape == other.shape and bool(np.linalg.norm(one - other) <= TOLERANCE * np.linalg.norm(other) + 1e-6)
 
 
+def _describe_error(error: BaseException) -> str:
+    return f"raised {type(error).__name__} ({format_one_line(COLOURS.sub('', str(error)))})"
+
+
+def describe_input(layout: str, task: Task) -> str:
+    """Say what the module gets for a batch of observations."""
+
+    def describe_shape(x: Tensor) -> str:
+        return f"[{', '.join(['B', *map(str, x.shape[1:])])}]"
+
+    x = inputs.LAYOUTS[layout](torch.zeros(2, *task.shape), task)
+    if layout == inputs.DICTIONARY:
+        return "a dictionary of " + ", ".join(f"{key} {describe_shape(part)}" for key, part in x.items())
+    return f"{'whole numbers' if layout == inputs.INDEX else 'floats'} {describe_shape(x)}"
+
+
 def _list_candidates(module: nn.Module, layout: str) -> Iterator[Form]:
     state = inputs.list_state_shapes(module)
     has_sequences = isinstance(module, KerasModule) or any(isinstance(each, nn.RNNBase) for each in module.modules())
@@ -97,8 +118,8 @@ class _Search:
             try:
                 outputs = call_module(self.module, form, self.task, self.obs, state)
             except USER_ERRORS as error:
-                raised = f"raised {type(error).__name__} ({format_one_line(error)})"
-                self.raised = self.raised or f"{raised} for {ROWS} observations of shape {list(self.task.shape)}"
+                given = describe_input(layout, self.task).replace("[B", f"[{ROWS}")
+                self.raised = self.raised or f"{_describe_error(error)} for {given}"
                 continue
             try:
                 return read_outputs(outputs, form, self.task, self.module)
@@ -117,18 +138,21 @@ def find_form(module: nn.Module, task: Task, name: str) -> Form:
     problem = ""
     if type(module).forward is nn.Module.forward:
         problem = "is not defined"
-    with torch.no_grad():
+    with torch.no_grad(), warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # of the forms that do not fit
         for layouts in () if problem else inputs.list_layouts(task):
             forms = [form for layout in layouts if (form := search.try_layout(layout))]
             if len(forms) == 1:
-                problem = _check_rows(module, forms[0], task)
+                problem = _check_rows(module, forms[0], task) or _check_training_mode(module, forms[0], task)
             elif forms:
                 problem = f"takes an observation both {forms[0].layout} and {forms[1].layout}; let it take one of them"
             if len(forms) == 1 and not problem:
                 return forms[0]
             if forms or search.unclear:
                 break
-    problem = problem or search.unclear or search.raised or "takes other arguments than an observation and a state"
+    if search.raised and not (problem or search.unclear):
+        problem = f"{search.raised}. If its layers have other sizes, give an instance that has these"
+    problem = problem or search.unclear or "takes other arguments than an observation and a state"
     raise ConfigError(f"network: the forward of {name} {problem}. This form works:\n{write_example(module, task)}")
 
 
@@ -152,17 +176,52 @@ def _check_rows(module: nn.Module, form: Form, task: Task) -> str:
         return "returns numbers that are not finite"
     try:
         if not are_close(compute(0), whole):
-            return "gives other outputs when it is called again, as it samples or keeps a state of its own"
+            return "gives other outputs each time: it samples, always has dropout, or keeps a state of its own"
         if not are_close(compute(ROWS - 1), whole[-1]):
             return "mixes the observations of a batch, which are of different environments"
     except USER_ERRORS as error:
-        return f"raised {type(error).__name__} ({format_one_line(error)}) for a batch of one observation"
+        return f"{_describe_error(error)} for a batch of one observation"
     return ""
+
+
+def compute_outputs(module: nn.Module, form: Form, task: Task, is_training: bool = False) -> Tensor:
+    """Compute the policy's outputs and the values for drawn inputs."""
+    set_module_mode(module, is_training)
+    try:
+        with torch.no_grad():
+            outputs = call_module(module, form, task, draw_observations(task, ROWS), draw_state(form, ROWS))
+    finally:
+        module.eval()
+    if is_training and read_outputs(outputs, form, task, module) != form:
+        raise Unclear
+    return _gather_numbers(outputs, form, task, ROWS)
+
+
+def compute_signature(module: nn.Module, form: Form, task: Task) -> list[float]:
+    """Return some outputs, which tell a module with drawn weights from one that computes something else."""
+    return compute_outputs(module, form, task).flatten()[-SIGNATURE_SIZE:].tolist()
+
+
+def _check_training_mode(module: nn.Module, form: Form, task: Task) -> str:
+    """Noise such as dropout may change the outputs, but nothing else, as the module acts in `eval()` mode."""
+    problem = "gives other outputs in train() mode than in eval() mode, in which it acts"
+    try:
+        first, second = (compute_outputs(module, form, task, is_training=True) for _ in range(2))
+    except Unclear:
+        return problem
+    except ConfigError:
+        raise
+    except USER_ERRORS as error:
+        return f"{_describe_error(error)} in train() mode"
+    return problem if first.equal(second) and not are_close(first, compute_outputs(module, form, task)) else ""
 
 
 def write_example(module: nn.Module, task: Task) -> str:
     """Write the lines of a `forward` for this task."""
     is_recurrent = bool(inputs.list_state_shapes(module)) and not task.by_value
+    if isinstance(module, KerasModule):
+        outputs = "q_values" if task.by_value else "[policy_outputs, value]"
+        return f"    x = keras.Input({task.shape})\n    ...\n    model = keras.Model(x, {outputs})"
     lines = [f"def forward(self, x{', hx, cx' if is_recurrent else ''}):  # x: floats {['B', *task.shape]}"]
     lines[0] = lines[0].replace("'", "")
     features = "hx" if is_recurrent else "x"

@@ -61,7 +61,7 @@ class Tracer(TorchFunctionMode):
         if not given or not (made or name in READING_VALUES):
             return result
         chain = max(map(self.get_chain, given), key=len)
-        if self.first_input is None and name in ("linear", "matmul", "conv2d"):
+        if self.first_input is None and name in ("linear", "matmul", "conv2d", "lstm_cell", "lstm"):
             self.first_input = float(given[0].detach().abs().max())
         extended = self._extend(chain, name, args, kwargs or {}, given) if made else None
         if extended is None and not self.uncovered:

@@ -39,7 +39,8 @@ class Resumption(Start):
 
     def check_environment(self) -> None:
         compare_environments(self.context, self.loaded, self.changes)
-        check_same_network(self.loaded.state.get("parts", {}).get("network", {}), self.context.parts.network)
+        stored = self.loaded.state.get("parts", {}).get("network", {})
+        check_same_network(stored.get("signature", ()), self.context.parts.network)
 
     def fill_store(self) -> None:
         context = self.context
