@@ -48,6 +48,7 @@ def examine() -> list[Json]:
         ("export", "onnxruntime", "trained policies as ONNX files (slipstream export)"),
         ("wandb", "wandb", "metrics in Weights & Biases (--watch.wandb)"),
         ("sb3", "stable_baselines3", "the wrappers and the logger of Stable-Baselines3 in slipstream.sb3"),
+        ("keras", "keras", "a Keras model as your own network (--network)"),
         ("mlflow", "mlflow", "metrics in MLflow (--watch.mlflow)"),
         ("notebook", "pandas", "a run's metrics as a data frame, and its curves (ss.start)"),
         ("search", "optuna", "slipstream search"),
