@@ -67,8 +67,8 @@ def _open_substitute(descriptor: int) -> int:
     mode = os.fstat(descriptor).st_mode
     if descriptor < 3 or flags & os.O_ACCMODE == os.O_WRONLY:
         return os.open(os.devnull, os.O_RDWR)
-    if flags & os.O_PATH or not (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
-        return os.open(os.devnull, os.O_PATH)
+    if flags & vars(os)["O_PATH"] or not (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
+        return os.open(os.devnull, vars(os)["O_PATH"])
     substitute = os.open(DESCRIPTORS / str(descriptor), os.O_RDONLY)
     os.lseek(substitute, os.lseek(descriptor, 0, os.SEEK_CUR), os.SEEK_SET)
     return substitute
