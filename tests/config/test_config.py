@@ -531,5 +531,5 @@ def test_a_quoted_number_means_the_same() -> None:
     assert (run.workers, run.total_steps) == (2, 1_000)
     with pytest.raises(ConfigError, match=r"Valid: auto\. A whole number is valid too"):
         run_from_dict({"workers": "two"})
-    with pytest.raises(ConfigError, match=r"total_steps: 2\.5 is not int"):
+    with pytest.raises(ConfigError, match=r"total_steps: '2\.5' is not int"):
         run_from_dict({"total_steps": "2.5"})

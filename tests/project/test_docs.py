@@ -67,6 +67,7 @@ LATER = {
     "outputs/evaluation/",
     "trace.json",
     "stress.json",
+    "stress-losses.json",
     "episode.json",
     "budget.json",
     "race.jsonl",

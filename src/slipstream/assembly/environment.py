@@ -29,8 +29,10 @@ from slipstream.envs.core.native_vector import FirstOfBatch, Native
 from slipstream.envs.core.spaces import Space, find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe, describe_spaces
+from slipstream.envs.families.board_games.rows import Boards
 from slipstream.envs.families.multi_agent.policy_mapping import join_action_spaces
 from slipstream.envs.families.multi_agent.rows import Agents, InputOptions
+from slipstream.envs.families.turn_based.rows import Turns
 from slipstream.envs.wrappers.delegate import strip_wrappers
 from slipstream.envs.wrappers.divergence import DivergenceLimit
 from slipstream.envs.wrappers.global_seeds import GlobalSeeds
@@ -185,9 +187,9 @@ def _apply_mask_options(run: Run, env: Environment, training: bool) -> None:
         batch.wrapper_masks = True
     if run.action_masks:
         return
-    if not isinstance(batch, Copies | Native):
+    if isinstance(batch, Agents | Boards | Turns):
         raise ConfigError(f"action_masks: false is for a single agent; the masks of {run.env} are its legal moves")
-    if training:
+    if training and isinstance(batch, Copies | Native):
         batch.ignore_masks()
 
 

@@ -43,6 +43,7 @@ class Setup:
     start: str = ""  # what the run starts from
     messages: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    has_state: bool = False  # the network is recurrent
 
 
 class LearningPolicy(Protocol):

@@ -67,7 +67,7 @@ def plan_store(
         flat = policy.build(objects, description.describe(env), on_device=False)
         builder.check_environment(env)
         traits = policy.initialize(flat, env, own_torso=objects.torso is not None or "." in run.net.torso)
-        setup = Setup(objects, directory, env, flat.pieces, flat.weights)
+        setup = Setup(objects, directory, env, flat.pieces, flat.weights, has_state=flat.network.state_size > 0)
         if isinstance(env, agents.Agents):
             setup.warnings += env.warnings
         if run.init:
@@ -176,7 +176,6 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         parts.warnings += parts.network["warnings"]
         if not any(piece.name == "log_std" for piece in setup.pieces) and run.net.log_std and env.head.deviations:
             parts.unused["net.log_std"] = "net.log_std changes nothing, as your network has its own standard deviation"
-        _check_feed_forward_use(run, network)
     if run.device != "cpu":
         parts.path += f"; torch learns on {run.device}"
     if isinstance(env, agents.Agents):
@@ -184,13 +183,6 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         for number, group in enumerate(env.parts):
             parts.networks[group.name] = [env.names[agent] for agent in np.flatnonzero(env.network == number)]
     return parts
-
-
-def _check_feed_forward_use(run: Run, network: AnyNetwork) -> None:
-    """Planning refuses these for `net.core`, but does not know whether a network of the user's has a state."""
-    if network.state_size and (run.self_play != "mirror" or vars(run.algo).get("hindsight")):
-        option = "self_play" if run.self_play != "mirror" else "algo.hindsight"
-        raise ConfigError(f"{option}: it is incompatible with a recurrent network")
 
 
 def _fingerprint_environment(run: Run, objects: UserObjects, env: Environment) -> str | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import numbers
+import re
 import types
 import typing
 from collections.abc import Iterable, Mapping
@@ -12,9 +13,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal
 
-from slipstream.config.scalars import FLOAT, read_scalar
 from slipstream.errors import ConfigError, abbreviate_value, unknown
 
+QUOTED_NUMBER = re.compile(r" *-?(0|[1-9][0-9_]*)((\.[0-9]+)?[eE]\+?[0-9]+)? *")  # as a template writes it
 Json = dict[str, Any]  # plain values by name, as JSON and YAML hold them
 # These are mappings of the user's, not groups of options.
 METRICS_KEY = "episode_metrics"  # in the last `info` of an episode
@@ -104,9 +105,9 @@ def coerce(value: Any, hint: Any, where: str) -> Any:
         return tuple(coerce(v, args[0], where) for v in value)
     if (hint is dict or origin is dict) and isinstance(value, dict):
         return dict(value)
-    if hint is int and isinstance(value, str) and FLOAT.fullmatch(value.strip()):  # quoted, as a template writes it
+    if hint is int and isinstance(value, str) and QUOTED_NUMBER.fullmatch(value):
         with suppress(ValueError):  # more digits than Python converts
-            value = read_scalar(value.strip())
+            value = float(value) if "e" in value.lower() else int(value)
     if hint is bool and isinstance(value, bool):
         return value
     if hint is int and isinstance(value, numbers.Real) and not isinstance(value, bool) and value % 1 == 0:

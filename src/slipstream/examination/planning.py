@@ -85,11 +85,15 @@ def make_request(
     return request if objects.env is None else replace(request, env=registry.get_env_name(objects.env)), objects
 
 
+def _name_own_code(run: Run) -> Json:
+    return {"network": run.network, "own_torso": run.own_torso}
+
+
 def _take_own_code(
     request: Request, given: Callable[..., object] | None
 ) -> tuple[Request, Callable[..., object] | None]:
     """Take the network or the torso that a configuration names, unless the call gives one."""
-    named = (vars(request.config) if request.config else {}) | request.stated
+    named = _name_own_code(request.config or Run()) | request.stated
     if given is None:
         given = choose_own_code(None, named.get("network")) or restore_torso(named.get("own_torso", ""))
     request = replace(

@@ -10,8 +10,9 @@ from torch import Tensor, nn
 
 from slipstream.envs.columns import split_leaves
 from slipstream.errors import ArgumentError, unknown
+from slipstream.policies.action_distribution import LACKS_MASK
 from slipstream.policies.standalone import Standalone
-from slipstream.policies.subjects import LACKS_MASK, TrainedPolicy
+from slipstream.policies.subjects import TrainedPolicy
 
 OUTPUTS = ("action", "probabilities", "q_values", "value", "parameters")
 

@@ -45,11 +45,15 @@ from slipstream.experience.normalizer import CLIP
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy_file import PolicyFile, Usage
-from slipstream.policies.action_distribution import ActionDistribution, describe_parameters, describe_q_values
+from slipstream.policies.action_distribution import (
+    LACKS_MASK,
+    ActionDistribution,
+    describe_parameters,
+    describe_q_values,
+)
 from slipstream.policies.corrected import CorrectedEpisode, find_base
 from slipstream.policies.finite import require_finite
 from slipstream.policies.resizing import ResizedPolicies
-from slipstream.policies.subjects import LACKS_MASK
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
 from slipstream.store.delivery import TUNED_VALUES, read_delivery

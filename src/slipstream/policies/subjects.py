@@ -22,11 +22,6 @@ from slipstream.nets.policy_file import Usage
 from slipstream.nets.tables import Tables
 from slipstream.rollout import Array
 
-LACKS_MASK = (
-    "this policy was trained with the environment's action masks, and without one it takes forbidden actions. To act "
-    "without masks, train with action_masks=False"
-)
-
 
 class TrainedPolicy(Protocol):
     """What a standalone module is made from; see `Policy`, whose `as_module` makes one."""

@@ -35,7 +35,7 @@ OLD_API = (
 )
 OTHER_THREAD = (
     "The environment is stepped in another thread than your program's. If a part of it is tied to its thread, give "
-    "its class or a function that makes it and that part anew, or step it yourself and ask ss.Agent for the actions."
+    "its class or a function that makes both it and that part, or step it yourself and ask ss.Agent for the actions."
 )
 WITH_COST = (
     "env: step returned a cost as a sixth value, which a wrapper around it does not take; give the environment's "

@@ -1,4 +1,4 @@
-"""Finds out whether an environment walks through data, which a drawn argument would rewind by constructing it anew."""
+"""Finds out whether an environment walks through data, which a drawn argument would rewind by constructing it again."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from slipstream.rollout import Environment
 from slipstream.verdict.statistics.claims import NO_CONTROL
 
 REFUSAL = (
-    "{option}.env_kwargs: each episode would construct the environment anew, and so meet its first data again, as "
+    "{option}.env_kwargs: each episode would construct a new environment, and so meet its first data again, as "
     "neither the seed of reset nor the number of resets decides an episode; let the seed decide it, or give the data "
     "as scenarios"
 )

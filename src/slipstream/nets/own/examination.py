@@ -164,7 +164,9 @@ def _can_unroll(comparison: Comparison) -> bool:
 
 def describe_form(form: Form, task: Task, name: str) -> str:
     """Say what the module gets and returns."""
-    scale = "from 0 to 255" if task.has_bytes else "standardized" if task.is_normalized else "not normalized"
+    scale = "standardized" if task.is_normalized else "not normalized"
+    if task.has_bytes:
+        scale = "from 0 to 255"
     layout = "" if form.layout in (inputs.AS_IT_IS, inputs.INDEX, inputs.DICTIONARY) else f", {form.layout}"
     steps = "" if form.time_axis is None else f", as a sequence of one step on axis {form.time_axis}"
     outputs = {form.policy: form.meaning}

@@ -82,7 +82,9 @@ def count_state(shape: StateShape) -> int:
 
 def split_state(state: Tensor, shapes: list[list[StateShape]]) -> list[list[Tensor]]:
     """Give a state `[B, S]` the shapes that torch's modules take."""
-    parts = iter(torch.split(state, [count_state(shape) for own in shapes for shape in own], 1) if shapes else ())
+    if not shapes:
+        return []
+    parts = iter(torch.split(state, [count_state(shape) for own in shapes for shape in own], 1))
 
     def take(layers: int, width: int) -> Tensor:
         part = next(parts)

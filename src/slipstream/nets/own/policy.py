@@ -42,7 +42,9 @@ class OwnPolicy(Policy):
 
     def __init__(self, network: nn.Module, task: Task, form: Form, net: Net, has_kernels: bool = False) -> None:
         nn.Module.__init__(self)
-        self.shape, self.head, self.net = task.shape, task.head, net
+        self.shape = task.shape
+        self.head = task.head
+        self.net = net
         self.task = task
         self.form = form
         self.has_kernels = has_kernels

@@ -37,8 +37,10 @@ class Unrolled(LSTM):
         if isinstance(cell, nn.RNNBase):
             axis = int(cell.batch_first)
             return type(cell).forward(cell, x.transpose(0, axis), pack_state(parts))[0].transpose(0, axis), state
-        name = "lstm" if isinstance(cell, nn.LSTMCell) else "gru" if isinstance(cell, nn.GRUCell) else ""
-        run_layer = getattr(torch, name or f"rnn_{cell.nonlinearity}")
+        if isinstance(cell, nn.RNNCell):
+            run_layer = getattr(torch, f"rnn_{cell.nonlinearity}")
+        else:
+            run_layer = torch.lstm if isinstance(cell, nn.LSTMCell) else torch.gru
         before = pack_state([part[None] for part in parts])
         return run_layer(x, before, [*cell.parameters()], cell.bias, 1, 0.0, True, False, False)[0], state
 

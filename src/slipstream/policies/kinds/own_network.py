@@ -8,8 +8,9 @@ from slipstream.assembly import compute_path, own_network
 from slipstream.assembly.flat_network import FlatNetwork, Traits
 from slipstream.assembly.network import flatten_module
 from slipstream.assembly.network_source import IN_PYTHON
-from slipstream.config.options import Net
+from slipstream.assembly.policy_kind import PolicyKind
 from slipstream.config.user_objects import UserObjects
+from slipstream.config.values import Json
 from slipstream.envs.description import Description
 from slipstream.nets.kernels.library import Library
 from slipstream.nets.own.compiled import TracedPolicy
@@ -20,8 +21,10 @@ if TYPE_CHECKING:
     from torch import nn
 
 
-class OwnNetworkKind(NetworkKind):
+class OwnNetworkKind(PolicyKind):
     """The option `network` names it."""
+
+    traits = NetworkKind.traits
 
     def build(self, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:
         run = self.run
@@ -45,8 +48,11 @@ class OwnNetworkKind(NetworkKind):
     def make_module(self, objects: UserObjects, env: Description) -> nn.Module:
         return own_network.build_own_module(self.run, objects, env)
 
-    def describe_layers(self, env: Description | None, own_torso: bool) -> str:
-        return self.run.network.removesuffix(IN_PYTHON).rpartition(":")[2]
+    def describe(self, env: Description | None, own_torso: bool = False, parent: PolicyKind | None = None) -> str:
+        return f"{self.title}, {self.run.network.removesuffix(IN_PYTHON).rpartition(':')[2]}"
 
-    def list_burdens(self, default: Net) -> list[str]:
-        return []
+    def explain_deployment(self, env: Description) -> str:
+        return NetworkKind(self.run).explain_deployment(env)
+
+    def find_equivalent_algorithm(self) -> Json:
+        return NetworkKind(self.run).find_equivalent_algorithm()

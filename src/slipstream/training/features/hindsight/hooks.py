@@ -37,6 +37,8 @@ class Hooks(Feature):
     def set_up(self, setup: Setup) -> None:
         env = setup.env
         self.make_rollout_transforms(env)
+        if self.run.network and setup.has_state:
+            raise ConfigError("network: a recurrent one is incompatible with HER, which changes the observations")
         if not self.run.hindsight_info:
             return
         if isinstance(env, Levels) and find_needed_info(env.level.env):

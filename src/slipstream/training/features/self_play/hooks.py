@@ -30,6 +30,8 @@ class Hooks(Feature):
 
     def set_up(self, setup: Setup) -> None:
         check_opponents(self.run, setup.env, setup.objects)
+        if self.run.network and setup.has_state:
+            raise ConfigError("self_play: opponents of a pool keep no hidden state, and network has one; use mirror")
         opening = self.run.random_opening
         if opening and self.run.pool.share == 1 and isinstance(setup.env, Boards):
             setup.warnings.append(f"random_opening: {opening} is for mirror games, and pool.share 1 leaves none")
