@@ -100,7 +100,7 @@ class PolicyView(str):
         """Take note of the parameters that the script has frozen or unfrozen."""
         if self._mirror is not None:
             frozen.read_mirror(self._mirror)
-        if policy is not None and "network" in vars(policy):  # a cached property, which would import torch
+        if policy is not None and "inner_module" in vars(policy):  # a cached property, which would import torch
             frozen.read_network(policy.network)
 
     def _serialize_weights(self) -> bytes:

@@ -133,6 +133,8 @@ class Agent:
             first = FirstEpisodes(Run(), describe(env))
         plan, self._objects = make_external_plan(self._request, self._objects, first.collect_facts)
         run = plan.run
+        if not run.action_masks:
+            raise ConfigError("action_masks: an agent uses the masks that you send, so leave these out instead")
         resolve_architecture(run, first.description)
         if self._place:
             make_directory(run, self._place)
