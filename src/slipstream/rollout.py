@@ -54,6 +54,7 @@ class Step(NamedTuple):
         last_infos: the `info` of each episode that ended, by its environment's index. With `over`, of all or of none.
         late_reward: float32 `[B]`, rewards of agents that have left the episode before this step.
         raw_returns: of the episodes that ended, by environment, where a wrapper has changed the rewards.
+        unobserved: bool `[B]`, truncated rows whose last observation is lost. They count, but are not trained on.
     """
 
     obs: Array
@@ -75,6 +76,7 @@ class Step(NamedTuple):
     last_infos: dict[int, dict[str, Any]] | None = None
     late_reward: Array | None = None
     raw_returns: dict[int, float] | None = None
+    unobserved: Array | None = None
 
 
 class MetricSink(Protocol):

@@ -7,6 +7,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -25,7 +26,8 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs import registry
 from slipstream.envs.core import generators, instances, module_state, registrations
 from slipstream.envs.core.infos import KeptInfo
-from slipstream.envs.core.native_vector import FirstOfBatch, Native
+from slipstream.envs.core.native_vector import FirstOfBatch, Native, find_native
+from slipstream.envs.core.privileged import separate_entries
 from slipstream.envs.core.spaces import Space, find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe, describe_spaces
@@ -69,7 +71,7 @@ def build_request(
         if isinstance(env, instances.Instance)
         else arguments.join_arguments(run.env_kwargs, objects.arguments),
         failures=run.limits.max_env_failures,
-        seen=InputOptions(run.policies, run.agent_id, run.net.critic == "central"),
+        seen=InputOptions(run.policies, run.agent_id, run.net.critic == "central" and not run.privileged),
         images_apart=bool(run.net.parts)
         and not run.net.tables
         and objects.torso is None
@@ -80,6 +82,8 @@ def build_request(
         scenarios=list_scenarios(run, objects),
         discrete=find_algorithm(run.algorithm).by_value,
         former_signals=None if run.revised_traffic else _make_former_signals,
+        former_jax=None if run.revised_batches else _make_former_jax,
+        vector_size=run.vector_size,
         revised_adapters=bool(run.revised_adapters),
     )
     for feature in list_features(run):
@@ -104,6 +108,12 @@ def _make_former_signals(simulation: Simulation) -> AgentKind:
     return SignalsByLane(simulation)
 
 
+def _make_former_jax(request: registry.BatchRequest) -> Environment:
+    from slipstream.compat.gymnax_batch import make_former_batch
+
+    return make_former_batch(request)
+
+
 def make_environment(
     run: Run,
     objects: UserObjects,
@@ -112,10 +122,11 @@ def make_environment(
     training: bool = False,
     first: int = 0,
     outputs: Path | None = None,
+    is_examined: bool = False,
 ) -> Environment:
     """Make `copies` of the run's environment. `training` applies its `time_limit`; for `first`, see `build_request`.
 
-    `outputs`: see `registry.BatchRequest`.
+    `outputs`: see `registry.BatchRequest`. A batched simulator that `is_examined` stays one, whatever the learner.
 
     Raises:
         ConfigError: as its family does, or options that are for multi-agent environments where there is one agent.
@@ -125,6 +136,8 @@ def make_environment(
         asked,
         time_limit=run.time_limit if training else 0,
         outputs=outputs,
+        vector_size=0 if training and copies > 1 else run.vector_size,
+        first_copy=training and find_learner(run.algorithm).steps_one_copy and not is_examined,
         same_step=training and run.autoreset == "same_step",
         single=asked.single
         or objects.reads_environment
@@ -165,19 +178,32 @@ def make_environment(
                     f"{name}: {value} does not suit {run.env}: in a two-player zero-sum game of perfect information, "
                     "both players share one network, which sees the whole position; leave the option out"
                 )
-            raise ConfigError(f"{name}: {value} is for multi-agent environments (pettingzoo:...), not for {run.env}")
+            hint = "; for one agent, name the critic's own entries with privileged" if name == "net.critic" else ""
+            raise ConfigError(
+                f"{name}: {value} is for multi-agent environments (pettingzoo:...), not for {run.env}{hint}"
+            )
         _apply_mask_options(run, made, training)
         changes_spaces = any(feature.changes_spaces() for feature in list_features(run))
         if training or not changes_spaces:
             adapt_spaces(run, made)
         if training and changes_spaces and objects.stand_in is None:
-            vars(made)["plant"] = describe_spaces(strip_wrappers(list_single_environments(made)[0]))
+            vars(made)["plant"] = _describe_plant(made)
     except ConfigError:
         made.close()
         raise
     if training and isinstance(made, Copies) and objects.description is not None and objects.description.info:
         made.kept_info = KeptInfo(objects.description.info, copies)
     return made
+
+
+def _describe_plant(env: Environment) -> Description:
+    native = find_native(env)
+    if native is None:
+        return describe_spaces(strip_wrappers(list_single_environments(env)[0]))
+    batch = native.env
+    return describe_spaces(
+        SimpleNamespace(observation_space=batch.single_observation_space, action_space=batch.single_action_space)
+    )
 
 
 def _apply_mask_options(run: Run, env: Environment, training: bool) -> None:
@@ -284,8 +310,12 @@ def choose_env_indices(
 
 def adapt_spaces(run: Run, env: Any) -> None:
     """Adapt an environment's observations and actions to the run's options; raises as `check_bounds`."""
+    if run.privileged:
+        if not isinstance(env, Copies | Native | FirstOfBatch):
+            raise ConfigError(f"privileged: is for a single agent; the critic of {run.env} takes net.critic central")
+        env.use_encoder(separate_entries(env.encoder, run.privileged, run.net.critic == "central"))
     if run.observation_offset:
-        if isinstance(env, Agents) or len(run.observation_offset) != env.encoder.floats:
+        if isinstance(env, Agents) or len(run.observation_offset) != env.encoder.floats - describe(env).privileged:
             raise ConfigError(
                 f"observation_offset: its {len(run.observation_offset)} numbers are not one for each feature of a "
                 f"single agent's observations in {run.env}"

@@ -13,7 +13,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
 from slipstream.envs.core import module_state
 from slipstream.envs.core.infos import has_action_mask
-from slipstream.envs.core.native_vector import UNDECLARED_MODE, FirstOfBatch, Native
+from slipstream.envs.core.native_vector import UNDECLARED_MODE, FirstOfBatch, Native, find_functional
 from slipstream.envs.core.spaces import is_image, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description
@@ -49,7 +49,7 @@ def add_module_messages(run: Run, setup: Setup) -> None:
 def list_environment_warnings(run: Run, objects: UserObjects, env: Environment) -> list[str]:
     """List what a vectorized or multi-agent environment does not support or declare."""
     warnings = _list_game_warnings(run, env)
-    if run.stagger and not isinstance(env, Copies):
+    if run.stagger and not (isinstance(env, Copies) or find_functional(env)):
         warnings.append(f"stagger: {run.stagger} changes nothing, as the environment is vectorized or multi-agent")
     if isinstance(env, FirstOfBatch):
         env = env.batch

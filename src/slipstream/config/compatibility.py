@@ -34,3 +34,5 @@ class Compatibility:
     """What the kernels do not cover is differentiated by autograd, not by the derivatives in NumPy."""
     independent_draws: bool | None = on_in_new_runs()
     """Each actuator has errors of its own, and `numpy.random` has another seed than the episode."""
+    revised_batches: bool | None = on_in_new_runs()
+    """Each episode of an environment in JAX follows from a seed of its own."""

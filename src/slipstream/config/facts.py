@@ -145,7 +145,11 @@ class Facts:
         waits: its steps spent most of their time waiting off the CPU.
         most_copies: in one process, where its family has a limit.
         lockstep: the length of all episodes of random play, or its steps if none ended; 0 if lengths vary.
-        vector_size: `num_envs` of an environment that is already vectorized; 0 for a single one.
+        vector_size: `num_envs` of an environment that is already vectorized; 0 for a single one. Its `step_seconds` are
+            those of a call, divided by this.
+        is_resizable: it consists of pure functions, which can be vectorized to any size.
+        is_on_device: it runs on an accelerator.
+        privileged: see `Run`.
         copy_mib: the memory of one more environment in a process.
         process_mib: the further memory of a process's first environment, such as the data in its module.
         ordered: a discrete action is a quantity.
@@ -223,6 +227,9 @@ class Facts:
     has_doubtful_teams: bool = False
     has_board: bool = False
     stopped: tuple[str, ...] = ()
+    is_resizable: bool = False
+    is_on_device: bool = False
+    privileged: tuple[str, ...] = ()
 
     @staticmethod
     def from_dict(values: dict[str, Any]) -> Facts:
@@ -244,9 +251,14 @@ class Facts:
         return classify_step_cost(self.step_seconds)
 
     @property
+    def call_seconds(self) -> float:
+        """The time in which one copy makes a step; in a vectorized environment, all others do too."""
+        return self.step_seconds * max(1, self.vector_size)
+
+    @property
     def episode_seconds(self) -> float:
         """The time of an episode of random play; if none has ended, that of its longest part."""
-        return max(self.length, self.lockstep) * self.step_seconds
+        return max(self.length, self.lockstep) * self.call_seconds
 
     @property
     def discrete(self) -> bool:

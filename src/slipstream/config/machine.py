@@ -33,6 +33,17 @@ SINGLE_THREADED = {
     "PYGAME_HIDE_SUPPORT_PROMPT": "1",
 }
 
+
+def list_jax_defaults() -> dict[str, str]:
+    """Return the environment variables for a simulator in JAX: one thread, a cache, and only the memory it needs."""
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")) / "slipstream" / "jax"
+    return {
+        "XLA_FLAGS": "--xla_cpu_multi_thread_eigen=false intra_op_parallelism_threads=1",
+        "XLA_PYTHON_CLIENT_PREALLOCATE": "false",
+        "JAX_COMPILATION_CACHE_DIR": str(cache),
+    }
+
+
 # A learner's threads sleep while they wait, which leaves the cores to the actors. The user's setting wins.
 PATIENT = {"OMP_WAIT_POLICY": "PASSIVE"}
 

@@ -152,7 +152,7 @@ class Net:
         ),
     )
     """Whether the value function shares the feature extractor. auto: separate for a plain MLP, else shared. central: a
-    centralized critic over all agents' observations (MAPPO)."""
+    centralized critic over all agents' observations (MAPPO), or over one agent's `privileged` entries too."""
     log_std: float = option(
         0.0,
         acts_if=(

@@ -92,6 +92,8 @@ class Run(Compatibility):
     if `exclusive` is given as an argument, or if the environment is slow to open and a seed repeats its episodes."""
     keep_workers: bool = option(False, documented=False, kw_only=True)
     """The workers' processes serve all jobs of a call, and keep their imports, though each job constructs anew."""
+    vector_size: int = option(0, NOT_NEGATIVE, documented=False, in_policy=True, kw_only=True)
+    """The copies that one call of a batched simulator steps in the examination and in tests; 0 for any other."""
     one_per_process: bool = option(False, documented=False, in_policy=True, kw_only=True)
     """Two environments disturb each other in one process, and not in two."""
     waits: bool | None = option(None, kw_only=True)
@@ -312,6 +314,9 @@ class Run(Compatibility):
         0.0, Range(0, FINITE, "is negative or NaN"), group="environment", in_policy=True, kw_only=True
     )
     """Epsilon of observation normalization, which divides by sqrt(variance + epsilon^2)."""
+    privileged: tuple[str, ...] | None = option(None, group="environment", fixed=True, in_policy=True, kw_only=True)
+    """Entries of a Dict observation that the policy never sees. The critic of PPO, A3C and their relatives does.
+    Default: `privileged_state` and `critic`, in a batched simulator."""
     observation_offset: tuple[float, ...] = option((), fixed=True, in_policy=True, documented=False, kw_only=True)
     """Offset subtracted from each feature in float64, before the conversion to float32."""
     observation_scale: tuple[float, ...] = option((), fixed=True, in_policy=True, documented=False, kw_only=True)

@@ -311,6 +311,7 @@ class TrainOptions(TypedDict, total=False):
     stress: bool | None
     normalize_observations: bool
     normalize_epsilon: float
+    privileged: Sequence[str] | None
     normalize_rewards: bool
     unit_invariant: bool
     normalize_horizon: int
@@ -345,7 +346,9 @@ class TrainOptions(TypedDict, total=False):
     uncaused_ends: bool | None
     autograd: bool | None
     independent_draws: bool | None
+    revised_batches: bool | None
     keep_workers: bool
+    vector_size: int
     one_per_process: bool
     processes_per_worker: int
     own_torso: str

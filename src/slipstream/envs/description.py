@@ -19,6 +19,7 @@ from slipstream.envs.core.spaces import (
     Actions,
     Observations,
     Space,
+    count_features,
     is_text,
     make_action_decoder,
     make_observation_encoder,
@@ -72,6 +73,7 @@ class Description:
         plant: the environment's own spaces, where these are of a network that corrects a controller.
         costs: of each step in training, one for each constraint.
         has_masks: training has chosen among the actions that masks allow.
+        privileged: the last features of `shape`, which only the critic sees, and which `observation_space` lacks.
     """
 
     observation_space: Space
@@ -91,6 +93,7 @@ class Description:
     plant: Description | None = None
     costs: int = 0
     has_masks: bool = field(default=False, compare=False)
+    privileged: int = 0
 
     @property
     def outer(self) -> Description:
@@ -100,9 +103,9 @@ class Description:
     @cached_property
     def encoder(self) -> Observations:
         """The encoder of a single agent's observations."""
-        return replace(
-            make_observation_encoder(self.observation_space, self.images_apart), offset=self.offset, scale=self.scale
-        )
+        encoder = make_observation_encoder(self.observation_space, self.images_apart)
+        shape = self.shape if self.privileged else encoder.shape
+        return replace(encoder, shape=shape, offset=self.offset, scale=self.scale)
 
     @cached_property
     def decoder(self) -> Actions:
@@ -149,7 +152,8 @@ class Description:
     @property
     def groups(self) -> tuple[Part, ...]:
         """The observation and action spaces of each network."""
-        return (Part("", self.shape, 0, self.head),) if self.team is None else self.team.groups
+        own = self.shape[0] - self.privileged if self.privileged else 0
+        return (Part("", self.shape, own, self.head),) if self.team is None else self.team.groups
 
     @property
     def goals(self) -> bool:
@@ -201,6 +205,7 @@ class Description:
             **arguments.encode(plain),
             **({} if self.plant is None else {"plant": self.plant.to_dict()}),
             **({"costs": self.costs} if self.costs else {}),
+            **({"privileged": self.privileged} if self.privileged else {}),
             **({"has_masks": True} if self.has_masks else {}),
         }
 
@@ -215,6 +220,7 @@ class Description:
             team=None if data["team"] is None else _team_from_dict(data["team"]),
             plant=Description.from_dict(data["plant"]) if "plant" in data else None,
             costs=data.get("costs", 0),
+            privileged=data.get("privileged", 0),
             has_masks=bool(data.get("has_masks")),
             **{name: arguments.decode(data[name]) for name in PLAIN},
         )
@@ -251,6 +257,7 @@ def describe(env: Any) -> Description:
         two_players=hasattr(env, "player"),
         relabels=has_goals(env) and hasattr(env, "envs"),
         info={} if kept is None else kept.shapes,
+        privileged=count_features(env.encoder.privileged) if env.encoder.privileged else 0,
         plant=vars(env).get("plant"),
         costs=0 if meter is None else len(meter.constraints),
         **form,

@@ -15,10 +15,13 @@ from typing import Any
 import gymnasium as gym
 
 from slipstream.config.registry import import_file
+from slipstream.envs.batches.styles import adapt_batch
 from slipstream.envs.core import instances
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.old_gym import convert_old_gym
 from slipstream.envs.core.open_envs import OPEN, ROW
+from slipstream.envs.families.jax_envs.functional import FunctionalEnv
+from slipstream.envs.wrappers.final_observation import recover_final_observations
 from slipstream.errors import USER_ERRORS, ConfigError, convert_exit, nearest
 
 INDEX = "env_index"
@@ -57,6 +60,8 @@ class Distinct:
         if not instances.is_instance(made):
             raise ConfigError(f"env: {self} returned {type(made).__name__}, not an environment with reset and step")
         instances.refuse_functional(made)
+        if isinstance(made, FunctionalEnv):  # it has no state that copies could share
+            return made
         with _lock:
             if id(instances.unwrap_environment(made)) in OPEN and not self.exclusive:
                 made = self._copy(made)
@@ -65,7 +70,7 @@ class Distinct:
         return made
 
     def _construct(self, /, **kwargs: object) -> Any:
-        return convert_old_gym(self.factory(**kwargs))
+        return recover_final_observations(convert_old_gym(adapt_batch(self.factory(**kwargs))))
 
     def _copy(self, env: object) -> Any:
         try:

@@ -10,6 +10,8 @@ import numpy as np
 from slipstream.config.argument_values import copy_argument
 from slipstream.envs.controllers import Situation
 from slipstream.envs.core.instances import unwrap_environment
+from slipstream.envs.core.native_vector import find_native
+from slipstream.envs.core.rows import select_rows
 from slipstream.envs.core.spaces import Observations, decode_observations, list_leaves, nest_values
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import describe
@@ -45,13 +47,14 @@ class _Tap:
 
 
 class OwnValues:
-    """Reads them exactly where the batch consists of single environments, and else decodes them.
+    """Reads them exactly from single environments and from a vectorized one, and else decodes them.
 
     It must be made before the batch is reset.
     """
 
     def __init__(self, env: Environment) -> None:
         self.described, self.batch = describe(env), env if isinstance(env, Copies) else None
+        self.native = find_native(env)
         if isinstance(env, Copies) and not isinstance(env.envs[0], _Tap):
             build = env.build
             env.envs, env.build = list(map(_Tap, env.envs)), lambda: _Tap(build())
@@ -61,6 +64,8 @@ class OwnValues:
         if self.batch is not None:
             obs = self.batch.envs[row].obs
             return obs.copy() if type(obs) is np.ndarray else copy.deepcopy(obs)
+        if self.native is not None:
+            return select_rows(self.native.obs, row)
         return _decode_observation(self.described.encoder, encoded[row : row + 1])
 
     def get_situation(self, row: int, encoded: Array, mask: Array | None) -> Situation:
@@ -73,18 +78,27 @@ class OwnValues:
 
     def get_next_action(self, row: int) -> Any:
         """Return the action of `set_next_action`."""
+        if self.native is not None:
+            assert isinstance(self.native.next_actions, dict)
+            return self.native.next_actions.get(row)
         return None if self.batch is None else self.batch.envs[row].next_action
 
     def get_last_action(self, row: int, raw: Array) -> object:
         """Return the action of one environment's last step; `raw` were those of the batch."""
         if self.batch is not None:
             return self.batch.envs[row].action
+        if self.native is not None:
+            return select_rows(self.native.actions, row)
         return self.described.decoder.unpack(self.described.decoder.decode(raw)[row])
 
     def set_next_action(self, row: int, action: object) -> None:
         """Make one environment execute exactly this action, without the rounding of its raw form."""
         if self.batch is not None:
             self.batch.envs[row].next_action = action
+        elif self.native is not None:
+            assert isinstance(self.native.next_actions, dict)
+            self.native.next_actions.pop(row, None)
+            self.native.next_actions |= {} if action is None else {row: action}
 
 
 def _decode_observation(encoder: Observations, encoded: Array) -> object:

@@ -12,15 +12,20 @@ from typing import Any, NoReturn, cast
 import gymnasium
 import numpy as np
 
+from slipstream.config.argument_values import are_same
 from slipstream.config.scenario_lists import Scenario
 from slipstream.envs import external, factories
+from slipstream.envs.batches.single_copy import SingleCopy
 from slipstream.envs.core import instances
 from slipstream.envs.core.instances import is_pettingzoo_env
-from slipstream.envs.core.native_vector import FirstOfBatch, Native
+from slipstream.envs.core.native_vector import FirstOfBatch, MakeTransform, Native
 from slipstream.envs.core.sync_vector import Copies, close
 from slipstream.envs.factories import Distinct, Named
 from slipstream.envs.families import atari, envpool, gym, jax_envs, traffic
 from slipstream.envs.families.board_games import rows as boards
+from slipstream.envs.families.jax_envs import named
+from slipstream.envs.families.jax_envs.functional import FunctionalEnv
+from slipstream.envs.families.jax_envs.vector import JaxVector
 from slipstream.envs.families.multi_agent import pettingzoo_envs, simple_spread, tuples
 from slipstream.envs.families.multi_agent import rows as agents
 from slipstream.envs.families.traffic import scenes
@@ -50,6 +55,18 @@ class Wrapping:
 
 
 @dataclass(frozen=True)
+class DualWrapper:
+    """A wrapper of single environments that also has a form for a vectorized one."""
+
+    wrap: Callable[[Any], Any]
+    make_transform: MakeTransform
+
+    def __call__(self, env: Any) -> Any:
+        """Wrap a single environment."""
+        return self.wrap(env)
+
+
+@dataclass(frozen=True)
 class BatchRequest:
     """A batch of environments to make.
 
@@ -71,6 +88,9 @@ class BatchRequest:
         revised_adapters: see `Run`.
         same_step: see `Run.autoreset`.
         single: Gymnasium's environments are made one by one, even if they have a vectorized form.
+        first_copy: a vectorized environment is to serve as a single one.
+        vector_size: the copies of a functional environment, in the place of `copies`; see `Run`.
+        former_jax: makes the environments of gymnax and JaxMARL for a run without `revised_batches`.
         outputs: a directory for the files that a simulator is asked to write; None: they are discarded.
     """
 
@@ -86,6 +106,9 @@ class BatchRequest:
     time_limit: int = 0
     max_rows: int = field(default=0, kw_only=True)
     single: bool = field(default=False, kw_only=True)
+    first_copy: bool = field(default=False, kw_only=True)
+    vector_size: int = field(default=0, kw_only=True)
+    former_jax: Callable[[BatchRequest], Environment] | None = field(default=None, kw_only=True)
     wrapping: Wrapping | None = None
     wrappers: dict[str, Callable[[Any], Any]] = field(default_factory=dict, kw_only=True)
     scenarios: Sequence[Scenario] = field(default=(), kw_only=True)
@@ -105,6 +128,13 @@ class BatchRequest:
     def wrapper_options(self) -> list[str]:
         """The options that need a wrapper around each single-agent environment."""
         return [*self.wrappers, "scenarios"] if self.scenarios else list(self.wrappers)
+
+    @property
+    def options_of_singles(self) -> list[str]:
+        """The options that a vectorized environment cannot follow."""
+        wrapped = [name for name in self.wrapper_options if not isinstance(self.wrappers.get(name), DualWrapper)]
+        others = {"time_limit": self.time_limit, "max_rows": self.max_rows}
+        return [*wrapped, *filter(others.get, others), *([self.wrapping.option] if self.wrapping else [])]
 
 
 @dataclass(frozen=True)
@@ -170,6 +200,8 @@ def make(request: BatchRequest) -> Environment:
         raise _make_time_limit_error(request)
     if request.wrapper_options and not family.wraps:
         raise _make_wrapper_error(request)
+    if request.former_jax is not None and request.name.startswith(("gymnax:", "jaxmarl:")):
+        family = replace(family, make=request.former_jax)
     made = make_single(request) if request.wrapping or request.wrapper_options else family.make(request)
     if isinstance(made, agents.Agents):
         made.counts_late = request.revised_adapters and not request.wrapping
@@ -223,6 +255,8 @@ def _owns_python(env: object) -> bool:
 
 def find_factory(env: str | Factory) -> Factory:
     """Find the factory of single environments for a Gymnasium id, a class, a function or its name."""
+    if jax_envs.has_one_agent(env):
+        return named.find_loader(str(env))
     return env if not isinstance(env, str) else Named(env) if is_python(env) else gym.EnvFactory(env)
 
 
@@ -259,18 +293,20 @@ def make_single(r: BatchRequest) -> Environment:
     """Environments that are made one by one; the first one tells whether they are multi-agent."""
     kwargs = r.kwargs | r.scenarios[0].env_kwargs if r.scenarios else r.kwargs
     one, first = agents.peek_first_environment(Distinct(find_factory(r.env), r.first_index, r.exclusive), kwargs)
-    if r.wrapper_options and (isinstance(first, gymnasium.vector.VectorEnv) or is_pettingzoo_env(first)):
+    if r.wrapper_options and is_pettingzoo_env(first):
         close(first)
         raise _make_wrapper_error(r)
-    if isinstance(first, gymnasium.vector.VectorEnv):
-        if r.time_limit or r.max_rows or r.wrapping:
-            close(first)
-            option = "time_limit" if r.time_limit else "max_rows"
-            if r.wrapping:
-                option = r.wrapping.option
-            raise ConfigError(f"{option}: is not for a vectorized environment")
-        batch = Native(lambda: one(**r.kwargs), first.num_envs, r.seeds, r.failures, r.images_apart)
-        return FirstOfBatch(batch) if r.copies == 1 else batch
+    if isinstance(first, FunctionalEnv):
+        one = _share_functions(one, kwargs)
+        if not (r.first_copy or r.options_of_singles):
+            size = r.vector_size or r.copies
+            return _make_native(r, lambda: JaxVector(one(**r.kwargs), size), size)
+        one = partial(_make_wrapped, one, lambda env: SingleCopy(JaxVector(env, 1)))
+        first = None
+    elif isinstance(first, gymnasium.vector.VectorEnv):
+        if not r.first_copy:
+            return _make_native(r, lambda: one(**r.kwargs), first.num_envs)
+        one = partial(_make_wrapped, one, SingleCopy)
     several = is_pettingzoo_env(first)
     if r.time_limit:
         if several:
@@ -292,6 +328,30 @@ def make_single(r: BatchRequest) -> Environment:
     if several:
         return agents.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.seen)
     return _adapt_tuple_agents(r, gym.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart), one)
+
+
+def _share_functions(factory: Factory, kwargs: dict[str, Any]) -> Factory:
+    """Compile a functional environment once for all its copies. It has nothing to close."""
+
+    def make_released(**arguments: object) -> Any:
+        made = factory(**arguments)
+        close(made)
+        return made
+
+    first = make_released(**kwargs)
+    return lambda **arguments: first if are_same(arguments, kwargs) else make_released(**arguments)
+
+
+def _make_native(r: BatchRequest, build: Callable[[], Any], size: int) -> Environment:
+    if r.options_of_singles:
+        close(build())
+        raise ConfigError(
+            f"{r.options_of_singles[0]}: is not for a vectorized environment: it wraps and resets each copy, and "
+            f"{r.name} steps its {size} copies as one batch"
+        )
+    transforms = [each.make_transform for each in r.wrappers.values() if isinstance(each, DualWrapper)]
+    batch = Native(build, size, r.seeds, r.failures, r.images_apart, *transforms)
+    return FirstOfBatch(batch) if r.copies == 1 else batch
 
 
 def _make_wrapped(factory: Factory, wrap: Callable[[Any], Any], /, **kwargs: object) -> Any:
@@ -323,7 +383,7 @@ def make_turn_game(r: BatchRequest) -> TurnGame:
 
 
 def _render_single(r: BatchRequest, mode: str) -> Rendered:
-    return _make_with_render_mode(make_single, r, mode)
+    return _make_with_render_mode(make_single, replace(r, first_copy=True), mode)
 
 
 def _make_with_render_mode(make: Callable[[BatchRequest], Environment], r: BatchRequest, mode: str) -> Rendered:
@@ -397,11 +457,9 @@ def _make_spiel(r: BatchRequest) -> Environment:
 
 
 def _make_jax(r: BatchRequest) -> Environment:
-    from slipstream.envs.families.jax_envs import gymnax_envs, jaxmarl_envs
+    from slipstream.envs.families.jax_envs import jaxmarl_envs
 
     jax_envs.check(r.name)
-    if r.name.startswith("gymnax:"):
-        return gymnax_envs.Gymnax(r.name, r.copies, r.seeds, r.kwargs, r.failures)
     return jaxmarl_envs.JaxAgents(r.name, r.copies, r.seeds, r.kwargs, r.failures, r.seen, r.revised_adapters)
 
 
@@ -428,6 +486,7 @@ FAMILIES = (  # the first that owns a name makes it
         copies=1,
     ),
     Family("atari", atari.owns, gym.find, _adapt_plain_maker(atari.make), _render_atari),
+    Family("functional", jax_envs.has_one_agent, jax_envs.check, make_single, _render_single, wraps=True),
     Family("jax", jax_envs.owns, jax_envs.check, _make_jax, _render_jax),
     Family("game in turns", spiel.owns, spiel.load, _make_spiel, _render_board),
     Family("board game", boards.owns, boards.load, _adapt_plain_maker(boards.make), _render_board),

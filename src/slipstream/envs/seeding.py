@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.envs.core.native_vector import Native
+from slipstream.envs.core.native_vector import find_native
 from slipstream.rollout import Environment
 
 
@@ -22,8 +22,8 @@ def set_episode_seeds(env: Environment, sequence: np.random.SeedSequence, alike:
         sequences = [sequence] * env.copies if alike else sequence.spawn(env.copies)
         vars(env)["rngs"][:] = map(np.random.default_rng, sequences)
         return True
-    if isinstance(env, Native):
-        env.rng = np.random.default_rng(sequence)
+    if (native := find_native(env)) is not None:
+        native.rng = np.random.default_rng(sequence)
         return True
     return False
 

@@ -43,8 +43,10 @@ class CorrectedPlayer(Player):
         self.values = OwnValues(env)
         self.episodes: dict[int, CorrectedEpisode] = {}
         self.ranges: dict[int, CorrectionRange] = {}
-        if self.values.batch is None:
-            raise ConfigError("base: a policy with a controller needs single Gymnasium environments of one agent")
+        if self.values.batch is None and self.values.native is None:
+            raise ConfigError(
+                "base: a policy with a controller needs Gymnasium's environments of one agent, or a batch"
+            )
         base = policy.objects.base
         if env.copies > 1 and base is not None and not is_copyable(base):
             raise ConfigError(f"base: {name_controller(base)} cannot be copied for parallel episodes; give its class")

@@ -28,6 +28,7 @@ from slipstream.verdict.statistics.claims import MIN_EPISODES, count_decisive_ep
 
 START_SECONDS = 0.5  # for the workers to start, to check their copies, and to stop
 CLUSTER_SECONDS = 1.5  # more, for its jobs to reach other nodes, and their reports to come back
+ROW_SECONDS = 2e-6  # of the records of one step of one copy in a batch
 REPLAYS = 3  # of a control experiment: in the used environment, in the aged one, and as the test will run
 MIN_JUDGED_STEPS, MIN_JUDGED_UPDATES = 10_000, 2_000  # a run with fewer of both is a trial of the set-up
 
@@ -62,6 +63,7 @@ def describe_test(
         most=listed or allotment.MANY_EPISODES,
         is_fixed=bool(listed),
         is_robust=bool(run.robust),
+        batch=max(1, run.vector_size),
     )
     if control is None:
         return replace(test, start_seconds=test.start_seconds + _estimate_control_seconds(run, policy, processes))
@@ -77,6 +79,8 @@ def estimate_start_seconds(run: Run, control: Control) -> float:
 
 
 def _estimate_control_seconds(run: Run, policy: Episode, processes: int) -> float:
+    if run.vector_size:  # only a controller plays it
+        return policy.seconds * run.vector_size * bool(run.against or run.base or run.teacher)
     seconds = policy.seconds + REPLAYS * min(MAX_REPLAY_SECONDS, policy.seconds)
     if run.waits:  # many processes share a core, and each starts for the control experiment and for the test
         seconds += 2 * processes * PROCESS_SECONDS / count_usable_cores()
@@ -89,6 +93,8 @@ def _follow_control(test: TestCosts, run: Run, control: Control, policy: Episode
     is_whole = not control.has_no_end or not control.lacks_whole_episodes(run)
     steps = min(control.episode_steps, control.find_horizon(run)) if is_whole else 0
     seconds = control.episode_seconds * steps / max(1, control.episode_steps)
+    if test.batch > 1:  # the experiment has stepped the whole batch, and asked the controller for one copy
+        seconds = seconds / test.batch + steps * (ROW_SECONDS + control.row_seconds)
     own = policy.seconds or seconds
     if policy.steps and (run.time_limit or test.has_opponents):  # the episodes of training may be only parts
         own *= max(1.0, steps / policy.steps)

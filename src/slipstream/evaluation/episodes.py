@@ -15,6 +15,7 @@ import numpy as np
 from slipstream.config.scenario_lists import choose_scenario
 from slipstream.config.values import Json
 from slipstream.envs.core.failures import HEARTBEAT, EnvFailures
+from slipstream.envs.core.native_vector import Native
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.envs.seeding import get_global_generators
 from slipstream.errors import RunFailed, format_one_line
@@ -29,6 +30,8 @@ ENDLESS = 2**62  # a number of episodes or steps that is never reached
 
 class Observer:
     """Follows the loop. These methods do nothing; an observer overrides what it needs."""
+
+    listens_to_first = False  # `see_info` is only for the first copy
 
     def see_state(self, loop: EpisodeLoop) -> None:
         """Called with each batch of observations: after the reset, and after every step."""
@@ -67,8 +70,10 @@ class EpisodeLoop:
         self._failures: EnvFailures = vars(env).get("recent") or EnvFailures()
         self._failures.listener = self._note_failure
         if hasattr(env, "infos"):
-            listens = any(type(observer).see_info is not Observer.see_info for observer in observers)
-            env.infos.listener = self._pass_info if listens else None
+            listeners = [observer for observer in observers if type(observer).see_info is not Observer.see_info]
+            env.infos.listener = self._pass_info if listeners else None
+            env.infos.listened_copies = 1 if all(each.listens_to_first for each in listeners) else env.infos.copies
+        self._is_wanted = quota > 0 if isinstance(env, Native) else np.ones(env.copies, bool)
 
     def begin(self) -> list[PlayedEpisode]:
         """Reset the batch, and return the episodes whose reset has raised."""
@@ -82,7 +87,7 @@ class EpisodeLoop:
 
     def choose(self) -> Array:
         """Ask the player for the raw actions of all rows."""
-        return self.player.choose(self.obs, self.mask, np.repeat(self.begun, self.env.agents))
+        return self.player.choose(self.obs, self.mask, np.repeat(self.begun & self._is_wanted, self.env.agents))
 
     def advance(self, action: Array) -> list[PlayedEpisode]:
         """Make one step, and return the episodes that it has ended."""
@@ -172,7 +177,7 @@ class EpisodeLoop:
             self.totals[copy] = self.lengths[copy] = 0
             if is_over[copy]:
                 self.begun[copy] = self.env.agents == 1 and not isinstance(self.env, Agents) and step.starts[copy]
-            else:
+            elif self._is_wanted[copy]:
                 self.env.replace(copy * self.env.agents)
                 self.begun[copy] = False
         if vars(self.env).get("afresh"):
@@ -187,6 +192,8 @@ class EpisodeLoop:
         number = episode.key[0] + 1
         if number < self.quota[copy]:
             self.open[copy] = PlayedEpisode((number, copy), (number, copy))
+        elif isinstance(self.env, Native):  # it idles along, and a controller need not be asked
+            self._is_wanted[copy] = False
         return episode
 
     def _name_scenario(self, episode: PlayedEpisode) -> None:

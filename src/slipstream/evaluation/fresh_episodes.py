@@ -230,7 +230,7 @@ class FreshEpisodes:
         """Count the episodes for so much time, and make the quotas of the first rounds."""
         limits = self.limits
         self.counts = count_test(seconds, limits.timeline.is_budget, limits.steps, self.costs)
-        first = min(self.counts.episodes, self.finished.listed_episodes or POLICY_EPISODES)
+        first = min(self.counts.episodes, self.finished.listed_episodes or max(POLICY_EPISODES, self.test_costs.batch))
         if limits.episodes:
             first = count_listed_episodes(self.finished.run, self.finished.objects, limits.split) or limits.episodes
             self.counts = count_asked_test(first, self.counts.steps, bool(self.finished.listed_episodes))
@@ -243,6 +243,8 @@ class FreshEpisodes:
 
     def _count_copies(self, episodes: int) -> int:
         """A copy without a scenario would only slow the others down."""
+        if self.scheduler.run.vector_size > 1:
+            return self.scheduler.run.vector_size
         return int(np.clip(math.ceil(episodes / self.scheduler.processes), 1, self.most_copies))
 
     @property

@@ -53,6 +53,9 @@ def lay_out_test(
         run = replace(run, backend="thread")
     processes = _count_processes(run, objects, environments)
     copies = min(run.copies, environments // processes, MAX_COPIES)
+    if run.vector_size > 1:  # each process has the whole batch
+        copies = run.vector_size
+        processes = min(processes, run.worker_count, math.ceil(POLICY_EPISODES / copies))
     return Scheduler(run, objects, Scenarios(run.seed), processes, copies, get_step_limit(run))
 
 

@@ -95,20 +95,27 @@ class TravelMeter(Observer):
 
     def __init__(self, env: Environment) -> None:
         self.values = OwnValues(env)
-        self.last: dict[int, list[float]] = {}
+        self.last = np.zeros((env.copies, count_actuators(self.values.described.action_space)))
+        self.travel = np.zeros_like(self.last)
+
+    def _read_actions(self, loop: EpisodeLoop, action: Array, step: Step) -> Array:
+        if self.values.native is not None:
+            return np.reshape(self.values.native.actions[: len(self.last)], self.last.shape).astype(np.float64)
+        now = self.last.copy()
+        for copy in loop.open:
+            if step.valid[copy]:
+                now[copy] = np.ravel(np.asarray(self.values.get_last_action(copy, action)))
+        return now
 
     def see_step(self, loop: EpisodeLoop, action: Array, step: Step) -> None:
         """See `Observer.see_step`."""
-        for copy, episode in loop.open.items():
-            if not step.valid[copy]:
-                continue
-            now = np.ravel(np.asarray(self.values.get_last_action(copy, action))).tolist()
-            if episode.travel:
-                changes = zip(episode.travel, now, self.last[copy], strict=True)
-                episode.travel = [total + abs(new - old) for total, new, old in changes]
-            else:
-                episode.travel = [0.0] * len(now)
-            self.last[copy] = now
+        now = self._read_actions(loop, action, step)
+        self.travel[step.valid] += np.abs(now - self.last)[step.valid]
+        self.travel[loop.lengths <= 1] = 0
+        self.last = now
+        is_last = step.terminated | step.truncated | (loop.lengths >= loop.limits)
+        for copy in loop.open.keys() & set(np.flatnonzero(is_last).tolist()):
+            loop.open[copy].travel = self.travel[copy].tolist()
 
 
 class Tracer(Observer):
@@ -117,6 +124,7 @@ class Tracer(Observer):
     def __init__(self, env: Environment, details: Details) -> None:
         self.values = OwnValues(env)
         self.details = details
+        self.listens_to_first = not details.trace_all
         self.observations: dict[int, tuple[object, Array]] = {}  # own and encoded, of the copies that are traced
         self.infos: dict[int, dict[str, Cell]] = {}
 
@@ -128,8 +136,8 @@ class Tracer(Observer):
         self.infos = {}
         self.observations = {
             copy: (self.values.get_observation(copy, loop.obs), loop.obs[copy].copy())
-            for copy, episode in loop.open.items()
-            if self._is_traced(episode)
+            for copy in (loop.open if self.details.trace_all else loop.open.keys() & {0})
+            if self._is_traced(loop.open[copy])
         }
 
     def see_info(self, loop: EpisodeLoop, copy: int, info: Json) -> None:
@@ -139,7 +147,11 @@ class Tracer(Observer):
 
     def see_step(self, loop: EpisodeLoop, action: Array, step: Step) -> None:
         """See `Observer.see_step`."""
-        finals = {} if step.final is None else dict(zip(step.final[0].tolist(), step.final[1], strict=True))
+        finals = (
+            {}
+            if step.final is None or not self.observations
+            else dict(zip(step.final[0].tolist(), step.final[1], strict=True))
+        )
         for copy, (obs, encoded) in self.observations.items():
             if not step.valid[copy]:
                 continue

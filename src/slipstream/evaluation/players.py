@@ -12,10 +12,12 @@ from gymnasium import spaces
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.columns import flatten_value
 from slipstream.envs.controllers import ControlledEpisode, Controller, import_controller, is_copyable, name_controller
+from slipstream.envs.core.native_vector import Native
 from slipstream.envs.description import Description, describe
 from slipstream.envs.own_values import OwnValues
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ConfigError
+from slipstream.evaluation.batch_players import CorrectedBatchPlayer, control_batch
 from slipstream.evaluation.corrected_player import CorrectedPlayer
 from slipstream.evaluation.player import Player as Player
 from slipstream.nets import distributions
@@ -50,9 +52,11 @@ class PolicyPlayer(Player):
 
 def make_policy_player(policy: Policy, deterministic: bool, env: Environment) -> Player:
     """Make the player of a policy for a batch that has the environment's own spaces, and has not been reset yet."""
-    if policy.needs_base:
-        return CorrectedPlayer(policy, deterministic, env)
-    return PolicyPlayer(policy, deterministic)
+    if not policy.needs_base:
+        return PolicyPlayer(policy, deterministic)
+    if isinstance(env, Native) and CorrectedBatchPlayer.suits(policy, env):
+        return CorrectedBatchPlayer(policy, deterministic, env)
+    return CorrectedPlayer(policy, deterministic, env)
 
 
 @dataclass(frozen=True)
@@ -152,10 +156,17 @@ class ControllerPlayer(Player):
         self.values = OwnValues(env)
         self.episodes: dict[int, ControlledEpisode] = {}
         self.has_masks = False
+        self.batch = control_batch(env, self._begin_episode)
+
+    def _begin_episode(self) -> ControlledEpisode:
+        return ControlledEpisode(self.controller, self.decoder, parameters=self.parameters, constants=self.constants)
 
     def reset(self, row: int | None = None) -> None:
         """See `Player.reset`."""
-        self.episodes = {other: episode for other, episode in self.episodes.items() if row not in (None, other)}
+        for other in list(self.episodes) if row is None else [row]:
+            self.episodes.pop(other, None)
+        if self.batch is not None:
+            self.batch.reset(slice(None) if row is None else row)
 
     def list_controllers(self) -> list[object]:
         """See `Player.list_controllers`."""
@@ -163,12 +174,17 @@ class ControllerPlayer(Player):
 
     def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
         """See `Player.choose`."""
+        native = self.values.native
+        if self.batch is not None and native is not None and mask is None:
+            actions = native.next_actions = self.batch.ask(native.obs, acting)
+            self.has_clipped = self.batch.has_clipped
+            return np.asarray(self.decoder.encode(actions), self.head.action_dtype)
         raw = np.zeros((len(obs), *self.head.action_shape), self.head.action_dtype)
+        if native is not None and mask is not None and self.head.kind == "categorical":
+            raw[:] = mask.argmax(1)  # of the copies that idle along
         for row in np.flatnonzero(acting).tolist():
             if row not in self.episodes:
-                self.episodes[row] = ControlledEpisode(
-                    self.controller, self.decoder, parameters=self.parameters, constants=self.constants
-                )
+                self.episodes[row] = self._begin_episode()
             episode = self.episodes[row]
             action = episode.ask(self.values.get_situation(row, obs, mask))
             raw[row] = episode.encode(action)
@@ -195,7 +211,7 @@ class ForeignPolicyPlayer(Player):
         if list_space_changes(own, described):  # the bounds of observations may follow the data
             raise ConfigError(f"against: the environment has {described}, but the policy was trained with {own}")
         self.values = OwnValues(env)
-        self.corrected = CorrectedPlayer(self.policy, self.deterministic, env) if self.policy.needs_base else None
+        self.corrected = make_policy_player(self.policy, self.deterministic, env) if self.policy.needs_base else None
 
     def reset(self, row: int | None = None) -> None:
         """See `Player.reset`."""

@@ -495,7 +495,7 @@ class Scheduler:
         if self.plays_rounds and len(episodes) < len(own):
             yield Unfinished(name, next(steps))
         elif self.plays_rounds:
-            seconds = (read_clock() - begun) / len(episodes)
+            seconds = (read_clock() - begun) / (env.copies if self.run.vector_size else len(episodes))
             yield Round(name, [replace(episode, seconds=seconds) for episode in episodes])
 
     def _locate(self, episode: PlayedEpisode, share: Share, copy: int, number: int) -> tuple[int, int]:

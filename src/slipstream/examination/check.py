@@ -244,6 +244,7 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck, request: Request) 
         longer.description.team is None
         and not longer.description.two_players
         and registry.find_family(objects.env or run.env).wraps
+        and not facts.vector_size
         and not run.scenarios  # the checker resets without their options
     ):
         found.problems += _run_gymnasium_checker(replace(run, metrics={}, constraints={}), objects)
@@ -301,7 +302,8 @@ def _collect_measurements(played: RandomPlay) -> Json:
         "action_masks": played.masks,
         "steps": played.steps,
         "episodes": len(played.returns),
-        "steps_per_second": played.steps / max(played.seconds, 1e-9),
+        "copies": played.vector_size,
+        "steps_per_second": played.steps * max(1, played.vector_size) / max(played.seconds, 1e-9),
         "observations": {f.name: {"min": f.low.tolist(), "max": f.high.tolist()} for f in played.features},
         "reward": summarize_values(played.rewards),
         "length": summarize_values(played.lengths),
@@ -319,6 +321,11 @@ def _format_measurements(m: Json) -> list[str]:
         "observation space": m["observation_space"],
         "action space": m["action_space"] + (", with action masks" if m["action_masks"] else ""),
         **({"agents": str(m["agents"])} if m["agents"] > 1 else {}),
+        **(
+            {"batch": f"{m['copies']:,} copies in one call; the figures of episodes are of the first"}
+            if m["copies"]
+            else {}
+        ),
         "random play": f"{m['steps']:,} steps, {m['episodes']} episodes, {m['steps_per_second']:,.0f} steps/s",
         **{name: format_ranges(seen) for name, seen in m["observations"].items()},
         **{
@@ -333,7 +340,7 @@ def _format_measurements(m: Json) -> list[str]:
 
 
 def _check_random_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
-    d, speed = played.description, played.steps / max(played.seconds, 1e-9)
+    d, speed = played.description, played.steps * max(1, played.vector_size) / max(played.seconds, 1e-9)
     if played.raised:
         yield Problem("error", played.raised, "handle every action of the action space, or mask the invalid ones")
     if played.not_finite:

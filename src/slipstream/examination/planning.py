@@ -8,8 +8,6 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from gymnasium.vector import VectorEnv
-
 from slipstream.assembly import compute_path
 from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.fine_tuning.inheritance import inherit_options
@@ -31,6 +29,7 @@ from slipstream.config.run import EXTERNAL, Residual, Run, UserObjects
 from slipstream.config.user_objects import ControllerSample
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
+from slipstream.envs.batches.styles import count_batch_copies
 from slipstream.envs.controllers import (
     is_controller,
     make_name_absolute,
@@ -212,7 +211,7 @@ def find_access(request: Request, objects: UserObjects) -> Access:
     )
     if isinstance(env := objects.env, instances.Instance) and env.borrowed:
         why = env.why_borrowed or "it is an object, with workers=1 and copies=1"
-        return replace(access, borrowed=why, borrowed_copies=env.env.num_envs if isinstance(env.env, VectorEnv) else 1)
+        return replace(access, borrowed=why, borrowed_copies=count_batch_copies(env.env) or 1)
     return replace(access, unsendable=find_unsendable(objects))
 
 

@@ -24,11 +24,14 @@ from slipstream.config.machine import count_usable_cores
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
+from slipstream.config.step_cost import CostClass, classify_step_cost
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import Controller
 from slipstream.envs.core.goals import find_outermost_method
 from slipstream.envs.core.kept_envs import KEPT
+from slipstream.envs.core.native_vector import FirstOfBatch, find_functional, find_native
+from slipstream.envs.core.privileged import find_usual_entries, separate_entries
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
@@ -51,6 +54,7 @@ from slipstream.nets.torsos.board.sizes import is_board
 from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.costs import Phase
 from slipstream.planning.decisions.algorithms import rank_algorithms
+from slipstream.planning.decisions.batches import USUAL_COPIES
 from slipstream.planning.throughput import MIN_CORES
 from slipstream.planning.time_limits import get_time_limit
 from slipstream.planning.timeline import allot_preparations
@@ -85,6 +89,9 @@ _costs = WeakKeyDictionary[Environment, tuple[float, float]]()  # the MiB and th
 def open_environment(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
     """Open one copy of the environment. Agents whose spaces differ get a network per kind or per agent."""
     run = replace(run, robust={}, plant_scales=None, random_opening=0)  # the facts are of the unchanged environment
+    run = replace(run, vector_size=USUAL_COPIES if run.copies == Run.copies else run.copies)  # of a functional one
+    if run.privileged:  # and of what the policy sees
+        run = replace(run, net=replace(run.net, critic="auto"))
     *others, last = ("shared", "per-kind", "per-agent") if run.policies == "shared" else (run.policies,)
     for policies in others:
         try:
@@ -97,8 +104,13 @@ def open_environment(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
 def _make_one_copy(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
     before = measure_own_mib()
     begun = read_own_clock()
-    env = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 3), training=True)
+    env = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 3), training=True, is_examined=True)
     _costs[env] = max(0.0, measure_own_mib() - before), read_own_clock() - begun + get_loading_seconds()
+    if not isinstance(env, FirstOfBatch):
+        return replace(run, vector_size=0), env
+    if run.privileged is None and (names := find_usual_entries(env.encoder.space)):
+        run = replace(run, privileged=names)
+        env.use_encoder(separate_entries(env.encoder, names, has_critic=False))
     return run, env
 
 
@@ -196,6 +208,23 @@ def _is_expensive(run: Run, played: RandomPlay) -> bool:
     return bool(played.cost.expensive) if run.step_cost is None else run.step_cost == "expensive"
 
 
+def _add_batch_facts(run: Run, env: Environment, facts: Facts) -> Facts:
+    """Random play has timed calls, each of which steps all copies of a vectorized environment."""
+    native = find_native(env)
+    if native is None:
+        return facts
+    seconds = facts.step_seconds / native.copies
+    is_expensive = classify_step_cost(seconds) is CostClass.EXPENSIVE if run.step_cost is None else facts.expensive
+    return replace(
+        facts,
+        step_seconds=seconds,
+        batched_step_seconds=seconds,
+        expensive=is_expensive,
+        is_resizable=find_functional(env) is not None,
+        is_on_device=native.is_on_device,
+    )
+
+
 def time_batched_step(run: Run, objects: UserObjects, env: Environment, facts: Facts) -> float:
     """Estimate `Facts.batched_step_seconds`. The bookkeeping of random play would dwarf a step of microseconds."""
     if run.exclusive or facts.waits or not 0 < facts.step_seconds < MAX_RETIMED_SECONDS:
@@ -262,8 +291,9 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         step_seconds=played.cost.seconds or 0.0,
         action_seconds=played.action_seconds,
         unmeasured=_list_unmeasured(run, played, bool(hidden)),
-        lockstep=0 if _is_expensive(run, played) and not played.lengths else played.lockstep,
+        lockstep=0 if _is_expensive(run, played) and not (played.lengths or played.episode_steps) else played.lockstep,
         vector_size=played.vector_size,
+        privileged=tuple(run.privileged or ()),
         masks=played.masks,
         has_plain_actions=isinstance(d.action_space, spaces.Discrete | spaces.Box),
         returns=tuple(r for r in played.returns if np.isfinite(r)),
@@ -458,11 +488,12 @@ class Examination:
         facts = add_copy_costs(run, self.objects, self.env, played, collect_facts(run, played, self.goals))
         can_be_wrapped = isinstance(self.env, Copies) and registry.find_family(self.objects.env or run.env).wraps
         facts = replace(facts, uses_global_generators=can_be_wrapped and get_global_generators() != generators)
+        facts = _add_batch_facts(run, self.env, facts)
         self.note(facts)
         asked = {"algorithm": self.algorithm, "total_steps": run.total_steps}
         if facts.waits and not has_kernels(find_algorithm(rank_algorithms(facts, asked)[0].name)):
             announce_torch()  # the CPU is idle while the copies are compared
-        if count_usable_cores() >= MIN_CORES and played.steps and not played.failures:
+        if count_usable_cores() >= MIN_CORES and played.steps and not (played.failures or facts.vector_size):
             facts = replace(facts, batched_step_seconds=time_batched_step(run, self.objects, self.env, facts))
         return played, facts
 

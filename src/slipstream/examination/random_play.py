@@ -14,7 +14,7 @@ from gymnasium import spaces
 from slipstream.assembly.tables import may_have_tables
 from slipstream.config.values import Json
 from slipstream.envs.core.instances import list_layers
-from slipstream.envs.core.native_vector import FirstOfBatch
+from slipstream.envs.core.native_vector import FirstOfBatch, find_functional
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
 from slipstream.envs.families.multi_agent.rows import Agents
@@ -51,6 +51,7 @@ class RandomPlay:
         wrappers: the classes of the environment's wrappers.
         vector_size: see `Facts`.
         separate: it is a batch of single-agent environments that can be reset one by one.
+        episode_steps: the time limit, if the environment declares one.
         first_steps: recorded for the test of shared state.
         samples: for the tests of tables.
         action_seconds: the median time of choosing an action, where that is not done at random.
@@ -79,6 +80,7 @@ class RandomPlay:
     wrappers: tuple[type, ...] = ()
     vector_size: int = 0
     separate: bool = False
+    episode_steps: int = 0
     first_steps: RecordedSteps | None = None
     samples: Samples = field(default_factory=Samples)
     action_seconds: float = 0.0
@@ -92,18 +94,24 @@ class RandomPlay:
     def from_environment(env: Environment) -> RandomPlay:
         """Begin the record with the facts that are known before the first step."""
         size = env.batch.copies if isinstance(env, FirstOfBatch) else 0
+        functional = find_functional(env)
         return RandomPlay(
             describe(env),
             wrappers=list_wrappers(env),
             vector_size=size,
-            separate=isinstance(env, Copies),
+            separate=isinstance(env, Copies) or functional is not None,
+            episode_steps=functional.episode_steps if functional else 0,
             agent_rewards=AgentRewards() if type(env) in (Agents, Turns) else None,
         )
 
     @property
     def lockstep(self) -> int:
         """See `Facts`; an episode that has not ended is at least as long as the play."""
-        return max(self.lengths, default=self.steps) if self.separate and len(set(self.lengths)) < 2 else 0
+        return (
+            max(self.lengths, default=self.episode_steps or self.steps)
+            if self.separate and len(set(self.lengths)) < 2
+            else 0
+        )
 
     @property
     def raised(self) -> str:

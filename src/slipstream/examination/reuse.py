@@ -27,6 +27,9 @@ def add_reuse(run: Run, objects: UserObjects, env: Environment, played: RandomPl
     Only then does a replay, which opens new copies, meet the episodes of training.
     """
     first_steps = played.first_steps
+    if facts.vector_size:  # pure functions have no state, and a simulator on a GPU often cannot be opened again
+        is_slow = facts.open_seconds >= SLOW_OPENING_SECONDS or facts.is_on_device
+        return replace(facts, is_slow_to_open=is_slow, is_reusable=facts.is_resizable or facts.is_on_device)
     is_single = isinstance(env, Copies) and not (run.exclusive or facts.conflict)
     if facts.open_seconds < SLOW_OPENING_SECONDS or not is_single or first_steps is None or played.failures:
         return facts

@@ -74,7 +74,7 @@ def may_compare(run: Run, objects: UserObjects, facts: Facts) -> bool:
         return False
     if objects.module_state is not None and objects.module_state.edited:  # the run warns that workers have new code
         return False
-    return "step_seconds" not in facts.unmeasured and facts.step_seconds < MAX_SECONDS
+    return "step_seconds" not in facts.unmeasured and facts.call_seconds < MAX_SECONDS
 
 
 def find_rival(run: Run, objects: UserObjects) -> Controller | None:
@@ -85,7 +85,7 @@ def find_rival(run: Run, objects: UserObjects) -> Controller | None:
 
 def play_samples(run: Run, objects: UserObjects, facts: Facts, rival: Controller | None) -> list[Sample]:
     """Play the sample of the simulator, and then that of the rival, whose actions may take any time."""
-    steps = min(MAX_STEPS, int(MAX_SECONDS / max(facts.step_seconds, 1e-9)))
+    steps = min(MAX_STEPS, int(MAX_SECONDS / max(facts.call_seconds, 1e-9)))
     samples = [play_sample(Play(steps), run, objects)]
     if rival is not None:
         samples.append(play_sample(Play(steps, rival, seconds=MAX_SECONDS), run, objects))

@@ -134,6 +134,7 @@ class Collector:
         self.rollout = Rollout(**made, stack=self.stack)
         self.raw_reward = np.zeros((T, B), np.float32)
         self.lost = np.zeros((T, B), bool)
+        self.unobserved: Array | None = None  # [T, B], see `Step`
         self.side = np.ones((T, B), np.float32)  # -1 where the reward is the opponent's
         self.opponent = np.zeros((T, B), np.int32)  # number of the member of a pool that was played, 0 none
         self.success = np.full((T, B), np.nan, np.float32)  # what the environment says of it
@@ -166,6 +167,7 @@ class Collector:
         r.starts[0] = self.starts
         r.terminated[:] = r.truncated[:] = r.starts[1:] = self.lost[:] = False
         r.valid[:] = True
+        self.unobserved = None
         self.success.fill(np.nan)
         state, obs = self.state, self.obs
         t = 0
@@ -232,6 +234,9 @@ class Collector:
             r.kept_info[t] = step.kept_info
         if step.lost is not None:
             self.lost[t] = step.lost
+        if step.unobserved is not None:
+            self.unobserved = np.zeros_like(self.lost) if self.unobserved is None else self.unobserved
+            self.unobserved[t] = step.unobserved
         if step.success is not None:
             self.success[t] = step.success
         if step.info:
@@ -318,6 +323,10 @@ class Collector:
         if math.isfinite(total := float(self.raw_reward.sum())):
             self.counters[Counter.REWARD] += total
             self.counters[Counter.REWARDED] += r.samples
+        if self.unobserved is not None:  # as after a failure, the outcome is unknown
+            for flag in (r.valid, r.truncated, r.has_bootstrap):
+                flag[self.unobserved] = False
+            r.samples = int(np.count_nonzero(r.valid))
         r.reward[:] = self.raw_reward
         if self.params is not None and r.log_prob is not None:
             r.log_prob[:] = self.log_prob(self.params, r.action, r.mask)

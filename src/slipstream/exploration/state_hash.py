@@ -36,6 +36,9 @@ class StateHash:
         which are `Run.explore_ranges`, neither the units of the features nor the bounds of their space matter.
         """
         self.encoder, space = encoder, encoder.space
+        if encoder.privileged is not None:
+            width -= count_features(encoder.privileged)
+        self.width = width if encoder.privileged else None
         if encoder.parts is not None:  # numbers as their bytes, then images
             width -= 3 * encoder.parts.numbers
         rng = np.random.default_rng(0)
@@ -70,7 +73,7 @@ class StateHash:
 
     def __call__(self, obs: Array) -> NDArray[np.int64]:
         """Hash observations `[N, ...]` to their buckets."""
-        x, parts = obs.reshape(len(obs), -1), self.encoder.parts
+        x, parts = obs.reshape(len(obs), -1)[:, : self.width], self.encoder.parts
         if parts is not None:
             pictures = x[:, 4 * parts.numbers :]
             x = np.concatenate(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 
 import torch
 
@@ -13,8 +13,9 @@ GENERATOR = threading.RLock()  # torch has one generator, and one default type, 
 
 @contextmanager
 def use_float32() -> Iterator[None]:
-    """Make float32 the default type within a block. Code that runs while simulators step names its types instead."""
-    with GENERATOR:
+    """Make float32 and the CPU the defaults within a block. Code that runs while simulators step names them."""
+    is_on_cpu = torch.get_default_device().type == "cpu"
+    with GENERATOR, nullcontext() if is_on_cpu else torch.device("cpu"):
         before = torch.get_default_dtype()
         torch.set_default_dtype(torch.float32)
         try:

@@ -412,7 +412,22 @@ def count_test(seconds: float, is_budget: bool, total_steps: int, costs: Costs) 
         steps = steps_in_time if is_budget else min(steps, steps_in_time)
         if test.is_measured:
             weight = sum(test.player_seconds) / test.player_seconds[0]
+    if test.batch > 1:
+        return _share_rounds(max(affordable, test.least), weight, test, steps, is_budget)
     return _share_episodes(max(affordable, test.least), weight, test, steps)
+
+
+def _share_rounds(scenarios: int, weight: float, test: TestCosts, steps: int, is_budget: bool) -> TestCounts:
+    """Each player of a batched simulator costs a whole round. The further ones get a round each, or none."""
+    size = test.batch * test.processes
+    rounds = math.ceil(scenarios / size)
+    further = (test.own_players + test.baselines) / weight
+    has_further = rounds >= 1 + further or not is_budget
+    episodes = min(test.most, size * max(1, int(rounds - further * (has_further and is_budget))))
+    own = min(episodes, POLICY_EPISODES) if has_further and test.own_players else 0
+    baseline = min(episodes, BASELINE_EPISODES) if has_further and test.baselines else 0
+    players = len(test.player_seconds) + test.own_players + test.baselines
+    return TestCounts(episodes, own, baseline, max(steps, players * size * test.episode_steps))
 
 
 def count_asked_test(episodes: int, steps: int, is_list: bool) -> TestCounts:

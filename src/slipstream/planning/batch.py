@@ -9,10 +9,12 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from slipstream.config.facts import Facts
 from slipstream.config.registry import find_algorithm, find_rule, get_defaults_name
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 from slipstream.planning.completion import complete_run
+from slipstream.planning.decisions.batches import MIN_COPIES
 from slipstream.planning.decisions.conditions import REFERENCE_WORKERS
 from slipstream.planning.learner_kind import MIN_SIMULATORS, find_learner
 from slipstream.planning.throughput import (
@@ -23,6 +25,7 @@ from slipstream.planning.throughput import (
     choose_layout,
     count_batch_samples,
 )
+from slipstream.planning.vector_layout import lay_out_vector
 
 LIGHT_COPIES, LIGHT_STEPS = 8, 60  # a small network acts fastest on this many environments; the shortest rollouts then
 ROUNDS_QUEUE = 2  # with less, an actor often waits while a core is idle
@@ -101,6 +104,30 @@ class BatchPlan:
             why = why if made.worker_count == most else INDIVISIBLE
             lines.append(f"{idle} of {cores} cores stay unused, as {why}; workers sets another number")
         return made, lines
+
+    def for_vector(self, cores: int, facts: Facts) -> Sized:
+        """Adapt the run of a simulator that steps a batch in one call. On a GPU, one process owns it."""
+        run = self.run
+        is_large = run.copies >= MIN_COPIES and not facts.expensive
+        is_searched = not find_learner(run.algorithm).has_rollouts and run.copies > 1  # one wave has a generation
+        given = self.given if run.workers else self.given - {"workers"}
+        if not (is_large and get_defaults_name(run.algorithm) == "ppo") or run.workers == "auto":
+            if "workers" not in given and (facts.is_on_device or is_searched):
+                return replace(self, run=replace(run, workers=1), given=given | {"workers"}).for_cores(cores)
+            return self.for_cores(cores)
+        lines: list[str] = []
+        scheduled = replace(self, light=True)._choose_schedule(replace(run, workers=REFERENCE_WORKERS))
+        run = replace(scheduled, workers=run.workers)
+        if self.costs is not None and run.split.schedule == "rounds" and run.device == "cpu":
+            run, lines = lay_out_vector(run, given, self.costs, cores, facts.is_on_device)
+        elif "workers" not in given:
+            run = replace(
+                run, workers=1 if facts.is_on_device or run.processes.has_learner else min(cores, REFERENCE_WORKERS)
+            )
+        if run.split.schedule == "independent" and "split.batch" not in given:
+            run = replace(run, split=replace(run.split, batch=run.worker_count))
+        run, described = self._describe_batch(raise_limits_for_workers(run, given))
+        return run, [*described, *lines]
 
     def _balance_cores(self, workers: int, cores: int) -> Sized | None:
         """Divide a large machine among actors and the learner's shards by their costs; None if they are unknown."""

@@ -60,6 +60,7 @@ class TestCosts:
         episode_steps: the length of an episode; 0 if none has ended.
         player_seconds: of an episode of each tested player, the policy first; 0 if that is not known.
         processes: that play at the same time; with `is_one_by_one` each plays whole players, and not scenarios.
+        batch: the episodes that a batched simulator plays at a time. Fewer take as long.
         start_seconds: before the first episode and after the last.
         saved_seconds: of an episode that the control experiment has played already.
         is_renewed: each episode needs a new process, or an environment that is slow to construct.
@@ -97,6 +98,7 @@ class TestCosts:
     has_choice: bool = False
     stresses: int = 0
     is_robust: bool = False
+    batch: int = 1
 
     @property
     def is_measured(self) -> bool:
@@ -106,7 +108,9 @@ class TestCosts:
     def estimate_seconds(self, scenarios: int) -> float:
         """Estimate the time in which all tested players complete so many scenarios."""
         left = max(0, scenarios - self.played)
-        if self.is_one_by_one:
+        if self.batch > 1:
+            seconds = math.ceil(left / self.processes / self.batch) * self.batch * sum(self.player_seconds)
+        elif self.is_one_by_one:
             seconds = left * max(self.player_seconds) * math.ceil(len(self.player_seconds) / self.processes)
         else:
             each = sum(self.player_seconds)
@@ -153,8 +157,8 @@ def describe_preparations(run: Run, facts: Facts | None = None) -> Costs:
     }
     test = TestCosts(has_question=has_opponents or bool(run.scenarios or run.constraints), has_opponents=has_opponents)
     return Costs(
-        cost_class=classify_player_steps(run, facts),
-        step_seconds=facts.step_seconds + facts.action_seconds if facts else 0.0,
+        cost_class=max(classify_player_steps(run, facts), classify_step_cost(facts.call_seconds if facts else 0.0)),
+        step_seconds=facts.call_seconds + facts.action_seconds if facts else 0.0,
         preparations=frozenset(phase for phase, needed in is_needed.items() if needed),
         test=None if run.verdict is False else test,
     )

@@ -61,6 +61,8 @@ class LearnerKind(ABC):
     takes_constraints = False
     seeds_episodes = False
     """It resets its environments one by one, so they are not vectorized."""
+    steps_one_copy = False
+    """Each actor has one environment, which for a batched simulator is its first copy."""
     keeps_best_policy = False
     """It publishes a policy only after that has won a test against the last one."""
     failure = ""
@@ -172,5 +174,5 @@ def require_seeded_episodes(facts: Facts | None) -> None:
     """Raise ConfigError with the reason why a candidate cannot choose the seed of each episode."""
     if facts is None:
         raise ConfigError("it is for environments without a preset")
-    if facts.agents > 1 or facts.vector_size or facts.images:
+    if facts.agents > 1 or facts.images:
         raise ConfigError("it needs one agent without images, in environments that are reset one by one")

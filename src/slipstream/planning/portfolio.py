@@ -157,6 +157,8 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
         raise ConfigError("a bonus needs a single-agent environment")
     if defining == "algo.group_size":
         require_seeded_episodes(facts)
+        if facts and facts.vector_size:
+            raise ConfigError("a batched simulator cannot begin a group of episodes with one seed")
 
 
 def _add_other_network(portfolio: Json, plan: Plan) -> Json:

@@ -359,7 +359,7 @@ def _derive_plan(plan: Plan, facts: Facts, options: Json) -> Plan:
 def _limit_copies(facts: Facts, options: Json) -> tuple[Json, str, list[str]]:
     """Return the options that a vectorized environment or shared state dictate, the reason, and all warnings."""
     warnings = list(facts.warnings)
-    if size := facts.vector_size:
+    if (size := facts.vector_size) and not facts.is_resizable:
         if options.get("copies", size) != size:
             raise ConfigError(f"copies: {options['copies']} is not the {size} of the vectorized environment")
         return {"copies": size}, "the environment is vectorized", warnings
@@ -436,7 +436,7 @@ def _divide_batch(plan: Plan, division: BatchPlan) -> Plan:
     cores = max(1, plan.machine.cores // max(1, plan.run.population))
     warnings: list[str] = []
     if plan.facts is not None and plan.facts.vector_size:
-        run, notes = division.for_cores(cores)
+        run, notes = division.for_vector(cores, plan.facts)
     else:
         free_mib = plan.machine.free_mib / max(1, plan.run.population)
         run, notes, warnings = fit_environments(division, cores, plan.facts, free_mib)

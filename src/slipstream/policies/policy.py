@@ -289,7 +289,8 @@ class Policy:
         state, starts = self._get_state(len(rows))
         seen = sized._normalize_observations(rows)
         parameters = np.array(sized.forward(seen, state.copy(), starts)[0])
-        value = np.array(sized.value(seen, state.copy(), starts)[0]) if self.kind.traits.has_value else None
+        has_value = self.kind.traits.has_value and not self.description.privileged
+        value = np.array(sized.value(seen, state.copy(), starts)[0]) if has_value else None
         if value is not None and is_value_based(self.run):
             made = describe_q_values(
                 distributions.q_values(parameters, value, self.run.dueling) * self.value_unit, mask

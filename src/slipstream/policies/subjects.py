@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import math
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -75,6 +75,8 @@ def list_subjects(policy: TrainedPolicy) -> list[Subject]:
     if policy.description.team is None:
         statistics = (normalizer.mean, normalizer.scale) if normalizer.obs else None
         tables = locate_raw_tables(policy.run.net, policy.description)
+        if policy.description.privileged:
+            return [_make_unprivileged_subject(policy, statistics)]
         return [
             Subject(
                 copy.deepcopy(policy.inner_module),
@@ -89,6 +91,22 @@ def list_subjects(policy: TrainedPolicy) -> list[Subject]:
     return [_make_team_subject(policy, g) for g in range(len(env.parts))]
 
 
+def _remove_central_critic(network: Any) -> None:
+    network.own, network.value_torso = None, None
+    network.v = type(network.v)((network.core or network.torso).out_features, 1).float()
+
+
+def _make_unprivileged_subject(policy: TrainedPolicy, statistics: tuple[Array, Array] | None) -> Subject:
+    env = policy.description
+    own = env.groups[0].own
+    network = copy.deepcopy(policy.inner_module)
+    _remove_central_critic(network)
+    network.shape = (own,)
+    if statistics is not None:
+        statistics = statistics[0][:own], statistics[1][:own]
+    return Subject(network, replace(env.encoder, shape=(own,)), env.decoder, env.head, statistics, has_value=False)
+
+
 def _make_team_subject(policy: TrainedPolicy, g: int) -> Subject:
     env, team, part = policy.env, policy.inner_module, policy.env.parts[g]
     agents = {i: env.names[i] for i in np.flatnonzero(env.network == g).tolist()}
@@ -99,8 +117,7 @@ def _make_team_subject(policy: TrainedPolicy, g: int) -> Subject:
             spaces.Dict([("own", encoder.space), ("agent", spaces.Discrete(env.agents))])
         )
     if env.seen.central:
-        network.own, network.value_torso = None, None
-        network.v = type(network.v)((network.core or network.torso).out_features, 1).float()
+        _remove_central_critic(network)
     network.shape, size, own = encoder.shape, math.prod(encoder.shape), policy.normalizer.each[g]
     mean, scale = (array.reshape(-1)[:size].reshape(encoder.shape) for array in (own.mean, own.scale))
     return Subject(

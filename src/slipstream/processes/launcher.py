@@ -29,7 +29,7 @@ from contextlib import suppress
 from typing import Any
 
 from slipstream import plugins
-from slipstream.config.machine import PATIENT, SINGLE_THREADED, limit_to_one_thread
+from slipstream.config.machine import PATIENT, SINGLE_THREADED, limit_to_one_thread, list_jax_defaults
 from slipstream.processes.jobs import execute_job, leave_error
 from slipstream.system import orphans, signals, standby
 from slipstream.system.launcher_channel import LENGTH, frame_message, receive, send_message
@@ -204,7 +204,7 @@ def get_inherited_state() -> dict[str, Any]:
     """Return the state that a child inherits. It includes the thread, with which the kernel ends the child."""
     path = os.pathsep.join(p for p in sys.path if p)
     context: dict[str, Any] = {
-        "environ": {**PATIENT, **os.environ, **SINGLE_THREADED, "PYTHONPATH": path},
+        "environ": {**PATIENT, **list_jax_defaults(), **os.environ, **SINGLE_THREADED, "PYTHONPATH": path},
         "thread": threading.get_ident(),
     }
     with suppress(OSError):  # a directory that is gone

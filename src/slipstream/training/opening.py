@@ -12,8 +12,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from gymnasium.vector import VectorEnv
-
 from slipstream.assembly.features import list_features
 from slipstream.assembly.network_source import choose_own_code
 from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
@@ -27,6 +25,7 @@ from slipstream.config.request import Request
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
+from slipstream.envs.batches.styles import count_batch_copies
 from slipstream.envs.controllers import name_controller
 from slipstream.envs.core import instances
 from slipstream.envs.description import read_description
@@ -409,7 +408,7 @@ def _load_objects(
     once = bool(settings.get("exclusive", old.exclusive)) and settings.get("backend", old.backend) == "thread"
     objects = load_user_objects(run, env, torso, once)
     if isinstance(objects.env, instances.Instance) and objects.env.borrowed:
-        size = objects.env.env.num_envs if isinstance(objects.env.env, VectorEnv) else 1
+        size = count_batch_copies(objects.env.env) or 1
         settings |= {"workers": 1, "copies": size, "backend": "thread", "exclusive": size == 1}
     return objects
 

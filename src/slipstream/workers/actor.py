@@ -18,6 +18,7 @@ from slipstream.assembly.worker_context import WorkerContext, get_arrays
 from slipstream.config.process_layout import Topology
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
+from slipstream.envs.core.native_vector import find_functional
 from slipstream.envs.core.snapshot import get_generator_state, restore_generator
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.errors import ConfigError
@@ -109,7 +110,9 @@ class Actor:
     def _stagger(self) -> None:
         """See `Run.stagger`."""
         run, done = self.context.run, self.context.rollouts
-        if 0 < done * run.algo.rollout_steps < run.stagger and isinstance(self.env, Copies):
+        if 0 < done * run.algo.rollout_steps < run.stagger and (
+            isinstance(self.env, Copies) or find_functional(self.env)
+        ):
             for row in range(0, run.copies, run.group_size):
                 place = (row * run.worker_count + self.context.index * run.group_size) / (run.copies * run.worker_count)
                 if int(place * run.stagger / run.algo.rollout_steps) == done:

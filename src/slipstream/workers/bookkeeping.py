@@ -9,6 +9,7 @@ import numpy as np
 
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.values import Json
+from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.errors import RunFailed
 from slipstream.rollout import Source
@@ -33,7 +34,7 @@ def report_episode(
     context.row[Counter.EPISODES] += 1
 
 
-def report_failures(context: WorkerContext, env: Copies) -> None:
+def report_failures(context: WorkerContext, env: Copies | Native) -> None:
     """Count and log the environments that have raised, and were replaced, since the last call."""
     for failure in env.failures:
         context.row[Counter.ENV_FAILURES] += 1

@@ -36,6 +36,7 @@ class Infos:
         self.success: Array | None = None
         self.last: dict[int, Json] = {}
         self.listener: Callable[[int, Json], None] | None = None  # gets each environment's whole `info`
+        self.listened_copies = copies  # the first so many of a vectorized environment
 
     def add(self, copy: int, info: dict[str, Any], prefix: str = "") -> None:
         """Add one environment's `info`; the keys of a nested number are joined by slashes."""
@@ -58,11 +59,15 @@ class Infos:
     def add_batch(self, info: dict[str, Any], rows: Array, prefix: str = "") -> None:
         """Add a vectorized environment's `info`, for the environments in `rows`."""
         if self.listener is not None and info and not prefix:
-            for copy in np.flatnonzero(rows).tolist():
-                self.listener(copy, self._select_copy_info(info, copy))
+            for copy in np.flatnonzero(rows[: self.listened_copies]).tolist():
+                self.listener(copy, select_copy_info(info, copy, self.copies))
         for name, value in info.items():
             if isinstance(value, dict) and name not in LEFT_OUT and prefix.count("/") < MAX_DEPTH:
                 self.add_batch(value, rows, f"{prefix}{name}/")
+            if isinstance(value, float) or (
+                isinstance(value, np.ndarray) and value.dtype.kind == "f" and not value.ndim
+            ):
+                self._add(f"{prefix}{name}", float(value), 1.0)  # a mean over the batch
             if not isinstance(value, np.ndarray) or value.shape != (self.copies,) or value.dtype.kind not in "biuf":
                 continue
             if str(name).startswith("_"):  # Gymnasium's mask of the environments that have a key
@@ -79,19 +84,11 @@ class Infos:
 
     def end_batch(self, info: dict[str, Any], ended: Array) -> None:
         """Keep the final `info` of the episodes that have ended in a vectorized environment."""
-        for copy in np.flatnonzero(ended).tolist() if info else ():
-            self.end(copy, self._select_copy_info(info, copy))
-
-    def _select_copy_info(self, info: dict[str, Any], copy: int) -> Json:
-        own = {}
-        for name, value in info.items():
-            if str(name).startswith("_") or (f"_{name}" in info and not info[f"_{name}"][copy]):
-                continue
-            if isinstance(value, dict):
-                own[name] = self._select_copy_info(value, copy)
-            elif isinstance(value, np.ndarray) and value.shape[:1] == (self.copies,):
-                own[name] = value[copy]
-        return own
+        is_of_copies = any(
+            isinstance(value, np.ndarray | dict) and name not in LEFT_OUT for name, value in info.items()
+        )
+        for copy in np.flatnonzero(ended).tolist() if is_of_copies else ():
+            self.end(copy, select_copy_info(info, copy, self.copies))
 
     def _add(self, name: str, value: float, count: float) -> None:
         if math.isfinite(value) and name not in LEFT_OUT:
@@ -116,6 +113,19 @@ class Infos:
     def take_of_agents(self) -> Json:
         """Take the values of a multi-agent step, whose episodes record their own success."""
         return self.take() | {"success": None}
+
+
+def select_copy_info(info: dict[str, Any], copy: int, copies: int) -> Json:
+    """Return one environment's part of a vectorized environment's `info`."""
+    own = {}
+    for name, value in info.items():
+        if str(name).startswith("_") or (f"_{name}" in info and not info[f"_{name}"][copy]):
+            continue
+        if isinstance(value, dict):
+            own[name] = select_copy_info(value, copy, copies)
+        elif isinstance(value, np.ndarray) and value.shape[:1] == (copies,):
+            own[name] = value[copy]
+    return own
 
 
 def to_json_value(value: object, depth: int = 0) -> Any:

@@ -156,15 +156,10 @@ def refuse_vectorized(env: object) -> None:
 
 
 def refuse_functional(env: object) -> None:
-    """Raise ConfigError for an environment of gymnax or JaxMARL, whose methods take a key and a state."""
+    """Raise ConfigError for an environment of JaxMARL, whose methods take a key and a state."""
     libraries = {kind.__module__.partition(".")[0] for kind in type(env).__mro__}
     if "gymnasium" in libraries:  # their own wrappers
         return
-    if "gymnax" in libraries:
-        raise ConfigError(
-            f"env: {type(env).__name__} is written in JAX for gymnax, which is trained by a registered name, as "
-            "gymnax:NAME; give your own as a function that returns gymnax.wrappers.gym.GymnaxToGymWrapper(env, params)"
-        )
     if "jaxmarl" in libraries:
         raise ConfigError(
             f"env: {type(env).__name__} is written in JAX for JaxMARL, which is trained by a registered name, as "

@@ -11,17 +11,20 @@ from gymnasium.vector import AutoresetMode
 
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, snapshot
+from slipstream.envs.core.batch_types import BatchTransform, FunctionalBatch
 from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.failures import EnvFailures
 from slipstream.envs.core.kept_envs import KEPT
-from slipstream.envs.core.spaces import Actions, Observations, make_action_decoder, make_observation_encoder
+from slipstream.envs.core.rows import map_leaves, select_rows, stack_rows
+from slipstream.envs.core.spaces import Actions, Observations, Space, make_action_decoder, make_observation_encoder
 from slipstream.envs.core.sync_vector import close, explain_old_api
 from slipstream.envs.core.tensors import TensorBridge
 from slipstream.errors import USER_ERRORS, ConfigError, RunFailed, convert_exit
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Saved, Step
 
-FINAL_KEYS = ("final_obs", "final_observation")
+MakeTransform = Callable[[Space, Space, int], BatchTransform]  # from the spaces of one copy, and the copies
+FINAL_KEYS = ("final_obs", "final_observation", "terminal_observation")
 UNDECLARED_MODE = (
     "the vectorized environment has no metadata['autoreset_mode']. Unless its info has final_obs, the step after an "
     "episode's end is taken for a reset and is not learned from; if it resets within the last step, declare "
@@ -29,39 +32,95 @@ UNDECLARED_MODE = (
 )
 
 
+def read_autoreset_mode(env: Any, info: dict[str, Any]) -> AutoresetMode:
+    """Return the declared mode, or else the one that the `info` of a step suggests."""
+    has_finals = any(key in info for key in FINAL_KEYS)
+    usual = AutoresetMode.SAME_STEP if has_finals else AutoresetMode.NEXT_STEP
+    return AutoresetMode(env.metadata.get("autoreset_mode", usual))
+
+
+def find_final_observations(info: dict[str, Any], rows: Array) -> Any:
+    """Return the last observations of these rows as a batch; None if `info` lacks them."""
+    finals = next((info[key] for key in FINAL_KEYS if key in info), None)
+    if isinstance(finals, list) or (isinstance(finals, np.ndarray) and finals.dtype == object):
+        return stack_rows([finals[row] for row in rows.tolist()])
+    return None if finals is None else select_rows(finals, rows)
+
+
 class Native:
-    """An environment's own vectorized environment; every autoreset mode of Gymnasium is understood."""
+    """An environment's own vectorized environment; every autoreset mode of Gymnasium is understood.
+
+    Attributes:
+        obs, actions: the last ones, as the environment has them.
+        next_actions: replace those of the next step, by row, or all of them.
+        next_seed: that of the next reset, in the place of one from `rng`.
+        is_used: the rows whose results anyone reads. A transform spends no time on the others.
+    """
 
     agents = 1  # rows of each environment
 
     def __init__(
-        self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, parts: bool = False
+        self,
+        build: Callable[[], Any],
+        copies: int,
+        seeds: np.random.SeedSequence,
+        failures: int,
+        parts: bool = False,
+        make_transform: MakeTransform | None = None,
     ) -> None:
         self.build, self.copies, self.max_restarts, self.restarts = build, copies, failures, 0
         self.env = build()
-        self.mode = AutoresetMode(self.env.metadata.get("autoreset_mode", AutoresetMode.NEXT_STEP))
+        self.mode = read_autoreset_mode(self.env, {})
         self.declares_mode, self.tensors = "autoreset_mode" in self.env.metadata, TensorBridge()
-        self.encoder = make_observation_encoder(self.env.single_observation_space, parts)
-        self.decoder = make_action_decoder(self.env.single_action_space)
+        observations, actions = self.env.single_observation_space, self.env.single_action_space
+        self.own_decoder = make_action_decoder(actions)
+        self.masked = infos.has_action_mask(observations, self.own_decoder.head)
+        self.transform = None if make_transform is None else make_transform(observations, actions, copies)
+        if self.transform is not None:
+            observations, actions = self.transform.observation_space, self.transform.action_space
+        self.encoder = make_observation_encoder(observations, parts)
+        self.decoder = make_action_decoder(actions)
         self.shape, self.dtype, self.head = self.encoder.shape, self.encoder.dtype, self.decoder.head
         self.rng = np.random.Generator(np.random.PCG64(seeds))
         self.ended = np.zeros(copies, bool)
+        self.is_used = np.ones(copies, bool)
         self.afresh = False
         self.steps, self.recent = 0, EnvFailures()
         self.infos = infos.Infos(copies)
-        self.masked = infos.has_action_mask(self.env.single_observation_space, self.head)
         self.has_masks = self.masked  # as far as is known
         self.reads_masks = True
+        self.failures: list[str] = []  # for a caller that reports them later
+        self.obs: Any = None
+        self.actions: Any = None
+        self.next_actions: dict[int, object] | Array = {}
+        self.next_seed: int | list[int] | None = None
+
+    def use_encoder(self, encoder: Observations) -> None:
+        """Encode observations in another shape, from the next reset on."""
+        self.encoder, self.shape, self.dtype = encoder, encoder.shape, encoder.dtype
+
+    @property
+    def is_on_device(self) -> bool:
+        """Whether the simulator runs on an accelerator; tensors show that after the first reset."""
+        return self.tensors.is_on_device or (isinstance(self.env, FunctionalBatch) and self.env.is_on_device)
 
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
+        seed = int(self.rng.integers(2**31)) if self.next_seed is None else self.next_seed
+        self.next_seed, self.next_actions = None, {}
         try:
-            obs, info = self.tensors.to_arrays(self.env.reset(seed=int(self.rng.integers(2**31))))
+            obs, info = self.tensors.to_arrays(self.env.reset(seed=seed))
         except SystemExit as error:
             raise convert_exit(error) from None
         self.ended = np.zeros(self.copies, bool)
         self.afresh = False
-        return self.encoder.encode(obs, (self.copies,)), self._read_mask(obs, info, ~self.ended)
+        return self._observe(obs, self._read_mask(obs, info, ~self.ended), ~self.ended)
+
+    def _observe(self, obs: Any, mask: Array | None, starts: Array) -> tuple[Array, Array | None]:
+        self.obs = obs
+        if self.transform is not None:
+            obs, mask = self.transform.observe(obs, mask, starts, ~self.ended & self.is_used)
+        return self.encoder.encode(obs, (self.copies,)), mask
 
     def step(self, action: Array) -> Step:
         """Step every environment; where the environment raises, all environments are recreated."""
@@ -72,16 +131,31 @@ class Native:
         except USER_ERRORS as e:
             return self._recreate_environments(convert_exit(e))
 
+    def _choose_actions(self, raw: Array) -> Any:
+        actions = self.decoder.unpack(self.decoder.decode(raw))
+        replaced, self.next_actions = self.next_actions, {}
+        if isinstance(replaced, np.ndarray):
+            actions = replaced
+        elif replaced and not self.decoder.parts:
+            actions[list(replaced)] = list(replaced.values())
+        elif replaced:
+            actions = stack_rows([replaced.get(row, select_rows(actions, row)) for row in range(self.copies)])
+        return actions if self.transform is None else self.transform.act(actions)
+
     def _step(self, action: Array) -> Step:
-        chosen = self.decoder.unpack(self.decoder.decode(action))
-        obs, reward, terminated, truncated, info = move_cost_to_info(self.tensors.step(self.env, chosen))
-        reward = infos.as_rewards(reward)
+        self.actions = self._choose_actions(action)
+        given = map_leaves(np.copy, self.actions)  # it may change them in place
+        obs, reward, terminated, truncated, info = move_cost_to_info(self.tensors.step(self.env, given))
+        reward = infos.as_rewards(reward).reshape(self.copies)
+        terminated, truncated = (np.asarray(flag, bool).reshape(self.copies) for flag in (terminated, truncated))
         if not self.declares_mode and any(key in info for key in FINAL_KEYS):
             self.mode = AutoresetMode.SAME_STEP
+        if self.transform is not None:
+            reward = self.transform.mark_failures(reward)
         self.steps += 1
         self.recent.steps += self.copies
-        ended = np.logical_or(terminated, truncated)
-        valid, final = ~self.ended, None
+        ended = terminated | truncated
+        valid, final, unobserved = ~self.ended, None, None
         same = self.mode == AutoresetMode.SAME_STEP
         mask = self._read_mask(obs, info, np.ones_like(ended) if same else ~ended)
         if info:
@@ -91,21 +165,23 @@ class Native:
             starts, self.ended = self.ended, ended
         else:
             starts = ended
-            if ended.any():
-                if same and not any(key in info for key in FINAL_KEYS) and np.any(truncated):
-                    raise RunFailed("the vectorized environment truncates episodes, so its info needs final_obs")
-                obs, final, mask = self._reset_ended_rows(obs, ended, info, mask)
-        return Step(
-            obs=self.encoder.encode(obs, (self.copies,)),
-            reward=reward if reward.shape == ended.shape else reward.reshape(ended.shape),
-            terminated=terminated,
-            truncated=truncated,
-            valid=valid,
-            starts=starts,
-            final=final,
-            mask=mask,
-            **self.infos.take(),
-        )
+        if self.mode != AutoresetMode.NEXT_STEP and ended.any():
+            rows = np.flatnonzero(ended)
+            finals = find_final_observations(info, rows) if same else None
+            if same and finals is None:  # a terminal observation has no value, so it is not missed
+                unobserved = truncated & ~terminated
+            final = rows, self._encode_finals(select_rows(obs, rows) if finals is None else finals, rows)
+            if not same:
+                obs, info = self.tensors.to_arrays(self.env.reset(options={"reset_mask": ended}))
+                mask = self._read_mask(obs, info, ended, mask)
+        encoded, mask = self._observe(obs, mask, starts)
+        said = self.infos.take()
+        return Step(encoded, reward, terminated, truncated, valid, starts, final, mask, unobserved=unobserved, **said)
+
+    def _encode_finals(self, obs: Any, rows: Array) -> Array:
+        if self.transform is not None:
+            obs = self.transform.observe_finals(obs, rows)
+        return self.encoder.encode(obs, (len(rows),))
 
     def _add_final_infos(self, final: Any, ended: Array, last: dict[str, Any] | None) -> None:
         if isinstance(final, dict):
@@ -126,20 +202,7 @@ class Native:
         self.has_masks |= infos.MASK in info
         if self.masked and infos.MASK not in info:
             info = {infos.MASK: obs[infos.MASK]}
-        return _read_mask(info, rows, self.decoder, before)
-
-    def _reset_ended_rows(
-        self, obs: object, ended: Array, info: dict[str, Any], mask: Array | None
-    ) -> tuple[Any, tuple[Array, Array], Array | None]:
-        """Final observations of rows that ended, and observations and masks that begin the next episodes."""
-        rows = np.flatnonzero(ended)
-        if self.mode == AutoresetMode.SAME_STEP:
-            finals = next((info[key] for key in FINAL_KEYS if key in info), obs)  # a terminal one has no value
-            seen = np.stack([self.encoder.encode(_select_row(finals, int(b))) for b in rows])
-            return obs, (rows, seen), mask
-        seen = self.encoder.encode(obs, (self.copies,))[rows]  # a copy
-        obs, info = self.tensors.to_arrays(self.env.reset(options={"reset_mask": ended}))
-        return obs, (rows, seen), self._read_mask(obs, info, ended, mask)
+        return _read_mask(info, rows, self.own_decoder, before)
 
     def _begin_again(self, failures: tuple[str, ...] = ()) -> Step:
         obs, mask = self.reset()
@@ -178,13 +241,21 @@ class Native:
         close(self.env)
 
     def replace(self, row: int) -> None:
-        """Reset all environments at the next step: a vectorized environment cannot reset just one."""
-        self.afresh = True
+        """Begin a new episode at the next step: in all environments, unless the batch can reset just one."""
+        if isinstance(self.env, FunctionalBatch):
+            self.env.restart(row)
+            self.ended = self.ended | (np.arange(self.copies) == row)  # the last step may still refer to the array
+        else:
+            self.afresh = True
 
     def save(self) -> Saved | None:
-        """State of the environment, if its attributes are plain."""
+        """State of the environment, if its attributes are plain. That of a transform is unknown."""
+        if self.transform is not None:
+            return None
         try:
-            values, arrays = snapshot.capture(self.env)
+            values, arrays = (
+                ({}, self.env.save()) if isinstance(self.env, FunctionalBatch) else snapshot.capture(self.env)
+            )
             values = {"env": values, "rng": snapshot.get_generator_state(self.rng), "afresh": self.afresh}
         except snapshot.UnreadableState:
             return None
@@ -193,9 +264,11 @@ class Native:
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from `save`."""
-        arrays = dict(arrays)
-        self.ended, self.afresh = arrays.pop("ended").astype(bool), values["afresh"]
-        snapshot.restore(self.env, values["env"], arrays)
+        if isinstance(self.env, FunctionalBatch):
+            self.env.restore(arrays)
+        else:
+            snapshot.restore(self.env, values["env"], {name: each for name, each in arrays.items() if name != "ended"})
+        self.ended, self.afresh = arrays["ended"].astype(bool), values["afresh"]
         self.rng = snapshot.restore_generator(values["rng"])
 
 
@@ -206,7 +279,9 @@ class FirstOfBatch:
 
     def __init__(self, batch: Native) -> None:
         self.batch, self.env, self.max_restarts = batch, batch.env, batch.max_restarts
-        self.shape, self.dtype, self.head, self.decoder = batch.shape, batch.dtype, batch.head, batch.decoder
+        self.dtype, self.head, self.decoder = batch.dtype, batch.head, batch.decoder
+        self.shape = batch.shape
+        batch.is_used[1:] = False
         self.replace, self.save, self.restore, self.close = batch.replace, batch.save, batch.restore, batch.close
         self.mask: Array | None = None
         self.infos = batch.infos
@@ -221,6 +296,11 @@ class FirstOfBatch:
     def encoder(self, encoder: Observations) -> None:
         self.batch.encoder = encoder
 
+    def use_encoder(self, encoder: Observations) -> None:
+        """See `Native.use_encoder`."""
+        self.batch.use_encoder(encoder)
+        self.shape, self.dtype = encoder.shape, encoder.dtype
+
     def reset(self) -> tuple[Array, Array | None]:
         """See `Environment.reset`."""
         obs, self.mask = self.batch.reset()
@@ -234,7 +314,20 @@ class FirstOfBatch:
         self.mask = step.mask
         first: Json = {name: value[:1] for name, value in step._asdict().items() if isinstance(value, np.ndarray)}
         final = (step.final[0][:1], step.final[1][:1]) if step.final is not None and step.final[0][0] == 0 else None
-        return step._replace(**first, final=final)
+        last_infos = {0: step.last_infos[0]} if step.last_infos and 0 in step.last_infos else None
+        return step._replace(**first, final=final, last_infos=last_infos)
+
+
+def find_native(env: object) -> Native | None:
+    """Return the vectorized environment that a batch is, or is the first copy of."""
+    batch = env.batch if isinstance(env, FirstOfBatch) else env
+    return batch if isinstance(batch, Native) else None
+
+
+def find_functional(env: object) -> FunctionalBatch | None:
+    """Return the batch of pure functions that an environment steps, if it does."""
+    native = find_native(env)
+    return native.env if native is not None and isinstance(native.env, FunctionalBatch) else None
 
 
 def _read_mask(info: dict[str, Any], rows: Array, decoder: Actions, before: Array | None = None) -> Array | None:
@@ -259,11 +352,3 @@ def _read_mask(info: dict[str, Any], rows: Array, decoder: Actions, before: Arra
         raise RunFailed(f"copy {stuck[0]}: the environment's action_mask allows no action")
     mask[~rows] = True if before is None else before[~rows]
     return mask
-
-
-def _select_row(batch: Any, b: int) -> Any:
-    if isinstance(batch, dict):
-        return {k: _select_row(v, b) for k, v in batch.items()}
-    if isinstance(batch, tuple):
-        return tuple(_select_row(v, b) for v in batch)
-    return batch[b]

@@ -40,6 +40,8 @@ class Observations:
     rest: an observation is one row of bytes.
 
     The floats of a Box are (x - `offset`) * `scale`, computed in float64; both are empty where they change nothing.
+
+    The entries of `privileged` follow those of a Dict. Without them, the rest of `shape` is zero.
     """
 
     space: Space
@@ -48,6 +50,7 @@ class Observations:
     parts: Parts | None = None
     offset: tuple[float, ...] = ()
     scale: tuple[float, ...] = ()
+    privileged: spaces.Dict | None = None
 
     def encode(self, obs: Any, lead: tuple[int, ...] = ()) -> Array:
         """Encode one observation, or a batch with leading shape `lead`, as the network's array (a copy or a cast).
@@ -71,7 +74,9 @@ class Observations:
                     value = value[key]
                 (made if image else numbers)[..., place] = leaf(value, lead).reshape(*lead, -1)
         except (ValueError, TypeError, LookupError) as e:
-            space: Any = self.space
+            space: Any = (
+                self.privileged if self.privileged and path and path[0] in self.privileged.spaces else self.space
+            )
             for key in path:
                 space = space[key]
             why = f"it lacks {e}" if isinstance(e, KeyError) else str(e)
@@ -106,7 +111,10 @@ class Observations:
         """Each leaf space's keys, encoder and position, and whether it stays an image."""
         places: list[tuple[tuple[Any, ...], Encoding, slice, bool]] = []
         number, byte = 0, 0 if self.parts is None else 4 * self.parts.numbers
-        for path, part in list_leaf_paths(self.space):
+        for path, part in [
+            *list_leaf_paths(self.space),
+            *(list_leaf_paths(self.privileged) if self.privileged else ()),
+        ]:
             size = count_features(part)
             if self.parts is not None and fits_cnn(part):
                 places.append((path, partial(_encode_bytes, part.shape or ()), slice(byte, byte + size), True))

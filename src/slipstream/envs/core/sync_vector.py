@@ -18,7 +18,7 @@ from slipstream.envs.core import infos, instances, open_envs, snapshot
 from slipstream.envs.core.costs import CostMeter, move_cost_to_info
 from slipstream.envs.core.failures import HEARTBEAT, EnvFailures
 from slipstream.envs.core.kept_envs import KEPT
-from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
+from slipstream.envs.core.spaces import Observations, make_action_decoder, make_observation_encoder
 from slipstream.errors import USER_ERRORS, ConfigError, RunFailed, SlipstreamError, TooManyCopies, convert_exit
 from slipstream.nets.kernels.library import get_library
 from slipstream.rollout import Array, Saved, Step
@@ -246,6 +246,11 @@ class Copies:
         self.kernels = None if self.decoder.parts else get_library()
         # terminated, truncated, valid and starts of a step in which no episode ends or starts; these are read-only
         self.uneventful = tuple(np.broadcast_to(flag, copies) for flag in (False, False, True, False))
+
+    def use_encoder(self, encoder: Observations) -> None:
+        """Encode observations in another shape, from the next reset on."""
+        self.encoder, self.shape, self.dtype = encoder, encoder.shape, encoder.dtype
+        self.obs = np.zeros((self.copies, *self.shape), self.dtype)
 
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""

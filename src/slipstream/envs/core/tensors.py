@@ -3,14 +3,9 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
 from typing import Any
 
-
-def _map_leaves(convert: Callable[[Any], Any], value: Any) -> Any:
-    if isinstance(value, dict):
-        return {key: _map_leaves(convert, item) for key, item in value.items()}
-    return tuple(_map_leaves(convert, item) for item in value) if isinstance(value, tuple) else convert(value)
+from slipstream.envs.core.rows import map_leaves
 
 
 class TensorBridge:
@@ -20,9 +15,14 @@ class TensorBridge:
         self.device: object = None
         self.takes_tensors: bool | None = None
 
+    @property
+    def is_on_device(self) -> bool:
+        """Whether the environment's tensors are on an accelerator."""
+        return self.device is not None and not str(self.device).startswith("cpu")
+
     def to_arrays(self, value: Any) -> Any:
         """Copy each tensor in nested tuples and dictionaries."""
-        return _map_leaves(self._to_array, value) if "torch" in sys.modules else value
+        return map_leaves(self._to_array, value) if "torch" in sys.modules else value
 
     def _to_array(self, leaf: Any) -> Any:
         if not isinstance(leaf, sys.modules["torch"].Tensor):
@@ -35,7 +35,7 @@ class TensorBridge:
         if self.device is None:
             return env.step(actions)
         if self.takes_tensors:
-            actions = _map_leaves(lambda array: sys.modules["torch"].tensor(array, device=self.device), actions)
+            actions = map_leaves(lambda array: sys.modules["torch"].tensor(array, device=self.device), actions)
         try:
             outcome = env.step(actions)
         except (TypeError, AttributeError, AssertionError):

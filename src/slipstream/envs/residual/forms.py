@@ -129,10 +129,14 @@ class OutputForm(Form):
         except ConfigError:
             if self.advice is None or not (is_final or _has_diverged(self.encoder.space, obs)):
                 raise
+        return self.join_advice(obs, self.encoded)
+
+    def join_advice(self, obs: Any, encoded: Array) -> Any:
+        """Return the network's observation, or a batch of them."""
         if self.is_flat:
-            return np.concatenate([np.ravel(obs), self.encoded], dtype=np.float32)
+            return np.concatenate([np.reshape(obs, (*encoded.shape[:-1], -1)), encoded], -1, dtype=np.float32)
         entries = {_rename(name): value for name, value in obs.items()} if self.is_dict else {WHOLE: obs}
-        return entries | {BASE_ACTION: self.encoded.copy()}
+        return entries | {BASE_ACTION: encoded.copy()}
 
     def _encode_advice(self, obs: object) -> None:
         if self.decoder.head.choices:
@@ -162,6 +166,10 @@ class OutputForm(Form):
             if not self.correction.any():
                 return self.advice
             return self.decoder.decode(raw.reshape(1, *head.action_shape))[0]
+        return self.add_correction(action)
+
+    def add_correction(self, action: Array) -> Array:
+        """Return the environment's continuous action, or a batch of them."""
         if self.limit is not None:
             action = np.minimum(np.maximum(action, -self.limit), self.limit)
         total = self.advice + action

@@ -61,6 +61,7 @@ class Control:
         objection: why no staging is fair.
         has_no_end: the episode has ended neither by itself nor at `evaluate_time_limit`.
         action_seconds: of each controller.
+        row_seconds: that its controller takes for each copy of a batched simulator; 0 if one call serves them all.
         opening_seconds: until a worker with lent copies plays; `first_opening_seconds`: one without.
         renewal_seconds: that the staging adds to each episode.
         is_stopped: a deadline has ended the episode.
@@ -87,6 +88,7 @@ class Control:
     conditions: str = ""
     seconds: float = 0.0
     walks_data: bool = False
+    row_seconds: float = 0.0
 
     def holds_for(self, run: Run) -> bool:
         """Tell whether it is complete, and of the environment that a run opens."""
@@ -236,6 +238,7 @@ class _Investigation:
                 max(first.seconds, first.steps * self.staged_step_seconds), MAX_SLOWDOWN * first.seconds
             ),
             action_seconds={name: check.action_seconds for name, check in first.checks.items()},
+            row_seconds=first.row_seconds,
             opening_seconds=self.opening_seconds,
             first_opening_seconds=first.opening_seconds,
             renewal_seconds=self.renewal_seconds,

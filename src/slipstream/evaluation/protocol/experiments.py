@@ -12,9 +12,11 @@ import numpy as np
 
 from slipstream.envs.controllers import Controller, reads_environment
 from slipstream.envs.core.kept_envs import KEPT
+from slipstream.envs.core.native_vector import find_native
 from slipstream.envs.seeding import has_own_generators
 from slipstream.envs.wrappers.global_seeds import has_drawn_since_seed
 from slipstream.errors import RunFailed
+from slipstream.evaluation.batch_players import takes_batches
 from slipstream.evaluation.episodes import stop_at
 from slipstream.evaluation.players import ControllerPlayer
 from slipstream.evaluation.protocol.controller_check import (
@@ -62,6 +64,7 @@ class FirstPlay:
         episodes: those that have ended.
         seconds, steps: of the last episode, as far as it was played; `step_seconds`: of one of its steps alone.
         opening_seconds: of the environment, with the imports of a new process.
+        row_seconds: see `Control`.
         used, renewed: the same environment, and one of many new ones, has then left the reference.
     """
 
@@ -79,6 +82,7 @@ class FirstPlay:
     seeds_begin_alike: bool = False
     is_controller: bool = False
     first_actions: FirstActions | None = None
+    row_seconds: float = 0.0
 
 
 @dataclass(frozen=True)
@@ -142,6 +146,9 @@ class Experiments:
                 if recorder.reference.steps and not (found.is_vectorized or is_once):
                     self._replay_in_used_environment(env, recorder.reference, found)
                 found.checks = self._check_controllers(env, recorder, found, is_once)
+                if (native := find_native(env)) is not None:
+                    singles = (name for name in found.checks if not takes_batches(self.controllers[name], native))
+                    found.row_seconds = max((found.checks[name].action_seconds for name in singles), default=0.0)
         is_cheap = found.opening_seconds - get_loading_seconds() < self.probe_seconds
         if found.reference is not None and is_cheap and not (scheduler.run.keep_open or scheduler.run.waits):
             steps = int(np.clip(self.probe_seconds / max(found.step_seconds, 1e-9), MIN_REPLAYED_STEPS, PROBED_STEPS))

@@ -31,7 +31,7 @@ def count_run_stresses(run: Run, facts: Facts | None, control: Control | None) -
     """Count the stresses for which time is set aside. `plan_stresses` knows more."""
     has_controller = control is not None and bool(control.action_seconds)
     has_player = control is not None and bool(run.against or run.base or run.teacher)
-    if not (has_player or run.constraints) or (control is not None and control.has_no_end):
+    if run.vector_size or not (has_player or run.constraints) or (control is not None and control.has_no_end):
         return 0
     has_actuators = facts is not None and facts.actions == "gaussian" and facts.has_plain_actions
     return (
@@ -51,7 +51,7 @@ def plan_stresses(finished: FinishedRun, record: TestRecord) -> tuple[Stress, ..
     assert env is not None
     is_asked = run.constraints or any(record.plays[player].is_controller for player in record.opponents)
     is_loop = is_asked and env.team is None and count_actuators(env.action_space)
-    if not is_loop or exists_once(run, finished.objects) or record.checks.staging is None:
+    if not is_loop or run.vector_size or exists_once(run, finished.objects) or record.checks.staging is None:
         return ()
     return tuple(each for each in stresses if each.name != "noise" or list_measured_paths(env.observation_space))
 

@@ -84,6 +84,9 @@ class Actor:
         report_failures(context, self.explorer.env)
         for name, (total, count) in (step.info or {}).items():
             context.numbers.add(INFO + name, total, count)
+        if self.explorer.unrecorded is not None:
+            report_episode(context, self.store, *self.explorer.unrecorded, math.nan, None)
+            self.explorer.unrecorded = None
         if step.terminated[0] or step.truncated[0]:
             success = math.nan if step.success is None else float(step.success[0])
             report_episode(context, self.store, position.total, position.age, success, (step.last_infos or {}).get(0))

@@ -12,6 +12,7 @@ from slipstream.assembly.environment import make_environment, seed_worker
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
+from slipstream.envs.batches.single_copy import LOST_OBSERVATION
 from slipstream.envs.core import snapshot
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import describe
@@ -38,6 +39,11 @@ class Position:
     autocorrelation: float = 0.0
 
 
+def _lacks_outcome(step: Step) -> bool:
+    """Tell whether a batched simulator has cut the episode, and kept no last observation."""
+    return not step.terminated[0] and LOST_OBSERVATION in (step.last_infos or {}).get(0, {})
+
+
 class Explorer:
     """In the warm-up its first episodes come in pairs with one seed, which reveals the exogenous features."""
 
@@ -59,6 +65,7 @@ class Explorer:
         self.rng = np.random.default_rng(derive_seeds(run, Role.ACTIONS, worker, incarnation))
         self.noise = np.zeros(env.head.outputs)
         self.position = Position()
+        self.unrecorded: tuple[float, int] | None = None  # the return and length of an episode without its last step
         self.acting_seconds = 0.0  # the rest of its time is the environment's
 
     def step(self, version: int) -> Step:
@@ -79,6 +86,10 @@ class Explorer:
             self.acting_seconds += perf_counter() - begun
             step = env.step(self.policy.centre + self.policy.limit * action)
             failures += step.failures
+            if step.valid[0] and position.age and _lacks_outcome(step):
+                self.unrecorded = position.total + float(step.reward[0]), position.age + 1
+                self._begin_episode()
+                continue
             if step.valid[0]:
                 break
             position.age = position.probe = 0  # it has raised, and its successor has begun an episode

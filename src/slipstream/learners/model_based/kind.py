@@ -41,6 +41,7 @@ class Kind(LearnerKind):
     takes_init = False
     takes_constraints = True
     seeds_episodes = True
+    steps_one_copy = True
     failure = "MBPG has not clearly beaten these baselines; it needs smooth dynamics, and rewards that its noise finds"
 
     def make_builder(self, run: Run) -> object:
@@ -52,7 +53,7 @@ class Kind(LearnerKind):
         return ProcessLayout(Topology.QUEUE, ("learner",))
 
     def lay_out_workers(self, run: Run, given: frozenset[str], cores: int) -> tuple[Run, list[str]]:
-        if "copies" in given and run.copies != 1:
+        if "copies" in given and run.copies not in (1, run.vector_size):
             raise ConfigError(f"copies: {run.copies}: each actor of {run.algorithm!r} has 1; more --workers have more")
         run, _ = super().lay_out_workers(replace(run, copies=1), given, min(cores, MAX_ACTORS))
         return run, [f"{run.workers} x 1 environments; a round of updates follows every {run.algo.round_steps:,} steps"]
@@ -77,6 +78,8 @@ class Kind(LearnerKind):
         facts = plan.facts
         require_seeded_episodes(facts)
         assert facts is not None
+        if facts.vector_size > 1 and not facts.expensive:
+            raise ConfigError("it would use one copy of the batch")
         if facts.bytes or facts.features > MAX_RACED_FEATURES or facts.dimensions > MAX_ACTIONS:
             raise ConfigError("the spaces are too large for its model")
         if plan.machine.missing_kernels or plan.run.kernels is False:

@@ -6,6 +6,7 @@ import math
 
 from slipstream.nets.small.blocks import AVERAGES
 from slipstream.nets.small.feedback import MAX_OUTPUTS
+from slipstream.planning.decisions.batches import BATCH_SIZE
 from slipstream.planning.decisions.conditions import (
     EXPENSIVE,
     FINE_TUNING,
@@ -135,6 +136,7 @@ EVOLUTION_DECISIONS = (
         reason="a few numbers need only small generations",
         benchmark="learning.published.plant_tuning",
     ),
+    BATCH_SIZE,
     CUT,
     OWN_RULE,
     *STEP_DECISIONS,

@@ -11,6 +11,7 @@ from gymnasium import spaces
 
 from slipstream.config.metrics import list_metrics
 from slipstream.config.run import Run
+from slipstream.envs.core.native_vector import Native, find_native
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description
@@ -66,8 +67,10 @@ def count_state_floats(run: Run, env: Description) -> int:
     return state.HEADER_BYTES + identification.count_state_floats(run, feedback, count_own_weights(run, env))
 
 
-def require_copies(run: Run, env: Environment) -> Copies:
-    """Return a batch whose environments can be reset one by one; raise ConfigError for any other."""
+def require_copies(run: Run, env: Environment) -> Copies | Native:
+    """Return a batch in which whole episodes can be seeded; raise ConfigError for any other."""
+    if (native := find_native(env)) is not None:
+        return native
     if not isinstance(env, Copies):
         raise ConfigError(
             f"algorithm: {run.algorithm!r} gives each episode its own seed, so it needs a single agent's Gymnasium "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections import deque
 
@@ -27,12 +28,11 @@ CAUSE = f"The cause is {ENVIRONMENT}, or another version of NumPy or another kin
 def play_batch(player: PopulationPlayer, batch: EpisodeBatch) -> Results:
     """Play all episodes of a batch."""
     results = Results(batch)
-    waiting = deque(range(batch.episodes))
+    places = enumerate(itertools.product(batch.weights, batch.seeds.tolist()))
+    waiting = deque(EpisodeJob(batch.identity, index, int(seed), weights) for index, (weights, seed) in places)
     while not results.is_complete:
-        while waiting and player.has_room:
-            index = waiting.popleft()
-            policy, seed = divmod(index, len(batch.seeds))
-            player.begin(EpisodeJob(batch.identity, index, int(batch.seeds[seed]), batch.weights[policy]))
+        while waiting and player.has_room(waiting[0]):
+            player.begin(waiting.popleft())
         for episode in player.step(math.inf):
             results.episodes[episode.index] = episode
     return results

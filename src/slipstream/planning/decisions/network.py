@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from slipstream.planning.decisions.batches import PRIVILEGED_CRITIC
 from slipstream.planning.decisions.conditions import (
     FEW_STEPS,
     GAME,
@@ -77,6 +78,7 @@ NETWORK_DECISIONS = (
     *UNIT_DECISIONS,
     *TABLE_DECISIONS,
     TEAMS,
+    PRIVILEGED_CRITIC,
     Decision(
         "recurrence",
         when=(POLICY_GRADIENT, When("earlier steps predict what the observation does not", needs_recurrence)),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+from slipstream.planning.decisions.batches import BATCH_DECISIONS
 from slipstream.planning.decisions.board_games import BOARD_GAME_DECISIONS
 from slipstream.planning.decisions.conditions import (
     CONTINUOUS,
@@ -248,4 +249,12 @@ KL_NOTE = Decision(
     note=_describe_learning_rate,
     algorithms=("ppo", "appo"),
 )
-PPO_DECISIONS = (*UPDATES, *EXPLORATION, *LONG_RUN_DECISIONS, *SELF_PLAY, *BOARD_GAME_DECISIONS, KL_NOTE)
+PPO_DECISIONS = (
+    *UPDATES,
+    *EXPLORATION,
+    *LONG_RUN_DECISIONS,
+    *BATCH_DECISIONS,
+    *SELF_PLAY,
+    *BOARD_GAME_DECISIONS,
+    KL_NOTE,
+)

@@ -6,6 +6,7 @@ import math
 
 from slipstream.config.facts import Facts
 from slipstream.config.run import Run
+from slipstream.planning.decisions.batches import SIMULATOR_DECISIONS
 from slipstream.planning.decisions.conditions import SCALED_ACTIONS, when_unstated
 from slipstream.planning.decisions.record import Case, Decision, Formula, Options, When
 
@@ -21,6 +22,8 @@ def _describe_cost(case: Case) -> str:
         return ""
     if why := case.facts.unmeasured.get("step_seconds"):
         return f"the cost of a step was not measured, as {why}; it is taken to be {cost} (step_cost)"
+    if case.facts.vector_size:
+        return f"steps are {cost}: {1000 * case.facts.call_seconds:.2g} ms for {case.facts.vector_size:,} (step_cost)"
     return f"steps are {cost}: {1000 * case.facts.step_seconds:.2g} ms each (step_cost)"
 
 
@@ -39,6 +42,7 @@ SLOW_TO_OPEN = When("slow to open, in processes", _may_stay_open)
 REUSABLE = When("a used copy acts as a new one", lambda case: case.facts.is_reusable, "a used copy may differ")
 
 STEP_DECISIONS = (
+    *SIMULATOR_DECISIONS,
     Decision(
         "step cost",
         when=(),

@@ -47,7 +47,7 @@ def estimate_costs(state: BudgetState) -> None:
     facts = plan.facts
     if facts is None or not facts.step_seconds:
         return
-    ledger.step_seconds = max(facts.step_seconds - PROBE_SECONDS, facts.step_seconds / 4)
+    ledger.step_seconds = max(facts.step_seconds - PROBE_SECONDS / max(1, facts.vector_size), facts.step_seconds / 4)
     ledger.episode_steps = int(facts.length) or ledger.episode_steps
     if state.control is not None and not state.control.has_no_end:
         ledger.episode_steps = ledger.episode_steps or state.control.episode_steps
@@ -85,7 +85,7 @@ def discount_contention(state: BudgetState, control: Control) -> Control:
     """Time the controller's episode as the examination has timed its steps, without a learner beside them."""
     facts = state.plan.facts
     assert facts is not None
-    alone = TEST_SLOWNESS * control.episode_steps * (facts.step_seconds + facts.action_seconds)
+    alone = TEST_SLOWNESS * control.episode_steps * (facts.call_seconds + facts.action_seconds)
     seconds = min(control.episode_seconds, max(alone, control.episode_seconds / CONTROL_SLOWNESS / MAX_SLOWDOWN))
     return replace(control, episode_seconds=seconds)
 
@@ -130,7 +130,9 @@ def measure_episode_steps(state: BudgetState, finished: FinishedRun) -> int:
     if state.cost_class > CostClass.NEGLIGIBLE and not state.plan.run.time_limit:  # the pilot has waited for longer
         return 0
     seconds = allot_span(Span.MEASURED_EPISODE, ledger.seconds)
-    steps = min(MAX_EPISODE_STEPS, int(seconds / (ledger.step_seconds + CALL_SECONDS)))
+    steps = min(
+        MAX_EPISODE_STEPS, int(seconds / (ledger.step_seconds * max(1, finished.run.vector_size) + CALL_SECONDS))
+    )
     one = ValidationSet(finished.run.seed, 1, 1, 1, max(1, steps), seconds + START_SECONDS)
     player = StoredPolicy(finished.run, state.objects, finished.final_policy, deterministic=False)
     with suppress(SlipstreamError):  # the trials report it

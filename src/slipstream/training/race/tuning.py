@@ -80,5 +80,5 @@ def _drop_network_options(plan: Plan) -> Plan:
 def _choose_seconds(state: BudgetState) -> float:
     left = state.end_of_training - state.now
     facts = state.plan.facts
-    needed = LEAST_EPISODES * facts.episode_seconds / state.plan.machine.cores if facts else 0.0
+    needed = LEAST_EPISODES * facts.episode_seconds / max(state.plan.machine.cores, facts.vector_size) if facts else 0.0
     return min(max(allot_span(Span.TUNING, left), needed), allot_span(Span.SLOW_TUNING, left))

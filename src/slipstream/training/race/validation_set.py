@@ -40,12 +40,13 @@ def size_validation_set(
     seconds = float(np.clip(for_enough, seconds, 2 * seconds))
     wanted_copies = seconds / ledger.step_seconds / length / 2 if length else ENDLESS_EPISODES / processes
     copies = int(np.clip(wanted_copies, 1, min(run.copies, MAX_COPIES)))
+    copies = run.vector_size or copies
     if ledger.validation is not None:  # the layout decides the seeds
         processes = ledger.validation.processes
         copies = ledger.validation.copies
     step_seconds = (1 + CHOICE_FRACTION) * (copies * ledger.step_seconds + CALL_SECONDS)
     steps = int(seconds / step_seconds)
-    rounds = int(np.clip(steps / length, 1, MAX_EPISODES / copies / processes)) if length else 1
+    rounds = int(np.clip(steps / length, 1, max(1, MAX_EPISODES / copies / processes))) if length else 1
     if length and is_scarce:  # a policy may suit one episode by chance
         affordable = int(FEW_EPISODES_FRACTION * bracket_seconds / (length * copies * ledger.step_seconds))
         rounds = max(rounds, min(affordable, math.ceil(FEW_EPISODES / copies / processes)))

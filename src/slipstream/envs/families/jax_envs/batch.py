@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-import functools
-import importlib
-import io
-import os
-import sys
-from collections.abc import Callable
-from pathlib import Path
+from collections.abc import Callable, Sequence
+from functools import cached_property
 from typing import Any, NamedTuple
 
 import numpy as np
-from gymnasium import spaces
 
-from slipstream.envs.core.spaces import Space
-from slipstream.errors import ConfigError
+from slipstream.envs.families.jax_envs.library import import_library
 from slipstream.rollout import Array
+
+MAX_SEED = 2**31
 
 
 class Outcome(NamedTuple):
@@ -34,103 +29,134 @@ class Outcome(NamedTuple):
     info: dict[str, Any]
 
 
-@functools.cache
-def import_library(name: str) -> Any:
-    """Import JAX or a library of it: on the CPU with one thread unless the user has set otherwise, and with a cache."""
-    os.environ.setdefault("JAX_PLATFORMS", "cpu")
-    os.environ.setdefault("XLA_FLAGS", "--xla_cpu_multi_thread_eigen=false intra_op_parallelism_threads=1")
-    jax = importlib.import_module("jax")
-    if jax.config.jax_compilation_cache_dir is None:
-        cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "slipstream" / "jax"
-        jax.config.update("jax_compilation_cache_dir", str(cache))
-    # JaxMARL prints which of its environments are missing, and resets the streams to those of the interpreter's start
-    streams = {key: getattr(sys, key) for key in ("stdout", "__stdout__", "stderr")}
-    vars(sys).update(dict.fromkeys(("stdout", "__stdout__"), io.StringIO()))
-    try:
-        return importlib.import_module(name)
-    finally:
-        vars(sys).update(streams)
-
-
-def convert_space(space: Any) -> Space:
-    """Gymnasium's space for one of gymnax or JaxMARL; raises ConfigError where there is none."""
-    kind = type(space).__name__
-    if kind == "Discrete":
-        return spaces.Discrete(int(space.n))
-    if kind == "MultiDiscrete":
-        return spaces.MultiDiscrete(np.asarray(space.num_categories))
-    if kind == "Box":
-        shape = (space.shape,) if isinstance(space.shape, int) else tuple(space.shape)
-        low, high = (np.broadcast_to(np.asarray(end, np.float32), shape) for end in (space.low, space.high))
-        return spaces.Box(low, high, shape, np.float32)
-    if kind == "Dict":
-        return spaces.Dict({key: convert_space(part) for key, part in space.spaces.items()})
-    if kind == "Tuple":
-        return spaces.Tuple([convert_space(part) for part in space.spaces])
-    raise ConfigError(
-        f"env: its space {kind} is not supported; supported are Box, Discrete, MultiDiscrete, Dict, Tuple"
-    )
-
-
 def extract_scalars(info: dict[str, Any]) -> dict[str, Any]:
     """The entries of one copy's `info` that are single numbers, at any depth."""
     nested = {key: extract_scalars(value) for key, value in info.items() if isinstance(value, dict)}
     return nested | {key: value for key, value in info.items() if getattr(value, "shape", None) == ()}
 
 
-class JaxBatch:
-    """Copies with a state and a random key each. A copy whose episode has ended is reset in its next step."""
+class Functions:
+    """`reset(key) -> (state, seen)` and `step(key, state, action) -> (state, outcome)` of one copy.
+
+    Their compiled forms serve all batches of a process. A *carry* is a copy's random key with its state.
+    """
 
     def __init__(
-        self,
-        reset: Callable[[Any], tuple[Any, Any]],
-        step: Callable[[Any, Any, Any], tuple[Any, Outcome]],
-        copies: int,
-        seeds: np.random.SeedSequence,
+        self, reset: Callable[[Any], tuple[Any, Any]], step: Callable[[Any, Any, Any], tuple[Any, Outcome]]
     ) -> None:
-        """`reset(key) -> (state, seen)` and `step(key, state, action) -> (state, outcome)` are of one copy."""
-        self.jax = jax = import_library("jax")
-        where = jax.numpy.where
+        self.jax = import_library("jax")
+        self.reset = reset
+        self.step = step
 
-        def fix_dtypes(x: Any, like: Any) -> Any:
-            """Cast to a fixed, strong dtype, so that the step is compiled only once."""
-            return jax.lax.convert_element_type(x, jax.numpy.result_type(like))
+    def _fix_dtype(self, x: Any, like: Any) -> Any:
+        """Cast to a fixed, strong dtype, so that the step is compiled only once."""
+        return self.jax.lax.convert_element_type(x, self.jax.numpy.result_type(like))
 
-        def begin(key: Any) -> tuple[Any, Any, Any]:
-            key, own = jax.random.split(key)
-            state, seen = reset(own)
-            return key, jax.tree.map(lambda x: fix_dtypes(x, x), state), seen
+    @cached_property
+    def begin(self) -> Callable[[Array], tuple[Any, Any]]:
+        """From a seed for each copy to the carries and the first observations."""
+        jax = self.jax
 
-        def advance(key: Any, state: Any, action: Any, again: Any) -> tuple[Any, Any, Outcome]:
-            key, for_step, for_reset = jax.random.split(key, 3)
-            (after, outcome), (fresh, first) = step(for_step, state, action), reset(for_reset)
-            after, seen = jax.tree.map(lambda new, old: where(again, new, old), (fresh, first), (after, outcome.seen))
-            return key, jax.tree.map(fix_dtypes, after, state), outcome._replace(seen=seen)
+        def begin(seed: Any) -> tuple[Any, Any]:
+            key, own = jax.random.split(jax.random.PRNGKey(seed))
+            state, seen = self.reset(own)
+            return (key, jax.tree.map(lambda x: self._fix_dtype(x, x), state)), seen
 
-        self._begin, self._advance = jax.jit(jax.vmap(begin)), jax.jit(jax.vmap(advance))
-        self.keys: Any = seeds.generate_state(2 * copies).reshape(copies, 2)
-        self.state: Any = None
+        return jax.jit(jax.vmap(begin))  # type: ignore[no-any-return]
 
-    def reset(self, example: Any) -> Any:
+    @cached_property
+    def advance(self) -> Callable[[Any, Any], tuple[Any, Outcome]]:
+        """From the carries and the actions to the next carries and the outcomes."""
+        jax = self.jax
+
+        def advance(carry: Any, action: Any) -> tuple[Any, Outcome]:
+            key, own = jax.random.split(carry[0])
+            state, outcome = self.step(own, carry[1], action)
+            return (key, jax.tree.map(self._fix_dtype, state, carry[1])), outcome
+
+        return jax.jit(jax.vmap(advance))  # type: ignore[no-any-return]
+
+    @cached_property
+    def select(self) -> Callable[[Array, Any, Any], Any]:
+        """Takes the rows of a mask from the first tree, and the others from the second."""
+        jax = self.jax
+
+        def select(is_new: Any, new: Any, old: Any) -> Any:
+            return jax.tree.map(lambda a, b: self._fix_dtype(jax.numpy.where(is_new, a, b), b), new, old)
+
+        return jax.jit(jax.vmap(select))  # type: ignore[no-any-return]
+
+
+class JaxBatch:
+    """Copies whose episodes each follow from a seed. One whose episode has ended is reset in its next step.
+
+    A reset costs as much as a step, and is compiled only for the whole batch. So each copy has its next first state in
+    reserve, and all reserves are computed together once a copy needs its second.
+    """
+
+    def __init__(self, functions: Functions, copies: int, seeds: np.random.SeedSequence) -> None:
+        self.functions = functions
+        self.tree = functions.jax.tree
+        self.copies = copies
+        self.carry: Any = None
+        self.reserve: Any = None
+        self.reseed(seeds)
+
+    def reseed(self, seeds: np.random.SeedSequence) -> None:
+        """Set the generator of the episodes' seeds."""
+        self.entropy = seeds.generate_state(4)
+        self.draws = np.zeros(1, np.int64)
+        self.reserve_seeds = np.zeros(self.copies, np.uint32)
+        self.has_reserve = np.zeros(self.copies, bool)
+
+    @property
+    def state(self) -> Any:
+        """The states of all copies."""
+        return self.carry[1]
+
+    def _draw_seeds(self) -> Array:
+        self.draws += 1
+        return np.random.default_rng([*self.entropy, *self.draws]).integers(MAX_SEED, size=self.copies, dtype=np.uint32)
+
+    def reset(self, example: Any, seeds: Sequence[int] | None = None) -> Any:
         """Reset all copies, compile the step for actions like `example`, and return the observations."""
-        self.keys, self.state, seen = self._begin(self.keys)
-        self._advance(self.keys, self.state, example, np.zeros(len(self.keys), bool))
-        return self.jax.tree.map(np.asarray, seen)
+        self.carry, seen = self.functions.begin(self._draw_seeds() if seeds is None else np.array(seeds, np.uint32))
+        self.functions.advance(self.carry, example)
+        return self.tree.map(np.asarray, seen)
 
     def step(self, action: Any, again: Array) -> Outcome:
         """Step the copies, and reset those in `again` instead; their rewards, flags and `info` mean nothing."""
-        self.keys, self.state, outcome = self._advance(self.keys, self.state, action, again)
-        return self.jax.tree.map(np.asarray, outcome)  # type: ignore[no-any-return]
+        self.carry, outcome = self.functions.advance(self.carry, action)
+        if again.any():
+            self.carry, seen = self.functions.select(again, self._take_reserve(again), (self.carry, outcome.seen))
+            outcome = outcome._replace(seen=seen)
+        return self.tree.map(np.asarray, outcome)  # type: ignore[no-any-return]
+
+    def _take_reserve(self, rows: Array) -> Any:
+        if not self.has_reserve[rows].all():
+            self.reserve_seeds = self._draw_seeds()
+            self.has_reserve[:] = True
+            self.reserve = None
+        if self.reserve is None:
+            self.reserve = self.functions.begin(self.reserve_seeds)
+        self.has_reserve[rows] = False
+        return self.reserve
 
     def save(self) -> dict[str, Array]:
-        """Return the random keys and the environment states."""
-        leaves = self.jax.tree.leaves((self.keys, self.state))
-        return {f"leaf.{i}": np.array(leaf) for i, leaf in enumerate(leaves)}
+        """Return the environments' states, and those of the random numbers."""
+        arrays = {f"leaf.{i}": np.array(leaf) for i, leaf in enumerate(self.tree.leaves(self.carry))}
+        return arrays | {name: vars(self)[name].copy() for name in GENERATOR}
 
     def restore(self, arrays: dict[str, Array]) -> None:
         """Restore the state that `save` returned; raise ValueError if it belongs to another environment."""
-        leaves, tree = self.jax.tree.flatten((self.keys, self.state))
+        leaves, tree = self.tree.flatten(self.carry)
         saved = [arrays.get(f"leaf.{i}") for i in range(len(leaves))]
-        if any(new is None or new.shape != old.shape for new, old in zip(saved, leaves, strict=True)):
+        fits = all(new is not None and new.shape == old.shape for new, old in zip(saved, leaves, strict=True))
+        if not (fits and arrays.keys() >= set(GENERATOR)):
             raise ValueError("the saved states have other shapes than this environment's")
-        self.keys, self.state = self.jax.tree.unflatten(tree, saved)
+        self.carry = self.tree.unflatten(tree, saved)
+        self.reserve = None
+        vars(self).update({name: arrays[name].astype(vars(self)[name].dtype) for name in GENERATOR})
+
+
+GENERATOR = ("entropy", "draws", "reserve_seeds", "has_reserve")  # the attributes that decide the next resets

@@ -9,9 +9,11 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.values import Json
+from slipstream.envs.core.foreign_spaces import convert_space
 from slipstream.envs.core.spaces import Space
 from slipstream.envs.families.jax_envs import smax
-from slipstream.envs.families.jax_envs.batch import JaxBatch, Outcome, convert_space, extract_scalars, import_library
+from slipstream.envs.families.jax_envs.batch import Functions, JaxBatch, Outcome, extract_scalars
+from slipstream.envs.families.jax_envs.library import import_library
 from slipstream.envs.families.multi_agent.rows import Agents, InputOptions
 from slipstream.errors import ConfigError, abbreviate_value, format_one_line, nearest
 from slipstream.rollout import Array, Saved, Step
@@ -105,6 +107,7 @@ class JaxAgents(Agents):
         failures: int,
         seen: InputOptions,
         revised: bool = True,
+        make_batch: Callable[[Functions, int, np.random.SeedSequence], Any] = JaxBatch,
     ) -> None:
         """`revised`: see `Run.revised_adapters`. Raises ConfigError where there is no such environment or argument."""
         self.made = made = _make_jaxmarl_env(env, kwargs, revised)
@@ -134,7 +137,7 @@ class JaxAgents(Agents):
             reward = jnp.stack([jnp.reshape(rewards[agent], ()) for agent in self.ids])
             return state, Outcome(observe_state(obs, state), reward, over & jnp.logical_not(late), over & late, info)
 
-        self.batch = JaxBatch(reset, step, copies, seeds)
+        self.batch = make_batch(Functions(reset, step), copies, seeds)
 
     def _update_observations(self, seen: dict[str, Any]) -> None:
         n, offsets = self.copies, self.view.offsets
@@ -209,7 +212,7 @@ def make_rendered_battle(
     env: str, seeds: np.random.SeedSequence, kwargs: dict[str, Any], seen: InputOptions, mode: str
 ) -> tuple[Agents, float]:
     """Make one battle that renders, with its frame rate; raise ConfigError for other environments and for windows."""
-    rows = JaxAgents(env, 1, seeds, kwargs, 0, seen) if env.startswith("jaxmarl:") and mode == "rgb_array" else None
+    rows = JaxAgents(env, 1, seeds, kwargs, 0, seen) if mode == "rgb_array" else None
     if rows is None or not rows.battle:
-        raise ConfigError(f"env: {env} does not render {mode!r}; of JAX environments, SMAX is drawn, into a file")
+        raise ConfigError(f"env: {env} does not render {mode!r}; of JaxMARL's environments, SMAX is drawn, into a file")
     return rows, JaxSpaces.metadata["render_fps"]

@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.envs.families.jax_envs.batch import import_library
+from slipstream.envs.families.jax_envs.library import import_library
 from slipstream.errors import unknown
 from slipstream.rollout import Array
 

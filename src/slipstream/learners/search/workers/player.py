@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from time import perf_counter
 
 import numpy as np
@@ -12,8 +13,11 @@ from slipstream.assembly.normalization import make_normalizer
 from slipstream.config.metrics import list_metrics
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
+from slipstream.envs.core.batch_episodes import BatchEpisodes
+from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.seeded_episodes import SeededEpisodes
 from slipstream.envs.core.step_loop import Program, StepLoop
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import describe
 from slipstream.envs.random_actions import sample_random_actions
 from slipstream.learners.search.batches import MISSING, PURPOSES, BatchEpisode, Purpose
@@ -30,6 +34,12 @@ from slipstream.policies.kinds.small import SmallKind
 from slipstream.rollout import Array
 
 
+def _accept_failure(copies: Copies, row: int, seed: int, error: Exception) -> None:
+    """Unstable values may make a simulator raise. Such an episode ranks last, and only the first is reported."""
+    if copies.restarts > 1:
+        copies.failures.pop()
+
+
 class PopulationPlayer:
     """An episode's result depends on its job alone, and not on the others in the batch."""
 
@@ -39,9 +49,11 @@ class PopulationPlayer:
         seed_worker(run, objects, seed)
         self.env = make_environment(run, objects, run.copies, seed, training=True, first=worker * run.copies)
         seed_worker(run, objects, seed, self.env)
-        self.episodes = SeededEpisodes(require_copies(run, self.env))
-        if run.only_tunes:
-            self.episodes.copies.recent.listener = self._accept_failure
+        copies = require_copies(run, self.env)
+        self.episodes = BatchEpisodes(copies) if isinstance(copies, Native) else SeededEpisodes(copies)
+        self.seed = run.seed
+        if run.only_tunes and isinstance(copies, Copies):
+            copies.recent.listener = partial(_accept_failure, copies)
         self.network = SmallKind(run).make_network(objects, describe(self.env))
         self.network.weights[:] = weights
         self.network.update_frozen()
@@ -72,21 +84,23 @@ class PopulationPlayer:
         self.has_loop &= not (self.normalizer.obs or find_edited_update_path())
         self.loops: dict[int, tuple[StepLoop, Program, Array]] = {}  # by the number of open episodes
 
-    def _accept_failure(self, row: int, seed: int, error: Exception) -> None:
-        """Unstable values may make a simulator raise. Such an episode ranks last, and only the first is reported."""
-        copies = self.episodes.copies
-        if copies.restarts > 1:
-            copies.failures.pop()
-
-    @property
-    def has_room(self) -> bool:
-        """Whether an environment is free."""
+    def has_room(self, job: EpisodeJob) -> bool:
+        """Tell whether a job's episode can begin now."""
+        if isinstance(self.episodes, BatchEpisodes):
+            return self.episodes.admits(self._find_wave(job))
         return len(self.jobs) < self.capacity
+
+    def _find_wave(self, job: EpisodeJob) -> tuple[int, ...]:
+        """A job has the same wave and copy in a batched simulator, whichever other jobs a worker has."""
+        return self.seed, job.batch, job.index // self.capacity
 
     def begin(self, job: EpisodeJob) -> None:
         """Begin a job's episode in a free environment."""
         row = len(self.jobs)
-        self.episodes.begin(job.seed)
+        if isinstance(self.episodes, BatchEpisodes):
+            self.episodes.add(self._find_wave(job), job.index % self.capacity, job.seed)
+        else:
+            self.episodes.begin(job.seed)
         self.jobs.append(job)
         self.weights[row] = job.weights
         self.state[row] = 0
@@ -99,13 +113,21 @@ class PopulationPlayer:
                 measurement.rng = np.random.default_rng([job.seed, 1])  # the environment has the seed's own stream
             self.measured += 1
         self.measurements.append(measurement)
-        if self.noise:
+        if self.noise and isinstance(self.episodes, SeededEpisodes):
+            self._begin_recordings()
+
+    def _begin_recordings(self) -> None:
+        begun = len(self.recordings)
+        for job, obs in zip(self.jobs[begun:], self._normalize_observations()[begun:], strict=True):
             is_excited = job.batch % PURPOSES in (Purpose.EXCITATION, Purpose.EXCITATION_AHEAD)
-            obs = self._normalize_observations()[row]
             self.recordings.append(Recording(obs, self.network.head.outputs, job.seed, self.noise * is_excited))
 
     def step(self, seconds: float = 0.0) -> list[BatchEpisode]:
         """Step every open episode, and return those that have ended. Further steps may follow for up to `seconds`."""
+        if isinstance(self.episodes, BatchEpisodes) and not self.episodes.has_begun:
+            self.episodes.begin_wave()
+            if self.noise:
+                self._begin_recordings()
         count = len(self.jobs)
         begun = None
         steps_to_cut = self.next_cut - self.steps - 1
@@ -141,6 +163,7 @@ class PopulationPlayer:
         if count not in self.loops:
             assert self.compiled is not None
             copies = self.episodes.copies
+            assert isinstance(copies, Copies)
             library = self.compiled.library
             loop = StepLoop(copies, count, keeps_episodes=False)
             with library.record_calls() as before:
@@ -228,6 +251,7 @@ class PopulationPlayer:
 
     def _read_metrics(self, row: int) -> tuple[float, ...]:
         copies = self.episodes.copies
+        assert isinstance(copies, Copies)  # a vectorized environment takes no metrics
         has_metrics = copies.meter is not None and np.isfinite(self.totals[row])
         measured = copies.envs[row].measure_episode() if has_metrics else {}
         values = (measured.get(metric.name, np.nan) for metric in self.metrics)

@@ -8,6 +8,7 @@ from time import perf_counter
 
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.values import Json
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import describe
 from slipstream.learners.search.batches import BatchEpisode
 from slipstream.learners.search.parts import MESSAGE_EPISODES, BoardShape
@@ -35,7 +36,7 @@ class SearchWorker:
         shape = BoardShape.from_run(context.run, describe(self.player.env))
         self.reader = JobReader(store, shape, context.index)
         self.ring = ResultRing(store, shape, context.index)
-        self.queue = JobQueue(context.run.copies, context.run.worker_count)
+        self.queue = JobQueue(context.run.copies, 1 if context.run.vector_size else context.run.worker_count)
         self.unsent: deque[BatchEpisode] = deque()
         self.failed_metrics: set[str] = set()
 
@@ -59,7 +60,7 @@ class SearchWorker:
         steps = 0
         player.acting_seconds = 0.0
         while (player.jobs or self.queue.due) and (left := begun + SLICE_SECONDS - perf_counter()) > 0:
-            while self.queue.due and player.has_room:
+            while self.queue.due and player.has_room(self.queue.due[0]):
                 player.begin(self.queue.due.popleft())
             episodes, steps_before = len(player.jobs), player.steps
             self.unsent += player.step(left)
@@ -73,7 +74,8 @@ class SearchWorker:
         self._report_metric_errors()
 
     def _report_metric_errors(self) -> None:
-        meter = self.player.episodes.copies.meter
+        copies = self.player.episodes.copies
+        meter = copies.meter if isinstance(copies, Copies) else None
         if meter is None:
             return
         for name in meter.errors.keys() - self.failed_metrics:

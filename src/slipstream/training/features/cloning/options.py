@@ -34,6 +34,6 @@ def choose_cloning_options(run: Run, facts: Facts | None, own_torso: bool) -> Js
     if run.teacher == "controller":
         steps = min(MAX_FRACTION * run.total_steps, max(MIN_STEPS, USUAL_FRACTION * run.total_steps), MAX_STEPS)
         simulators = run.workers if run.waits and isinstance(run.workers, int) else 1
-        seconds = LABELLING_SECONDS + (facts.step_seconds + facts.action_seconds if facts else 0.0) / max(1, simulators)
+        seconds = LABELLING_SECONDS + (facts.call_seconds + facts.action_seconds if facts else 0.0) / max(1, simulators)
         options["cloning_steps"] = max(1, int(min(steps, allot_span(Span.CLONING, get_time_limit(run)) / seconds)))
     return options

@@ -18,7 +18,8 @@ from slipstream.config.values import Json
 from slipstream.envs.controllers import is_copyable, name_controller
 from slipstream.envs.description import describe
 from slipstream.envs.random_actions import Act
-from slipstream.envs.registry import BatchRequest
+from slipstream.envs.registry import BatchRequest, DualWrapper
+from slipstream.envs.residual.batch import make_correction
 from slipstream.envs.residual.wrapper import Corrected
 from slipstream.envs.sampled_steps import Samples
 from slipstream.errors import ConfigError
@@ -62,6 +63,8 @@ class Hooks(Feature):
             raise ConfigError("base: keeps the controller, and init clones one; give only one of them")
         if run.replay.demonstrations and run.residual.form != "none":
             raise ConfigError("replay.demonstrations: they have the environment's actions, and base learns corrections")
+        if run.privileged and run.residual.form == "input":
+            raise ConfigError("residual.form: input would shift the privileged entries, which the policy does not have")
         check_tuning(run)
 
     def adapt_facts(self, facts: Facts) -> Facts:
@@ -93,7 +96,10 @@ class Hooks(Feature):
     def list_training_wrappers(self, objects: UserObjects) -> dict[str, Callable[[Any], Any]]:
         if not self.changes_spaces():
             return {}
-        return {"base": partial(Corrected, controller=find_base(self.run, objects), options=self.run.residual)}
+        controller = find_base(self.run, objects)
+        residual = self.run.residual
+        wrap = partial(Corrected, controller=controller, options=residual)
+        return {"base": DualWrapper(wrap, partial(make_correction, controller, residual))}
 
     def wrap_policy(self, kind: PolicyKind) -> PolicyKind:
         return CorrectedKind(kind)

@@ -1,35 +1,28 @@
-"""gymnax's single-agent environments as a batch. `env_kwargs` are arguments of the environment or of its parameters."""
+"""`gymnax:NAME` in runs without `revised_batches`."""
 
 from __future__ import annotations
 
-import dataclasses
 from typing import Any
 
 import numpy as np
 
+from slipstream.compat.keyed_batch import KeyedBatch
 from slipstream.config.values import Json
+from slipstream.envs.core.foreign_spaces import convert_space
 from slipstream.envs.core.infos import Infos
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
-from slipstream.envs.families.jax_envs.batch import JaxBatch, Outcome, convert_space, extract_scalars, import_library
-from slipstream.errors import ConfigError, nearest
-from slipstream.rollout import Array, Saved, Step
+from slipstream.envs.families.jax_envs.batch import Functions, Outcome, extract_scalars
+from slipstream.envs.families.jax_envs.jaxmarl_envs import JaxAgents
+from slipstream.envs.families.jax_envs.named import load_gymnax
+from slipstream.envs.registry import BatchRequest
+from slipstream.rollout import Array, Environment, Saved, Step
 
 
-def _make_env_and_params(env: str, kwargs: dict[str, Any]) -> tuple[Any, Any]:
-    gymnax, name = import_library("gymnax"), env.partition(":")[2]
-    if name not in gymnax.registered_envs:
-        near = ", ".join(f"gymnax:{n}" for n in nearest(name, gymnax.registered_envs, cutoff=0.0))
-        raise ConfigError(f"env: no environment {env!r}. Did you mean {near}?")
-    made, params = gymnax.make(name)
-    fields = [f.name for f in dataclasses.fields(params)]
-    if own := {key: value for key, value in kwargs.items() if key not in fields}:
-        try:
-            made, params = gymnax.make(name, **own)
-        except TypeError as e:
-            raise ConfigError(
-                f"env_kwargs: {own} do not fit {env}, whose parameters are {', '.join(fields)}: {e}"
-            ) from None
-    return made, params.replace(**{key: value for key, value in kwargs.items() if key in fields})
+def make_former_batch(r: BatchRequest) -> Environment:
+    """Make an environment of gymnax or of JaxMARL."""
+    if r.name.startswith("gymnax:"):
+        return Gymnax(r.name, r.copies, r.seeds, r.kwargs, r.failures)
+    return JaxAgents(r.name, r.copies, r.seeds, r.kwargs, r.failures, r.seen, r.revised_adapters, KeyedBatch)
 
 
 class Gymnax:
@@ -41,7 +34,7 @@ class Gymnax:
         self, env: str, copies: int, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int
     ) -> None:
         """Raises ConfigError where there is no such environment or argument."""
-        made, params = _make_env_and_params(env, kwargs)
+        made, params = load_gymnax(env.partition(":")[2], kwargs)
         self.copies, self.max_restarts = copies, failures  # pure functions do not fail: none is ever replaced
         self.encoder = make_observation_encoder(convert_space(made.observation_space(params)))
         self.decoder = make_action_decoder(convert_space(made.action_space(params)))
@@ -56,7 +49,8 @@ class Gymnax:
             info = {name: value for name, value in extract_scalars(info).items() if name != "discount"}
             return state, Outcome(obs, reward, terminated, made.is_truncated(state, params), info)
 
-        self.batch, self.ended, self.infos = JaxBatch(reset, step, copies, seeds), np.zeros(copies, bool), Infos(copies)
+        self.batch = KeyedBatch(Functions(reset, step), copies, seeds)
+        self.ended, self.infos = np.zeros(copies, bool), Infos(copies)
 
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""

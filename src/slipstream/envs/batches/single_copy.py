@@ -1,0 +1,68 @@
+"""The first copy of a batch as a single environment, for what resets episodes one by one, and for videos."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+from gymnasium.vector import AutoresetMode
+
+from slipstream.envs.core import infos
+from slipstream.envs.core.batch_types import Batch
+from slipstream.envs.core.instances import unwrap_environment
+from slipstream.envs.core.native_vector import find_final_observations, read_autoreset_mode
+from slipstream.envs.core.rows import select_rows, stack_rows
+from slipstream.envs.core.tensors import TensorBridge
+
+LOST_OBSERVATION = "lost_observation"  # in `info`: the observation is that before the step, as the batch has reset
+
+
+class SingleCopy(gym.Env[Any, Any]):
+    """The other copies get the same action. Each step costs as much as one of the whole batch."""
+
+    def __init__(self, batch: Batch) -> None:
+        self.batch = batch
+        self.observation_space = batch.single_observation_space
+        self.action_space = batch.single_action_space
+        self.metadata = batch.metadata
+        self.render_mode = batch.render_mode
+        self.tensors = TensorBridge()
+        self.obs: Any = None
+
+    @property
+    def unwrapped(self) -> Any:
+        """The user's object."""
+        return unwrap_environment(self.batch)
+
+    def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Any, dict[str, Any]]:
+        """Reset the whole batch."""
+        obs, info = self.tensors.to_arrays(self.batch.reset(seed=seed, **({"options": options} if options else {})))
+        self.obs = select_rows(obs, 0)
+        return self.obs, infos.select_copy_info(info, 0, self.batch.num_envs)
+
+    def step(self, action: Any) -> tuple[Any, float, bool, bool, dict[str, Any]]:
+        """Step the whole batch."""
+        copies = self.batch.num_envs
+        obs, reward, terminated, truncated, info = self.tensors.step(self.batch, stack_rows([action] * copies))
+        ended = np.logical_or(terminated, truncated)
+        own = infos.select_copy_info(info, 0, copies)
+        mode = read_autoreset_mode(self.batch, info)
+        if not (ended[0] and mode == AutoresetMode.SAME_STEP):
+            self.obs = select_rows(obs, 0)
+        elif (finals := find_final_observations(info, np.zeros(1, int))) is not None:
+            self.obs = select_rows(finals, 0)
+        else:
+            own[LOST_OBSERVATION] = True
+        if mode == AutoresetMode.DISABLED and ended.any() and not ended[0]:
+            self.batch.reset(options={"reset_mask": ended})
+        return self.obs, float(np.ravel(reward)[0]), bool(terminated[0]), bool(truncated[0]), own
+
+    def render(self) -> Any:
+        """Render the first copy. Gymnasium's vector environments return a frame for each."""
+        drawn = self.batch.render()
+        return drawn[0] if isinstance(drawn, tuple | list) and drawn else drawn
+
+    def close(self) -> None:
+        """Close the batch."""
+        self.batch.close()

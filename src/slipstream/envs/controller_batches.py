@@ -1,0 +1,235 @@
+"""The user's controller in all copies of a batched simulator. If it takes a batch, one call serves them all."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass
+from typing import Any, cast
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.envs.controller_states import merge_rows
+from slipstream.envs.controllers import BOUND_TOLERANCE, ControlledEpisode, Situation, is_copyable, list_parameters
+from slipstream.envs.core.rows import map_leaves, select_rows
+from slipstream.envs.core.spaces import Space, is_integer_box
+from slipstream.errors import USER_ERRORS, ConfigError
+from slipstream.rollout import Array
+
+MakeEpisode = Callable[[Hashable], ControlledEpisode]  # for a variant of the controller, such as tuned values
+CHECKED_STEPS, CHECKED_ROWS = 6, 4
+TOLERANCE = 1e-4  # of the largest action
+MAX_DISAGREEMENTS = 3  # in one episode; rounding may move a threshold
+OPTION = "takes_batches"
+NOBODY = -1
+
+
+def has_plain_actions(space: Space) -> bool:
+    """Tell whether a `ControlledBatch` can give actions of this space."""
+    return isinstance(space, spaces.Discrete) or (isinstance(space, spaces.Box) and not is_integer_box(space))
+
+
+@dataclass
+class Cohort:
+    """An instance that is called with the whole batch, and whose actions count for its `rows`."""
+
+    episode: ControlledEpisode
+    variant: Hashable
+    rows: Array
+    function: Any = None
+
+
+class ControlledBatch:
+    """Each episode has a state of its own, as if it had its own instance.
+
+    Rows that begin together get a new instance. After its first call their state moves into an older one, if that can
+    be done. One row is always also computed alone, as the first check cannot reach every branch of a controller.
+
+    Attributes:
+        takes_batch: None until the first observations have been seen.
+        failed: the rows whose controller has failed, if it `may_fail`.
+    """
+
+    def __init__(self, make_episode: MakeEpisode, copies: int, may_fail: bool = False) -> None:
+        self.make_episode = make_episode
+        self.may_fail = may_fail
+        self.example = make_episode(None)
+        self.space = cast(Any, self.example.decoder.space)
+        self.actions = np.zeros((copies, *self.space.shape), self.space.dtype)
+        if isinstance(self.space, spaces.Box):
+            self.actions[:] = np.clip(0, self.space.low, self.space.high)
+        else:
+            self.actions[:] = self.space.start
+        self.is_new = np.ones(copies, bool)
+        self.failed = np.zeros(copies, bool)
+        self.variants: list[Hashable] = [None] * copies
+        self.takes_batch: bool | None = None
+        self.has_clipped = False
+        self.cohorts: list[Cohort] = []
+        self.singles: dict[int, ControlledEpisode] = {}
+        self.watched = NOBODY
+        self.disagreements = 0
+
+    def reset(self, rows: int | Array | slice) -> None:
+        """Let these rows begin an episode when they act next."""
+        self.is_new[rows] = True
+        self.failed[rows] = False
+
+    def ask(self, obs: Any, acting: Array) -> Array:
+        """Return the actions within their bounds. A row that is not `acting` keeps its last one.
+
+        Raises:
+            ConfigError: the controller fails.
+        """
+        if self.takes_batch is None:
+            self.takes_batch = self.check_batches(obs)
+        beginning = self.is_new & acting
+        acting = acting & ~self.failed
+        if self.takes_batch:
+            self._ask_cohorts(obs, beginning, acting)
+        else:
+            for row in np.flatnonzero(acting).tolist():
+                if beginning[row]:
+                    self.singles[row] = self.make_episode(self.variants[row])
+                self._ask_alone(self.singles[row], obs, row, beginning[row])
+        self.is_new &= ~beginning
+        return self.actions.copy()
+
+    def _ask_alone(self, episode: ControlledEpisode, obs: Any, row: int, is_first: bool = False) -> None:
+        own = select_rows(obs, row)
+        try:
+            self.actions[row] = episode.ask(Situation(own))
+        except ConfigError:
+            self.failed[row] = self.may_fail
+            if not (self.may_fail or (_has_diverged(own) and not is_first)):
+                raise
+        self.has_clipped |= episode.has_clipped
+
+    def _ask_cohorts(self, obs: Any, beginning: Array, acting: Array) -> None:
+        for cohort in self.cohorts:
+            cohort.rows &= acting & ~self.is_new
+        self.cohorts = [cohort for cohort in self.cohorts if cohort.rows.any()]
+        for cohort in self.cohorts:
+            self._ask_cohort(cohort, obs)
+        rows_of: dict[Hashable, list[int]] = {}
+        for row in np.flatnonzero(beginning).tolist():
+            rows_of.setdefault(self.variants[row], []).append(row)
+        for variant, rows in rows_of.items():
+            new = Cohort(self.make_episode(variant), variant, np.isin(np.arange(len(acting)), rows))
+            self._ask_cohort(new, obs)
+            older = next((cohort for cohort in self.cohorts if cohort.variant == variant), None)
+            if older is not None and merge_rows(new.function, older.function, new.rows):
+                older.rows |= new.rows
+            else:
+                self.cohorts.append(new)
+        self._watch_one_row(obs, beginning, acting & ~self.failed)
+
+    def _ask_cohort(self, cohort: Cohort, obs: Any) -> None:
+        try:
+            if cohort.function is None:
+                cohort.function = cohort.episode.begin(Situation(select_rows(obs, int(cohort.rows.argmax()))))
+            actions = self._call(cohort.episode, obs)
+        except USER_ERRORS as error:
+            if not self.may_fail:
+                raise self._refuse(f"raised {type(error).__name__}: {error}") from error
+            self.failed |= cohort.rows
+            return
+        is_valid, clipped = self._conform(actions)
+        rows = cohort.rows & is_valid
+        self.actions[rows] = clipped[rows]
+        if not self.has_clipped:
+            self.has_clipped = bool(
+                (np.abs(clipped[rows] - actions[rows]) > BOUND_TOLERANCE * np.abs(clipped[rows])).any()
+            )
+        for row in np.flatnonzero(cohort.rows & ~is_valid).tolist():
+            self.failed[row] = self.may_fail
+            own = select_rows(obs, row)
+            if not (self.may_fail or _has_diverged(own)):
+                raise ConfigError(
+                    f"controller: {self.example.name} returned {actions[row]}, which is not in {self.space}, for the "
+                    f"observation {own}"
+                )
+
+    def _call(self, episode: ControlledEpisode, obs: Any) -> Array:
+        assert episode.call is not None
+        with np.errstate(all="ignore"):  # the rows of other cohorts may mean nothing to this one
+            answer = np.asarray(episode.call({"obs": map_leaves(np.array, obs)}))
+        if len(answer) != len(self.actions) or answer.dtype.kind not in "biuf":
+            raise ValueError(f"its answer has the shape {answer.shape}")
+        return answer.reshape(self.actions.shape).astype(np.float64)
+
+    def _conform(self, actions: Array) -> tuple[Array, Array]:
+        """Return which rows have a valid action, and the actions within their bounds."""
+        space = self.space
+        if isinstance(space, spaces.Discrete):
+            return np.isin(actions, space.start + np.arange(space.n)), actions
+        is_finite = np.isfinite(actions).reshape(len(actions), -1).all(1)
+        return np.asarray(is_finite), np.minimum(np.maximum(actions, space.low), space.high)
+
+    def _watch_one_row(self, obs: Any, beginning: Array, acting: Array) -> None:
+        row = self.watched
+        if row == NOBODY or self.is_new[row] or not acting[row]:
+            row = self.watched = int((beginning & acting).argmax()) if (beginning & acting).any() else NOBODY
+            if row == NOBODY:
+                return
+            self.singles = {row: self.make_episode(self.variants[row])}
+            self.disagreements = 0
+        together = self.actions[row].copy()
+        self._ask_alone(self.singles[row], obs, row)
+        self.disagreements += not _agree(together, self.actions[row])
+        self.actions[row] = together
+        if self.disagreements > MAX_DISAGREEMENTS:
+            raise self._refuse("has given another action than for the same observations alone")
+
+    def _refuse(self, problem: str) -> ConfigError:
+        return ConfigError(
+            f"controller: {self.example.name}, called with a batch of observations, {problem}; give it the attribute "
+            f"{OPTION} = False, so that it is called for each copy"
+        )
+
+    def check_batches(self, first: Any) -> bool:
+        """Compare a few steps on varied observations with those of single instances."""
+        controller = self.example.controller
+        copies = len(self.actions)
+        if copies == 1 or list_parameters(controller) != {"obs"} or not is_copyable(controller):
+            return False
+        rng = np.random.default_rng(0)
+        singles = {row: self.make_episode(None) for row in np.linspace(0, copies - 1, CHECKED_ROWS, dtype=int).tolist()}
+        try:
+            with warnings.catch_warnings():
+                warnings.simplefilter("ignore")
+                function = self.example.begin(Situation(select_rows(first, 0)))
+                owners = controller, function, getattr(function, "__self__", None)
+                if not all(getattr(owner, OPTION, True) for owner in owners):
+                    return False
+                for _ in range(CHECKED_STEPS):
+                    obs = map_leaves(lambda leaf: _vary(np.asarray(leaf), rng), first)
+                    _, actions = self._conform(self._call(self.example, obs))
+                    for row, single in singles.items():
+                        if not _agree(actions[row], single.ask(Situation(select_rows(obs, row)))):
+                            return False
+        except USER_ERRORS:
+            return False
+        return True
+
+
+def _vary(leaf: Array, rng: np.random.Generator) -> Array:
+    """First observations are often all alike. Small and large changes meet both the linear range and the limits."""
+    leaf = rng.permutation(leaf)
+    if leaf.dtype.kind != "f":
+        return leaf
+    sizes = 10 ** rng.uniform(-3, 0, (len(leaf), *[1] * (leaf.ndim - 1)))
+    scale = np.where(leaf.std(0) > 0, leaf.std(0), np.abs(leaf).max(0) + 1)
+    return np.asarray(leaf + sizes * scale * rng.standard_normal(leaf.shape), leaf.dtype)
+
+
+def _agree(together: Any, alone: Any) -> bool:
+    difference = np.abs(np.subtract(together, alone, dtype=np.float64)).max()
+    return bool(difference <= TOLERANCE * (np.abs(alone).max() + TOLERANCE))
+
+
+def _has_diverged(obs: Any) -> bool:
+    found: list[bool] = []
+    map_leaves(lambda leaf: found.append(np.asarray(leaf).dtype.kind == "f" and not (np.abs(leaf) < 1e30).all()), obs)
+    return any(found)
