@@ -16,8 +16,10 @@ from slipstream.config.options import FROZEN_NETWORK
 from slipstream.config.process_layout import ProcessLayout, Topology
 from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.run import Run
+from slipstream.config.step_cost import CostClass
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.planning.decisions.batches import MIN_COPIES
 from slipstream.planning.decisions.own_rule import OWN_RULE
 from slipstream.planning.decisions.record import Decision
 from slipstream.planning.decisions.steps import STEP_DECISIONS
@@ -176,3 +178,9 @@ def require_seeded_episodes(facts: Facts | None) -> None:
         raise ConfigError("it is for environments without a preset")
     if facts.agents > 1 or facts.images:
         raise ConfigError("it needs one agent without images, in environments that are reset one by one")
+
+
+def refuse_cheap_batch(facts: Facts | None) -> None:
+    """Raise ConfigError for a candidate that saves steps, where a batched simulator gives them almost for nothing."""
+    if facts is not None and facts.vector_size >= MIN_COPIES and facts.cost_class is CostClass.NEGLIGIBLE:
+        raise ConfigError("it would use few of the batch's steps")

@@ -14,8 +14,8 @@ NOISES_IN_SPAN = 6  # the largest correction, in standard deviations of the init
 
 
 def add_action_noise(action: Array, actions: spaces.Box, options: Residual, rng: np.random.Generator) -> Array:
-    """Return the action with Gaussian noise of `options.noise` times `options.units`, within the bounds."""
-    draw = np.clip(rng.standard_normal(actions.shape), -NOISES_IN_SPAN, NOISES_IN_SPAN)
+    """Add Gaussian noise of `options.noise` times `options.units` to one action or a batch, within the bounds."""
+    draw = np.clip(rng.standard_normal(np.shape(action)), -NOISES_IN_SPAN, NOISES_IN_SPAN)
     limits = compute_limits(actions, options)
     total = action + np.clip(options.noise * np.reshape(options.units, actions.shape) * draw, -limits, limits)
     total = np.rint(total) if is_integer_box(actions) else total

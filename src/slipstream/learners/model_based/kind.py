@@ -11,7 +11,7 @@ from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.learners.model_based.decisions import DECISIONS, MAX_ACTIONS
 from slipstream.planning.gradient_options import ONLY_FOR_GRADIENTS
-from slipstream.planning.learner_kind import ExplorationNoise, LearnerKind, require_seeded_episodes
+from slipstream.planning.learner_kind import ExplorationNoise, LearnerKind, refuse_cheap_batch, require_seeded_episodes
 from slipstream.planning.plan import Plan
 from slipstream.planning.race_profile import RaceProfile
 
@@ -78,8 +78,9 @@ class Kind(LearnerKind):
         facts = plan.facts
         require_seeded_episodes(facts)
         assert facts is not None
-        if facts.vector_size > 1 and not facts.expensive:
+        if facts.vector_size > 1 and not facts.is_resizable:
             raise ConfigError("it would use one copy of the batch")
+        refuse_cheap_batch(facts)
         if facts.bytes or facts.features > MAX_RACED_FEATURES or facts.dimensions > MAX_ACTIONS:
             raise ConfigError("the spaces are too large for its model")
         if plan.machine.missing_kernels or plan.run.kernels is False:

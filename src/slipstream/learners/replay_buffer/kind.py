@@ -12,7 +12,7 @@ from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.learners.gradients.options import HYPERPARAMETERS, list_decisions, list_hubs
 from slipstream.planning.decisions.off_policy import OFF_POLICY_DECISIONS
-from slipstream.planning.learner_kind import FRUGAL_STEP_SECONDS, ExplorationNoise, LearnerKind
+from slipstream.planning.learner_kind import FRUGAL_STEP_SECONDS, ExplorationNoise, LearnerKind, refuse_cheap_batch
 from slipstream.planning.plan import Plan
 from slipstream.planning.race_profile import RaceProfile
 
@@ -79,6 +79,7 @@ class Kind(LearnerKind):
 
     def check_candidate(self, plan: Plan, actions: str, is_corrected: bool) -> None:
         algorithm = self.algorithm
+        refuse_cheap_batch(plan.facts)
         if algorithm.by_value and actions != "categorical":
             raise ConfigError(f"{algorithm.name} needs a single discrete action")
         if algorithm.critics and plan.facts and not (plan.facts.bounded or is_corrected):

@@ -13,7 +13,7 @@ from slipstream.errors import ConfigError
 from slipstream.learners.search.decisions import EVOLUTION_DECISIONS, IDENTIFICATION_DECISIONS
 from slipstream.nets.small.feedback import MAX_ACTIONS, MAX_FEATURES
 from slipstream.planning.gradient_options import refuse_gradient_option
-from slipstream.planning.learner_kind import ExplorationNoise, LearnerKind, require_seeded_episodes
+from slipstream.planning.learner_kind import ExplorationNoise, LearnerKind, refuse_cheap_batch, require_seeded_episodes
 from slipstream.planning.plan import Plan
 from slipstream.planning.race_profile import RaceProfile
 
@@ -128,6 +128,8 @@ class Kind(LearnerKind):
 
     def check_candidate(self, plan: Plan, actions: str, is_corrected: bool) -> None:
         facts = plan.facts
+        if self.identifies:
+            refuse_cheap_batch(facts)
         if self.identifies and plan.run.constraints:
             raise ConfigError("it takes no constraints")
         if self.identifies and plan.request.fixed.get("net.core") == "none":

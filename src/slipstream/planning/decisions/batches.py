@@ -9,6 +9,7 @@ from slipstream.config.run import Run
 from slipstream.planning.decisions.conditions import (
     CONTINUOUS,
     GAME,
+    HAS_MLP,
     IMAGES,
     OWN_TORSO,
     TABLES,
@@ -27,6 +28,7 @@ MIN_ROLLOUT_STEPS, MAX_ROLLOUT_STEPS = 16, 64
 USUAL_SAMPLES, DEVICE_ROLLOUT_STEPS = 8_192, 24  # of one actor's rollout
 MINIBATCH, MAX_MINIBATCHES = 512, 64
 DEVICE_MINIBATCHES, DEVICE_EPOCHS = 4, 5
+MAX_SMALL_FEATURES = 32
 
 
 def count_batch_copies(facts: Facts, asked: Options) -> int:
@@ -59,6 +61,10 @@ def _choose_rollout_steps(case: Case) -> int:
 
 def _count_minibatches(case: Case) -> int:
     return int(min(MAX_MINIBATCHES, max(4, _count_copies(case) * case.get("algo.rollout_steps") // MINIBATCH)))
+
+
+def _choose_hidden(case: Case) -> object:
+    return (64, 64) if case.facts.features <= MAX_SMALL_FEATURES else case.chosen["net.hidden"]
 
 
 def _list_privileged(case: Case) -> tuple[str, ...]:
@@ -110,6 +116,16 @@ BATCH_DECISIONS = restrict_decisions(
             "algo.bound_penalty": Formula("1 if bounded", lambda case: float(case.facts.bounded)),
         },
         reason="a mean beyond its bound has no gradient",
+        benchmark="versus.batches",
+    ),
+    Decision(
+        "MLP of a batch",
+        when=(HAS_MLP, ~ON_DEVICE),
+        sets={
+            "net.hidden": Formula(f"64 x 64 up to {MAX_SMALL_FEATURES} features", _choose_hidden),
+            "net.activation": "relu",
+        },
+        reason="with steps so cheap, further epochs are worth more than wider layers",
         benchmark="versus.batches",
     ),
     Decision(

@@ -96,6 +96,7 @@ NETWORK_DECISIONS = (
                 lambda case: _get_episode_length(case) >= LONG_EPISODE,
             ),
             ~when_set("exclusive"),
+            When("copies that can be reset", lambda case: case.facts.is_resizable or not case.facts.vector_size),
             when_unstated("stagger"),
         ),
         sets={"stagger": Formula("that length", _get_episode_length)},

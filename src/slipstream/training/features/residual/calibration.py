@@ -15,8 +15,10 @@ from slipstream.config.options import Residual
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.columns import split_leaves
+from slipstream.envs.controller_batches import has_plain_actions
 from slipstream.envs.controller_sample import take_sample
 from slipstream.envs.controllers import Controller, Situation, list_parameters
+from slipstream.envs.core.native_vector import FirstOfBatch, Native
 from slipstream.envs.core.spaces import list_leaf_paths, make_action_decoder
 from slipstream.envs.description import describe
 from slipstream.envs.plant_scales import count_actuators
@@ -43,6 +45,7 @@ CLEAR_LOSS = 2.0  # standard errors above the tolerance, from which no higher le
 HARMLESS_FRACTION, MIN_TRIAL_EPISODES = 0.1, 2  # of the tolerance; so small a loss in each episode ends a trial
 MIN_LUCK = 1e-3  # of the mean return
 STEPS, EPISODES, MIN_EPISODES = 3_000, 10, 4  # of the controller, and again of each level of noise
+BATCH_EPISODES = 16  # that a batched simulator plays for one seed
 OWN_FRACTION = 0.4  # of the calibration's steps, for the controller alone
 USUAL_NOISES = (0.05, 0.3)  # where no level could be tried
 USUAL_PROBABILITY = 0.1
@@ -89,6 +92,9 @@ class NoisyController(Player):
     def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
         """See `Player.choose`."""
         raw = self.plain.choose(obs, mask, acting)
+        native = self.values.native
+        if native is not None and isinstance(native.next_actions, np.ndarray):
+            return self._change_batch(native, raw, obs, acting)
         if not acting[0]:
             return raw
         action = self.values.get_next_action(0)
@@ -101,6 +107,17 @@ class NoisyController(Player):
             self.values.set_next_action(0, None)
             drawn = sample_random_actions(self.head, 1, self.rng, mask)
             raw = np.where(self.rng.random(raw.shape) < self.options.noise, drawn, raw)
+        return raw
+
+    def _change_batch(self, native: Native, raw: Array, obs: Array, acting: Array) -> Array:
+        actions = native.next_actions
+        space = self.plain.decoder.space
+        assert isinstance(actions, np.ndarray)
+        assert isinstance(space, spaces.Box)
+        if self.options.noise:
+            native.next_actions = add_action_noise(actions, space, self.options, self.rng)
+        elif acting[0]:
+            self._record_step(obs, None, actions[0].copy())
         return raw
 
     def _record_step(self, obs: Array, mask: Array | None, action: object) -> None:
@@ -126,6 +143,8 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     controller = find_base(run, objects)
     parameters, of_tuning = examine_parameters(run, controller, env, portion) if run.tune else ((), ())
     countdown = Countdown(portion)
+    if isinstance(env, FirstOfBatch) and not env.head.choices and has_plain_actions(env.decoder.space):
+        env = env.batch  # many episodes take as long as one
     player = NoisyController(controller, env, np.random.default_rng(derive_seeds(run, Role.CLONING, 4)))
     recording = player.recording
     own = _play_controller(player, env, run, countdown, steps)
@@ -157,7 +176,9 @@ def _play_seed(
     player: Player, env: Environment, run: Run, number: int, steps: int, should_stop: Callable[[], bool]
 ) -> list[PlayedEpisode]:
     set_episode_seeds(env, derive_seeds(run, Role.CLONING, 5, number))
-    return list(play_episodes(player, env, np.ones(1, int), steps, should_stop=should_stop))
+    quota = (np.arange(env.copies) < BATCH_EPISODES).astype(int)
+    episodes = sorted(play_episodes(player, env, quota, steps, should_stop=should_stop), key=lambda each: each.key)
+    return episodes if len(episodes) == quota.sum() else []  # those that have ended first are no fair sample
 
 
 def _play_controller(
@@ -169,8 +190,8 @@ def _play_controller(
         left = most_steps - len(player.recording.actions)
         should_stop = partial(countdown.count_step, OWN_FRACTION if episodes else 1.0)
         ended = _play_seed(player, env, run, len(episodes), max(1, left), should_stop)
-        episodes += [episode for episode in ended if not episode.cut]
-        if not ended or ended[0].cut or ended[0].error or left <= 1:
+        episodes += [] if any(episode.cut for episode in ended) else ended
+        if not ended or ended[0].cut or ended[0].error or left <= 1 or len(ended) >= MIN_EPISODES:
             break
     return episodes
 
@@ -216,8 +237,10 @@ def _measure_losses(
     """Play the controller's seeds with noise, for as long as the outcome is open; None if the steps end first."""
     longest = 2 * max(episode.length for episode in own)
     losses: list[float] = []
-    for number, episode in enumerate(own):
-        if episode.error:
+    width = min(env.copies, BATCH_EPISODES)
+    for number in range(len(own) // width):
+        quiet = own[number * width : (number + 1) * width]
+        if all(episode.error for episode in quiet):
             continue
         try:
             ended = _play_seed(player, env, run, number, longest, countdown.count_step)
@@ -225,7 +248,8 @@ def _measure_losses(
             return np.array([np.inf])
         if not ended:
             return None
-        losses.append(np.inf if ended[0].error else episode.total - ended[0].total)
+        pairs = ((before, noisy) for before, noisy in zip(quiet, ended, strict=True) if not before.error)
+        losses += [np.inf if noisy.error else before.total - noisy.total for before, noisy in pairs]
         is_harmless = len(losses) >= MIN_TRIAL_EPISODES and np.abs(losses).max() < HARMLESS_FRACTION * TOLERANCE * luck
         is_ruinous = sum(losses) > min(len(own), EPISODES) * luck * (2 + TOLERANCE)
         if is_harmless or (is_ruinous and np.mean(losses) > (2 + TOLERANCE) * luck):
