@@ -131,11 +131,14 @@ $(JAX)/.installed: $(VENV)/.core
 	test -x $(JAX)/bin/python || $(PYTHON) -m venv $(JAX)
 	VENV='$(JAX)' TORCH='$(TORCH)' sh .ci/environment.sh torch
 	UV_FIND_LINKS="$${UV_FIND_LINKS-$$PIP_FIND_LINKS}" $(BIN)/uv pip install -q --python $(JAX)/bin/python \
-	  -e '.[jax,video]' pytest pytest-timeout hypothesis lbforaging rware highway-env gym shimmy
+	  -e '.[jax,playground,video,export]' pytest pytest-timeout hypothesis lbforaging rware highway-env gym shimmy vmas
+	@$(BIN)/uv pip install -q --python $(JAX)/bin/python --no-deps pufferlib 2>/dev/null || \
+	  echo "PufferLib could not be built, as its build downloads raylib; its tests are skipped"
 	@touch $@
 
 test-jax: $(JAX)/.installed
-	$(JAX)/bin/python -m pytest tests/envs/test_jax_envs.py tests/envs/test_tuple_agents.py tests/envs/test_foreign_conventions.py
+	$(JAX)/bin/python -m pytest tests/envs/test_jax_envs.py tests/envs/test_batched_libraries.py \
+	  tests/envs/test_tuple_agents.py tests/envs/test_foreign_conventions.py
 
 capabilities: $(VENV)/.all $(JAX)/.installed  # a small task for each; fails if one is learned worse than recorded
 	$(BIN)/python -m benchmarks.learning.capabilities --only arm traffic hierarchy exploration federated

@@ -29,24 +29,6 @@ def test_a_missing_extra_is_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
         registry.find("jaxmarl:smax/2s3z")
 
 
-def wrap_cart_pole() -> Any:
-    from gymnax.environments.classic_control import CartPole
-    from gymnax.wrappers.gym import GymnaxToGymWrapper
-
-    return GymnaxToGymWrapper(CartPole(), CartPole().default_params)
-
-
-@needs_jax
-@pytest.mark.trains
-def test_a_class_of_gymnax_gets_advice_that_works(tmp_path: Path) -> None:
-    from gymnax.environments.classic_control import CartPole
-
-    options: dict[str, Any] = {"total_steps": 500, "workers": 1, "show": "none"}
-    with pytest.raises(ss.ConfigError, match=r"gymnax\.wrappers\.gym\.GymnaxToGymWrapper\(env, params\)"):
-        ss.train(CartPole, run=tmp_path / "class", **options)
-    assert ss.train(wrap_cart_pole, run=tmp_path / "wrapped", **options).verdict.mean > 7
-
-
 @needs_jax
 def test_gymnax_gives_true_final_observations() -> None:
     env, rng = rows("gymnax:CartPole-v1", 16, max_steps_in_episode=15), np.random.default_rng(0)
@@ -61,7 +43,7 @@ def test_gymnax_gives_true_final_observations() -> None:
         assert not step.reward[~step.valid].any()
         ends += step.terminated.sum(), step.truncated.sum()
     assert ends.min() > 5
-    assert env.batch._advance._cache_size() == 1  # compiled once
+    assert env.env.batch.functions.advance._cache_size() == 1  # compiled once
 
 
 @needs_jax

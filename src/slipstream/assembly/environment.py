@@ -310,7 +310,7 @@ def choose_env_indices(
 
 def adapt_spaces(run: Run, env: Any) -> None:
     """Adapt an environment's observations and actions to the run's options; raises as `check_bounds`."""
-    if run.privileged:
+    if run.privileged and not run.only_tunes:  # the policy of a tuning observes nothing
         if not isinstance(env, Copies | Native | FirstOfBatch):
             raise ConfigError(f"privileged: is for a single agent; the critic of {run.env} takes net.critic central")
         env.use_encoder(separate_entries(env.encoder, run.privileged, run.net.critic == "central"))

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, cast
 
@@ -48,6 +49,7 @@ class ControlledBatch:
 
     Attributes:
         takes_batch: None until the first observations have been seen.
+        takes_variants: the values in which variants differ may be arrays; None until several have begun together.
         failed: the rows whose controller has failed, if it `may_fail`.
     """
 
@@ -65,6 +67,7 @@ class ControlledBatch:
         self.failed = np.zeros(copies, bool)
         self.variants: list[Hashable] = [None] * copies
         self.takes_batch: bool | None = None
+        self.takes_variants: bool | None = None
         self.has_clipped = False
         self.cohorts: list[Cohort] = []
         self.singles: dict[int, ControlledEpisode] = {}
@@ -115,15 +118,32 @@ class ControlledBatch:
         rows_of: dict[Hashable, list[int]] = {}
         for row in np.flatnonzero(beginning).tolist():
             rows_of.setdefault(self.variants[row], []).append(row)
-        for variant, rows in rows_of.items():
-            new = Cohort(self.make_episode(variant), variant, np.isin(np.arange(len(acting)), rows))
+        masks = {variant: np.isin(np.arange(len(acting)), rows) for variant, rows in rows_of.items()}
+        if len(masks) > 1 and self.takes_variants is None:
+            self.takes_variants = self.check_batches(obs, list(masks)[:CHECKED_ROWS])
+        joined = self._join_variants(masks, obs) if len(masks) > 1 and self.takes_variants else None
+        for new in [joined] if joined else [Cohort(self.make_episode(each), each, masks[each]) for each in masks]:
             self._ask_cohort(new, obs)
-            older = next((cohort for cohort in self.cohorts if cohort.variant == variant), None)
+            older = next((cohort for cohort in self.cohorts if cohort.variant == new.variant), None)
             if older is not None and merge_rows(new.function, older.function, new.rows):
                 older.rows |= new.rows
             else:
                 self.cohorts.append(new)
         self._watch_one_row(obs, beginning, acting & ~self.failed)
+
+    def _join_variants(self, masks: dict[Hashable, Array], obs: Any) -> Cohort | None:
+        """Make one instance whose values are arrays, with each row's own; None if that is impossible."""
+        joined = None
+        with suppress(ConfigError):  # the variant then fails alone
+            for variant, rows in masks.items():
+                episode = self.make_episode(variant)
+                function = episode.begin(Situation(select_rows(obs, int(rows.argmax()))))
+                joined = joined or Cohort(episode, tuple(masks), rows.copy(), function)
+                if not merge_rows(function, joined.function, rows, may_widen=True):
+                    return None
+                joined.rows |= rows
+            return joined
+        return None
 
     def _ask_cohort(self, cohort: Cohort, obs: Any) -> None:
         try:
@@ -170,7 +190,7 @@ class ControlledBatch:
     def _watch_one_row(self, obs: Any, beginning: Array, acting: Array) -> None:
         row = self.watched
         if row == NOBODY or self.is_new[row] or not acting[row]:
-            row = self.watched = int((beginning & acting).argmax()) if (beginning & acting).any() else NOBODY
+            row = self.watched = int(np.flatnonzero(beginning & acting).max(initial=NOBODY))
             if row == NOBODY:
                 return
             self.singles = {row: self.make_episode(self.variants[row])}
@@ -188,30 +208,35 @@ class ControlledBatch:
             f"{OPTION} = False, so that it is called for each copy"
         )
 
-    def check_batches(self, first: Any) -> bool:
+    def check_batches(self, first: Any, variants: Sequence[Hashable] = (None,)) -> bool:
         """Compare a few steps on varied observations with those of single instances."""
         controller = self.example.controller
         copies = len(self.actions)
         if copies == 1 or list_parameters(controller) != {"obs"} or not is_copyable(controller):
             return False
         rng = np.random.default_rng(0)
-        singles = {row: self.make_episode(None) for row in np.linspace(0, copies - 1, CHECKED_ROWS, dtype=int).tolist()}
-        try:
-            with warnings.catch_warnings():
-                warnings.simplefilter("ignore")
-                function = self.example.begin(Situation(select_rows(first, 0)))
-                owners = controller, function, getattr(function, "__self__", None)
-                if not all(getattr(owner, OPTION, True) for owner in owners):
+        owners = np.arange(copies) % len(variants)
+        rows = {*range(len(variants)), *np.linspace(0, copies - 1, CHECKED_ROWS, dtype=int).tolist()}
+        singles = {row: self.make_episode(variants[owners[row]]) for row in sorted(rows)}
+        with suppress(*USER_ERRORS), warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            joined = self._join_variants({variant: owners == i for i, variant in enumerate(variants)}, first)
+            if joined is None or _declines_batches(controller, joined.function):
+                return False
+            for _ in range(CHECKED_STEPS):
+                obs = map_leaves(lambda leaf: _vary(np.asarray(leaf), rng), first)
+                _, actions = self._conform(self._call(joined.episode, obs))
+                if not all(
+                    _agree(actions[row], own.ask(Situation(select_rows(obs, row)))) for row, own in singles.items()
+                ):
                     return False
-                for _ in range(CHECKED_STEPS):
-                    obs = map_leaves(lambda leaf: _vary(np.asarray(leaf), rng), first)
-                    _, actions = self._conform(self._call(self.example, obs))
-                    for row, single in singles.items():
-                        if not _agree(actions[row], single.ask(Situation(select_rows(obs, row)))):
-                            return False
-        except USER_ERRORS:
-            return False
-        return True
+            return True
+        return False
+
+
+def _declines_batches(controller: object, function: object) -> bool:
+    owners = controller, function, getattr(function, "__self__", None)
+    return not all(getattr(owner, OPTION, True) for owner in owners)
 
 
 def _vary(leaf: Array, rng: np.random.Generator) -> Array:

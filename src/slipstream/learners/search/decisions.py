@@ -6,7 +6,7 @@ import math
 
 from slipstream.nets.small.blocks import AVERAGES
 from slipstream.nets.small.feedback import MAX_OUTPUTS
-from slipstream.planning.decisions.batches import BATCH_SIZE
+from slipstream.planning.decisions.batches import BATCH_SIZE, LARGE_BATCH
 from slipstream.planning.decisions.conditions import (
     EXPENSIVE,
     FINE_TUNING,
@@ -24,6 +24,7 @@ from slipstream.planning.decisions.tables import TABLE_DECISIONS
 MAX_LAGS = 64  # of the default window
 MAX_STATES = 400  # likewise
 ENDLESS_STEPS = 1_000
+BATCH_EPISODES, MAX_POPULATION = 8, 128  # of a tuning in a batched simulator; the first is for each candidate
 TUNING_EPISODES, MIN_TUNING_STEPS, MAX_TUNING_STEPS = 1_000, 100_000, 1_000_000
 
 
@@ -37,11 +38,16 @@ def _choose_tuning_steps(case: Case) -> int:
     return int(min(max(steps, MIN_TUNING_STEPS), MAX_TUNING_STEPS))
 
 
+def _fill_batch(case: Case) -> int:
+    return int(max(case.chosen["algo.population"], min(MAX_POPULATION, case.get("copies") // BATCH_EPISODES)))
+
+
 def _has_endless_episodes(case: Case) -> bool:
     has_ended = case.facts.length if case.tuned_as == "lqr" else case.facts.returns
     return case.facts.lockstep >= ENDLESS_STEPS and not has_ended
 
 
+ONLY_TUNING = When("only `tune`", lambda case: case.asked.get("residual.form") == "parameters")
 COMMON = (
     *TABLE_DECISIONS,
     Decision(
@@ -123,7 +129,7 @@ EVOLUTION_DECISIONS = (
     ),
     Decision(
         "tuning",
-        when=(When("only `tune`", lambda case: case.asked.get("residual.form") == "parameters"),),
+        when=(ONLY_TUNING,),
         sets={
             "net.units": 0,
             "copies": 4,
@@ -137,6 +143,13 @@ EVOLUTION_DECISIONS = (
         benchmark="learning.published.plant_tuning",
     ),
     BATCH_SIZE,
+    Decision(
+        "generations of a batch",
+        when=(LARGE_BATCH, ONLY_TUNING),
+        sets={"algo.population": Formula(f"one for {BATCH_EPISODES} copies, up to {MAX_POPULATION}", _fill_batch)},
+        reason="a generation takes as long whatever its size",
+        benchmark="versus.batches",
+    ),
     CUT,
     OWN_RULE,
     *STEP_DECISIONS,

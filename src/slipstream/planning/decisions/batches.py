@@ -73,6 +73,8 @@ def _list_privileged(case: Case) -> tuple[str, ...]:
 
 def _describe_privileged(case: Case) -> str:
     names = ", ".join(_list_privileged(case))
+    if case.asked.get("residual.form") == "parameters":
+        return ""
     if case.get("net.critic") == "central":
         return f"only the critic sees {names} (privileged)"
     return f"no network sees {names} (privileged), as only the centralized critic of a policy gradient can"

@@ -1,0 +1,107 @@
+"""Batched simulators as environments: their styles, their last observations, and their privileged entries."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+import pytest
+
+import slipstream as ss
+from slipstream.envs import registry
+from slipstream.envs.core.privileged import separate_entries
+from slipstream.envs.core.spaces import make_observation_encoder
+from slipstream.experience.collector import Collector
+from tests.support.batches import LENGTH, Carts, IsaacCarts
+
+COPIES = 8
+
+
+def open_batch(env: Any, copies: int = COPIES, **options: Any) -> Any:
+    return registry.make(registry.BatchRequest(env, copies, np.random.SeedSequence(0), {"copies": COPIES}, **options))
+
+
+def collect(env: Any) -> Any:
+    def act(obs: Any, state: Any, starts: Any) -> Any:
+        return np.tile(np.float32([0.0, -20.0]), (len(obs), 1)), state
+
+    def value(obs: Any, state: Any, starts: Any) -> Any:
+        return obs[:, -1], state
+
+    return Collector(env, 2 * LENGTH + 1, act=act, value=value, rng=np.random.default_rng(0)).collect(0, bool)
+
+
+def test_a_kept_last_observation_gives_the_bootstrap_value() -> None:
+    rollout = collect(open_batch(Carts))
+    assert rollout.valid.all()
+    assert rollout.truncated[LENGTH - 1].all()
+    np.testing.assert_array_equal(rollout.bootstrap[LENGTH - 1], 1)  # the age, which the reset sets to 0
+
+
+@pytest.mark.parametrize("env", [partial(Carts, keeps_finals=False), IsaacCarts], ids=["vector", "isaac"])
+def test_a_step_without_its_last_observation_counts_and_is_not_learned(env: Any) -> None:
+    rollout, whole = collect(open_batch(env)), collect(open_batch(Carts))
+    np.testing.assert_array_equal(rollout.valid, ~whole.truncated)
+    assert not (rollout.truncated | rollout.has_bootstrap).any()
+    np.testing.assert_array_equal(rollout.starts, whole.starts)
+    assert rollout.samples == rollout.valid.sum()
+    np.testing.assert_allclose(rollout.episodes, whole.episodes)
+
+
+def test_an_isaac_environment_below_wrappers_is_a_batch_whose_log_is_kept() -> None:
+    env = open_batch(lambda copies: gym.wrappers.OrderEnforcing(IsaacCarts(copies)))
+    first, _ = env.reset()
+    kept = first.copy()
+    step = env.step(np.zeros((COPIES, 1), np.float32))
+    np.testing.assert_array_equal(first, kept)
+    assert step.info["log/distance"] == pytest.approx((np.abs(env.obs["policy"][:, 0]).mean(), 1))
+
+
+def test_a_batch_without_spaces_is_told_what_it_lacks() -> None:
+    class Wrapped:
+        num_envs = 4
+        reset = step = print
+
+    with pytest.raises(ss.ConfigError, match="vectorized environment; it needs single_observation_space"):
+        registry.make(registry.BatchRequest(Wrapped, 4, np.random.SeedSequence(0)))
+
+
+def test_an_option_of_single_environments_is_refused_with_its_reason() -> None:
+    with pytest.raises(ss.ConfigError, match=r"time_limit: is not for a vectorized .* steps its 8 copies as one batch"):
+        open_batch(Carts, time_limit=5)
+
+
+@pytest.mark.parametrize("keeps_finals", [True, False])
+def test_the_first_copy_as_a_single_environment_never_jumps(keeps_finals: bool) -> None:
+    env = open_batch(partial(Carts, keeps_finals=keeps_finals), 1, first_copy=True)
+    env.reset()
+    steps = [env.step(np.zeros((1, 1), np.float32)) for _ in range(LENGTH)]
+    assert steps[-1].truncated[0]
+    assert steps[-1].obs[0, 1] == pytest.approx(1 if keeps_finals else 1 - 1 / LENGTH)
+    assert ("lost_observation" in (steps[-1].last_infos or {}).get(0, {})) != keeps_finals
+
+
+def test_privileged_entries_follow_the_others_and_may_be_missing() -> None:
+    space = gym.spaces.Dict(a=gym.spaces.Box(0, 9, (1,)), b=gym.spaces.Discrete(2), c=gym.spaces.Box(0, 9, (2,)))
+    encoder = make_observation_encoder(space)
+    obs = {"a": np.float32([5]), "b": 1, "c": np.float32([3, 4])}
+    np.testing.assert_array_equal(separate_entries(encoder, ["a"], True).encode(obs), [0, 1, 3, 4, 5])
+    del obs["a"]
+    np.testing.assert_array_equal(separate_entries(encoder, ["a"], False).encode(obs), [0, 1, 3, 4])
+
+
+@pytest.mark.parametrize(
+    ("names", "said"), [(["critc"], "critic"), (["policy", "critic"], "would leave the policy no observation")]
+)
+def test_wrong_privileged_entries_are_named(names: list[str], said: str) -> None:
+    with pytest.raises(ss.ConfigError, match=said):
+        separate_entries(open_batch(IsaacCarts).encoder, names, True)
+
+
+def test_check_counts_the_steps_of_a_batch() -> None:
+    found = ss.check_env(partial(Carts, 256, call_seconds=2e-4))
+    assert not [problem for problem in found.problems if "error" in str(problem)]
+    assert "256 copies in one call" in str(found)
+    assert found.measured["steps_per_second"] > 1 / 2e-4
