@@ -131,7 +131,7 @@ $(JAX)/.installed: $(VENV)/.core
 	test -x $(JAX)/bin/python || $(PYTHON) -m venv $(JAX)
 	VENV='$(JAX)' TORCH='$(TORCH)' sh .ci/environment.sh torch
 	UV_FIND_LINKS="$${UV_FIND_LINKS-$$PIP_FIND_LINKS}" $(BIN)/uv pip install -q --python $(JAX)/bin/python \
-	  -e '.[jax,playground,video,export]' pytest pytest-timeout hypothesis lbforaging rware highway-env gym shimmy vmas
+	  -e '.[jax,playground,brax,video,export]' pytest pytest-timeout hypothesis lbforaging rware highway-env gym shimmy vmas
 	@$(BIN)/uv pip install -q --python $(JAX)/bin/python --no-deps pufferlib 2>/dev/null || \
 	  echo "PufferLib could not be built, as its build downloads raylib; its tests are skipped"
 	@touch $@

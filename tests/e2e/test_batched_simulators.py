@@ -44,7 +44,7 @@ def test_a_privileged_critic_wins_and_its_policy_needs_no_privileged_entry(tmp_p
     np.testing.assert_array_equal(ss.load(policy.save(tmp_path / "p.safetensors")).act(obs), action)
     np.testing.assert_allclose(policy.as_module()({"policy": obs["policy"][None]})[0], action, atol=1e-5)
     for kind in ("numpy", "c", "torchscript"):
-        exported = ss.export(run, kind).path
+        exported = ss.export(run, kind).file
     scripted = pytest.importorskip("torch").jit.load(exported)
     inputs = pytest.importorskip("torch").from_numpy(obs["policy"][None])
     np.testing.assert_allclose(scripted(inputs)[2][0].detach(), action, atol=1e-5)

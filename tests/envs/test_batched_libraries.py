@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from dataclasses import replace
 from functools import partial
 from importlib.util import find_spec
@@ -107,7 +109,7 @@ class Drift:
 
     def step(self, state: State, action: Any) -> State:
         x = state.obs["state"] + 0.3 * action
-        return State({"state": x, "privileged_state": 2 * x}, -abs(x[0]), 1.0 * (abs(x[0]) > 1.2))
+        return State({"state": x, "privileged_state": 2 * x}, 1 - abs(x[0]), 1.0 * (abs(x[0]) > 1.2))
 
 
 def steer(obs: Any) -> Any:
@@ -197,8 +199,19 @@ def test_playground_from_training_to_a_video_and_a_policy_file(tmp_path: Path) -
     run = ss.train("playground:CartpoleBalance", env_kwargs=short, total_steps=300_000, run=tmp_path / "r", show="none")
     assert run.verdict.mean > 95
     assert ss.evaluate(run, 20).mean > 95
-    assert ss.load(ss.export(run, "policy").path).act(np.zeros(5, np.float32)).shape == (1,)
-    assert ss.record_video(run, 1, out=tmp_path / "pole.gif").frames == 101
+    assert ss.load(ss.export(run, "policy").file).act(np.zeros(5, np.float32)).shape == (1,)
+    watch = [
+        sys.executable,
+        "-m",
+        "slipstream",
+        "watch",
+        tmp_path / "r",
+        "--episodes",
+        "1",
+        "--out",
+        tmp_path / "a.gif",
+    ]
+    assert "101 frames" in subprocess.run(watch, capture_output=True, text=True, check=True).stdout
 
 
 def make_navigation(agents: int = 1, **options: Any) -> Any:

@@ -39,6 +39,7 @@ def test_the_learner_keeps_up_with_the_actors(step: float, cores: int) -> None:
 
 def test_costlier_steps_get_more_epochs_and_stated_options_hold() -> None:
     assert [plan(step).algo.epochs for step in (1e-7, 5e-6, 1e-4)] == [1, 2, 8]
+    assert plan(1e-7, total_steps=100_000).algo.epochs == 8
     run = plan(workers=3, **{"algo.epochs": 5, "algo.minibatches": 7})
     assert (run.workers, run.algo.epochs, run.algo.minibatches) == (3, 5, 7)
 

@@ -29,6 +29,7 @@ from slipstream.planning.vector_layout import lay_out_vector
 
 LIGHT_COPIES, LIGHT_STEPS = 8, 60  # a small network acts fastest on this many environments; the shortest rollouts then
 ROUNDS_QUEUE = 2  # with less, an actor often waits while a core is idle
+SEARCH_WORKERS = 2  # of a batched simulator: one plays a generation, and the other a test
 DEVICE_BATCH_TOLERANCE = 0.02  # by which a GPU's batch may differ in size, so that every other core has an actor
 
 # The most workers that are started unasked, and why more would not help.
@@ -109,11 +110,12 @@ class BatchPlan:
         """Adapt the run of a simulator that steps a batch in one call. On a GPU, one process owns it."""
         run = self.run
         is_large = run.copies >= MIN_COPIES and not facts.expensive
-        is_searched = not find_learner(run.algorithm).has_rollouts and run.copies > 1  # one wave has a generation
+        is_searched = not find_learner(run.algorithm).has_rollouts and run.copies > 1
         given = self.given if run.workers else self.given - {"workers"}
         if not (is_large and get_defaults_name(run.algorithm) == "ppo") or run.workers == "auto":
             if "workers" not in given and (facts.is_on_device or is_searched):
-                return replace(self, run=replace(run, workers=1), given=given | {"workers"}).for_cores(cores)
+                workers = 1 if facts.is_on_device else min(cores, SEARCH_WORKERS)
+                return replace(self, run=replace(run, workers=workers), given=given | {"workers"}).for_cores(cores)
             return self.for_cores(cores)
         lines: list[str] = []
         scheduled = replace(self, light=True)._choose_schedule(replace(run, workers=REFERENCE_WORKERS))

@@ -33,8 +33,9 @@ from slipstream.envs import description, registry
 from slipstream.envs.controllers import Situation
 from slipstream.envs.core import infos
 from slipstream.envs.core.instances import Instance
+from slipstream.envs.core.privileged import separate_entries
 from slipstream.envs.core.sequences import Padded
-from slipstream.envs.core.spaces import Space, list_leaf_paths
+from slipstream.envs.core.spaces import Observations, Space, list_leaf_paths
 from slipstream.envs.families.board_games.positions import convert_zoo_observation
 from slipstream.envs.families.board_games.rows import ZOO
 from slipstream.envs.families.multi_agent.rows import Agents
@@ -368,15 +369,24 @@ class Policy:
             return self._act_with_base(Situation(obs, None, info, env), deterministic, action_mask, batched)
         return self._act_alone(obs, deterministic, action_mask, batched)
 
+    @cached_property
+    def _plant_encoder(self) -> Observations:
+        """The encoder of what a policy with `base` needs of the environment's observations."""
+        plant = self.description.plant
+        if plant is None or not self.run.privileged:
+            return self.description.outer.encoder
+        return separate_entries(plant.encoder, self.run.privileged, has_critic=False)
+
     def _act_with_base(
         self, situation: Situation, deterministic: bool | None, action_mask: object, batched: bool | None
     ) -> Any:
         plant = self.description.outer
-        with _explain_inputs("act", situation.obs, plant.observation_space):
-            if batched or (batched is None and _is_batched(situation.obs, plant.observation_space)):
+        encoder = self._plant_encoder
+        with _explain_inputs("act", situation.obs, encoder.space):
+            if batched or (batched is None and _is_batched(situation.obs, encoder.space)):
                 raise ArgumentError("a policy with base has one controller, so it takes one observation at a time")
             require_finite(situation.obs)
-            plant.encoder.encode(situation.obs)  # before the controller's state changes
+            encoder.encode(situation.obs)  # before the controller's state changes
             if action_mask is None and infos.has_action_mask(plant.observation_space, plant.head):
                 action_mask = situation.obs[infos.MASK]
             if action_mask is not None:

@@ -63,8 +63,9 @@ def list_environments() -> list[Json]:
     needs = "" if is_installed("libsumo") else "needs SUMO: pip install 'slipstream-rl[sumo]'"
     ours = (f"{scenes.PREFIX}{scene}" for scene in scenes.SCENES)
     listed += [{"id": name, "preset": bool(find_preset(name)), "vector": True, "needs": needs} for name in ours]
-    for library in jax_envs.LIBRARIES:  # their names are known only to JAX, which takes seconds to import
-        needs = "" if is_installed(library) else f"needs {library}: pip install 'slipstream-rl[jax]'"
+    # Their names are known only to JAX, which takes seconds to import.
+    for library, (package, extra) in jax_envs.LIBRARIES.items():
+        needs = "" if is_installed(package) else f"needs {package}: pip install 'slipstream-rl[{extra}]'"
         listed.append({"id": f"{library}:*", "preset": False, "vector": True, "needs": needs})
     return listed
 

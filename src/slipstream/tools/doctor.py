@@ -39,6 +39,8 @@ def examine() -> list[Json]:
         ("federated", "flwr", "federated learning, by Flower"),
         ("minari", "minari", "demonstrations, of Minari"),
         ("envpool", "envpool", "environments stepped in C++ threads, of EnvPool"),
+        ("playground", "mujoco_playground", "the environments of MuJoCo Playground"),
+        ("brax", "brax", "the environments of Brax"),
         ("jax", "jaxmarl", "environments in JAX, of gymnax and JaxMARL"),
         ("openspiel", "pyspiel", "board and card games of OpenSpiel, and its tree search"),
         ("pettingzoo", "mpe2", "PettingZoo's multi-agent environments"),

@@ -88,6 +88,7 @@ class BoardShape:
         main_policies: the first rows of weights; those of a test follow, and then one for each worker's audit.
         inputs, rows: the most of `BatchEpisode.moments`.
         result_fields: of an episode, with its metrics.
+        wave: the episodes that a batched simulator plays together; 1 for any other.
     """
 
     workers: int
@@ -97,19 +98,30 @@ class BoardShape:
     inputs: int
     rows: int
     result_fields: int = RESULT_FIELDS
+    wave: int = 1
 
     @staticmethod
     def from_run(run: Run, env: Description) -> BoardShape:
         """A batch of environments has as many jobs in reserve; a single one has none, as it may be the slowest."""
-        jobs = 2 * run.copies - 1
+        wave = run.copies if run.vector_size else 1
+        jobs = max(2 * run.copies - 1, 2 * wave if run.vector_size else 0)
         weights = count_own_weights(run, env)
         fields = RESULT_FIELDS + len(list_metrics(run))
         if run.traits.design_feedback is not None:
             width = math.prod(env.shape) + env.head.outputs + 1
-            return BoardShape(run.worker_count, jobs, run.algo.rivals + 1, weights, width, recording.MAX_ROWS, fields)
+            return BoardShape(
+                run.worker_count, jobs, run.algo.rivals + 1, weights, width, recording.MAX_ROWS, fields, wave
+            )
         inputs = SmallKind(run).lay_out_blocks(env).inputs
         return BoardShape(
-            run.worker_count, jobs, state.count_main_policies(run), weights, inputs, count_moment_rows(inputs), fields
+            run.worker_count,
+            jobs,
+            state.count_main_policies(run),
+            weights,
+            inputs,
+            count_moment_rows(inputs),
+            fields,
+            wave,
         )
 
     @property

@@ -48,6 +48,11 @@ def to_rgb_frame(env: Any, name: str) -> Array:
         drawn = env.render()
     except gymnasium.error.DependencyNotInstalled as e:
         raise make_render_error(name, e) from None
+    except Exception as e:
+        if "OpenGL" not in str(e):
+            raise
+        remedy = "without a display, set MUJOCO_GL=egl before your program imports MuJoCo"
+        raise ConfigError(f"env: {name} cannot draw, as it has no OpenGL context; {remedy}") from e
     drawn = drawn[-1] if isinstance(drawn, list) and drawn else drawn
     frame = np.asarray(drawn)
     frame = frame[..., None] if frame.ndim == 2 else frame

@@ -9,7 +9,7 @@ LIBRARIES = {  # by prefix: the package, and its extra
     "gymnax": ("gymnax", "jax"),
     "jaxmarl": ("jaxmarl", "jax"),
     "playground": ("mujoco_playground", "playground"),
-    "brax": ("brax", "playground"),
+    "brax": ("brax", "brax"),
 }
 
 

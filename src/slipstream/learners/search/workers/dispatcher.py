@@ -94,14 +94,17 @@ class Dispatcher:
         return self.serial > serial
 
     def _share_batch(self, batch: OpenBatch, speeds: dict[int, float]) -> None:
-        """Give each episode to the worker that would finish it first."""
+        """Give each episode, or each whole wave, to the worker that would finish it first."""
+        wave = self.shape.wave
         ends = [((len(self.given[worker]) + 1) / speed, worker) for worker, speed in speeds.items()]
         heapq.heapify(ends)
         while batch.unassigned and ends:
             end, worker = heapq.heappop(ends)
-            if len(self.given[worker]) < self.shape.jobs:
-                self._give(batch, worker)
-                heapq.heappush(ends, (end + 1 / speeds[worker], worker))
+            if len(self.given[worker]) + wave <= self.shape.jobs:
+                number = batch.unassigned[0] // wave
+                while batch.unassigned and batch.unassigned[0] // wave == number:
+                    self._give(batch, worker)
+                heapq.heappush(ends, (end + wave / speeds[worker], worker))
 
     def _give(self, each: OpenBatch, worker: int) -> None:
         batch = each.results.batch
