@@ -1,4 +1,4 @@
-"""The steps that PPO needs with a critic that sees a hidden state, and without one.
+"""PPO's return after several budgets of steps, with a critic that sees a hidden state and without one.
 
     python -m benchmarks.learning.privileged [--seeds 5]
 
@@ -8,7 +8,6 @@ The task was written for this measurement: a hidden state that moves the return 
 from __future__ import annotations
 
 import argparse
-import statistics
 import tempfile
 from typing import Any
 
@@ -16,11 +15,10 @@ import gymnasium as gym
 import numpy as np
 
 import slipstream as ss
-from benchmarks.common.figures import cpu
+from benchmarks.common.figures import cpu, median_and_range
 
-COPIES, LENGTH, STEPS = 256, 200, 2_000_000
-WINDOW = 2 * COPIES  # episodes, over which the hidden state averages out
-TARGET = 150.0
+COPIES, LENGTH = 256, 200
+BUDGETS = (50_000, 100_000, 200_000, 400_000, 800_000)
 
 
 class Turbines(gym.vector.VectorEnv):
@@ -63,14 +61,19 @@ class Turbines(gym.vector.VectorEnv):
         return self._observe(), power, np.zeros(COPIES, bool), np.full(COPIES, is_over), info
 
 
-def count_steps(seed: int, critic: str) -> int:
-    """Train until the target; with the critic `separate`, no network sees the speed."""
+def measure_return(seed: int, critic: str, steps: int) -> float:
+    """Train, and play without the privileged entry at the mean power. A `separate` critic does not see the speed."""
     with tempfile.TemporaryDirectory() as place:
-        options: dict[str, Any] = {"total_steps": STEPS, "target_return": TARGET, "target_window": WINDOW}
-        run = ss.train(Turbines, net={"critic": critic}, seed=seed, run=f"{place}/run", show="none", **options)
-        inputs = ss.export(run, "numpy").inputs
-        assert "privileged" not in str(inputs)
-        return run.steps
+        options: dict[str, Any] = {"total_steps": steps, "seed": seed, "verdict": False, "show": "none"}
+        policy = ss.load(ss.train(Turbines, net={"critic": critic}, run=f"{place}/run", **options))
+    env = Turbines()
+    obs, _ = env.reset(seed=0)
+    env.speed[:] = 1
+    total = 0.0
+    for _ in range(LENGTH):
+        obs, reward, *_ = env.step(policy.act({"state": obs["state"]}))
+        total += reward.mean()
+    return total
 
 
 def main() -> None:
@@ -80,8 +83,8 @@ def main() -> None:
     seeds = range(parser.parse_args().seeds)
     print(cpu())
     for critic in ("central", "separate"):
-        steps = [count_steps(seed, critic) for seed in seeds]
-        print(f"| {critic} | {' · '.join(f'{each:,}' for each in steps)} | {statistics.median(steps):,} |", flush=True)
+        cells = [median_and_range([measure_return(seed, critic, steps) for seed in seeds], ".1f") for steps in BUDGETS]
+        print(f"| {critic} | {' | '.join(cells)} |", flush=True)
 
 
 if __name__ == "__main__":

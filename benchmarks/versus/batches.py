@@ -43,8 +43,14 @@ def train_to_target(env: Any, target: float, seed: int, **options: Any) -> None:
     with tempfile.TemporaryDirectory() as place:
         run = ss.train(env, seed=seed, target_return=target, verdict=False, show="none", run=f"{place}/run", **options)
         seconds = time.perf_counter() - BEGUN
-        waiting = run.summary.get("wait")
-        report(seconds=seconds, steps=run.steps, is_reached=run.mean_return >= target, waiting=waiting)
+        waiting = run.summary["wait_share"]
+        report(
+            seconds=seconds,
+            training=run.seconds,
+            steps=run.steps,
+            is_reached=bool(run.mean_return >= target),
+            waiting=waiting,
+        )
 
 
 def train_on_pufferlib(seed: int) -> None:
@@ -85,8 +91,8 @@ def measure(module: str, call: str, seconds: float = MAX_SECONDS, checkout: Path
         variables = [f"PYTHONPATH={path}", f"XDG_CACHE_HOME={place}"]
         program = f"import {HERE}, {module} as side; side.{call}"
         done = watched(["env", *variables, sys.executable, "-c", program], Path(place), seconds, every=1.0)
-    if done.code and done.wall < seconds:
-        raise RuntimeError(f"{call} has failed:\n{done.err[-3_000:]}")
+    if (done.code and done.wall < seconds) or "Traceback" in done.err + done.out:
+        raise RuntimeError(f"{call} has failed:\n{done.out[-1_000:]}{done.err[-3_000:]}")
     lines = [line.removeprefix(MARK) for line in done.out.splitlines() if line.startswith(MARK)]
     figures = json.loads(lines[-1]) if lines else {}
     if not figures.get("is_reached", "gain" in figures):

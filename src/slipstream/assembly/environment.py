@@ -170,7 +170,10 @@ def make_environment(
     try:
         if training and made.copies != copies and family.copies is None:
             raise ConfigError(f"copies: {copies} is not the {made.copies} of the vectorized environment")
-        if not isinstance(made, Agents) and asked.seen != InputOptions():
+        may_be_privileged = is_examined and isinstance(made, FirstOfBatch)
+        if not isinstance(made, Agents) and asked.seen != InputOptions(
+            central=asked.seen.central and may_be_privileged
+        ):
             name = "policies" if run.policies != "shared" else "agent_id" if run.agent_id else "net.critic"
             value = {"policies": run.policies, "agent_id": run.agent_id}.get(name, run.net.critic)
             if hasattr(made, "opening"):

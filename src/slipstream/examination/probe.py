@@ -109,7 +109,7 @@ def _make_one_copy(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
     if not isinstance(env, FirstOfBatch):
         return replace(run, vector_size=0), env
     if run.privileged is None and (names := find_usual_entries(env.encoder.space)):
-        run = replace(run, privileged=names)
+        run = replace(run, privileged=names, net=replace(run.net, critic="auto"))
         env.use_encoder(separate_entries(env.encoder, names, has_critic=False))
     return run, env
 
