@@ -68,6 +68,7 @@ nav:
   - More cores and machines:
       - guides/distributed-training.md
       - guides/update-rules.md
+      - guides/batched-simulators.md
       - guides/gpus.md
       - guides/ray-cluster.md
       - guides/federated-learning.md
@@ -80,7 +81,6 @@ nav:
       - guides/multi-agent.md
       - guides/self-play.md
       - guides/matches.md
-      - guides/jax.md
       - guides/traffic.md
       - guides/atari.md
   - Extending Slipstream:

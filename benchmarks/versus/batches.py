@@ -48,7 +48,7 @@ def train_to_target(env: Any, target: float, seed: int, **options: Any) -> None:
             seconds=seconds,
             training=run.seconds,
             steps=run.steps,
-            is_reached=bool(run.mean_return >= target),
+            is_reached=run.solved_at is not None,
             waiting=waiting,
         )
 

@@ -84,9 +84,10 @@ def _load(env: str, /, **kwargs: Any) -> FunctionalEnv:
         raise
     except Exception as error:  # a value of the wrong type, or the download of a robot's model
         field = "env_kwargs" if kwargs else "env"
-        hint = f"; pip install 'slipstream-rl[{prefix}]' has versions that fit" * isinstance(error, AttributeError)
         cause = f"{type(error).__name__}: {format_one_line(error)}"
-        raise ConfigError(f"{field}: {env} cannot be made: {cause}{hint if prefix != 'gymnax' else ''}") from error
+        if isinstance(error, AttributeError) and "mujoco" in str(error):
+            cause += "; this version of MuJoCo does not suit the library, whereas 3.9 does"
+        raise ConfigError(f"{field}: {env} cannot be made: {cause}") from error
     _kept[:] = [*_kept[1 - MAX_KEPT :], (env, copy_argument(kwargs), made)]
     return made
 
