@@ -94,10 +94,10 @@ BATCH_SIZE = Decision(
     reason="one call steps all copies",
     benchmark="versus.batches",
     note=lambda case: f"one call of the simulator steps {case.get('copies'):,} copies",
+    algorithms=("ppo", "appo", "cmaes"),
 )
 BATCH_DECISIONS = restrict_decisions(
     ("ppo", "appo"),
-    BATCH_SIZE,
     Decision(
         "rollouts of a batch",
         when=(),

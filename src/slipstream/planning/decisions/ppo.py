@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from slipstream.planning.decisions.batches import BATCH_DECISIONS
+from slipstream.planning.decisions.batches import BATCH_DECISIONS, BATCH_SIZE
 from slipstream.planning.decisions.board_games import BOARD_GAME_DECISIONS
 from slipstream.planning.decisions.conditions import (
     CONTINUOUS,
@@ -253,6 +253,7 @@ PPO_DECISIONS = (
     *UPDATES,
     *EXPLORATION,
     *LONG_RUN_DECISIONS,
+    BATCH_SIZE,
     *BATCH_DECISIONS,
     *SELF_PLAY,
     *BOARD_GAME_DECISIONS,
