@@ -105,3 +105,18 @@ def test_check_counts_the_steps_of_a_batch() -> None:
     assert not [problem for problem in found.problems if "error" in str(problem)]
     assert "256 copies in one call" in str(found)
     assert found.measured["steps_per_second"] > 1 / 2e-4
+
+
+def test_check_sees_a_nan_in_any_copy_and_a_reward_for_the_whole_batch() -> None:
+    class Faulty(Carts):
+        def step(self, actions: Any) -> Any:
+            obs, reward, *rest = super().step(actions)
+            return obs, change(reward), *rest
+
+    def change(reward: Any) -> Any:
+        return reward.mean() if is_summed else np.where(np.arange(len(reward)) == 3, np.nan, reward)
+
+    is_summed = False
+    assert "the reward of copy 3 was NaN" in str(ss.check_env(Faulty))
+    is_summed = True
+    assert "one for each of the 64 copies" in str(ss.check_env(Faulty))

@@ -349,6 +349,7 @@ class TrainOptions(TypedDict, total=False):
     revised_batches: bool | None
     keep_workers: bool
     vector_size: int
+    has_one_seed: bool
     one_per_process: bool
     processes_per_worker: int
     own_torso: str

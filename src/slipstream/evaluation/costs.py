@@ -21,6 +21,7 @@ from slipstream.evaluation.players import MakePlayer
 from slipstream.evaluation.protocol.control import CHEAP_RENEWAL_SECONDS, MAX_REPLAY_SECONDS, PROCESS_SECONDS, Control
 from slipstream.evaluation.protocol.scenarios import CONTROL_SEEDS
 from slipstream.evaluation.scheduler import Scheduler
+from slipstream.evaluation.shared_draws import MIN_ROUNDS, ROUNDS, count_round_episodes
 from slipstream.examination.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.planning import allotment
 from slipstream.planning.costs import TestCosts, classify_player_steps
@@ -51,6 +52,10 @@ def describe_test(
     staging = control.staging if control is not None else None
     least = min(MIN_EPISODES, listed or MIN_EPISODES) if opponents else 1
     decisive = count_decisive_episodes(staging) if has_end else MIN_EPISODES
+    batch = count_round_episodes(run, bool(opponents))
+    policy = policy._replace(seconds=policy.seconds * max(1, run.vector_size) / batch)  # the other copies idle along
+    if run.has_one_seed and opponents:
+        least, decisive = MIN_ROUNDS * batch, ROUNDS * batch
     test = TestCosts(
         episode_steps=policy.steps,
         player_seconds=(policy.seconds,) * (1 + len(opponents)),
@@ -63,7 +68,7 @@ def describe_test(
         most=listed or allotment.MANY_EPISODES,
         is_fixed=bool(listed),
         is_robust=bool(run.robust),
-        batch=max(1, run.vector_size),
+        batch=batch,
     )
     if control is None:
         return replace(test, start_seconds=test.start_seconds + _estimate_control_seconds(run, policy, processes))
@@ -80,7 +85,7 @@ def estimate_start_seconds(run: Run, control: Control) -> float:
 
 def _estimate_control_seconds(run: Run, policy: Episode, processes: int) -> float:
     if run.vector_size:  # only a controller plays it
-        return policy.seconds * run.vector_size * bool(run.against or run.base or run.teacher)
+        return policy.seconds * count_round_episodes(run, True) * bool(run.against or run.base or run.teacher)
     seconds = policy.seconds + REPLAYS * min(MAX_REPLAY_SECONDS, policy.seconds)
     if run.waits:  # many processes share a core, and each starts for the control experiment and for the test
         seconds += 2 * processes * PROCESS_SECONDS / count_usable_cores()

@@ -62,6 +62,7 @@ from slipstream.evaluation.recorder import record_episodes
 from slipstream.evaluation.result import Evaluation, list_caveats, summarize_episodes
 from slipstream.evaluation.result_findings import add_findings, find_test_number, record_evaluation
 from slipstream.evaluation.scenario_check import check_scenarios
+from slipstream.evaluation.shared_draws import ROUNDS, SHARED, keep_independent
 from slipstream.examination.given_players import adopt_controller
 from slipstream.planning.allotment import MANY_EPISODES
 from slipstream.policies.corrected import find_base
@@ -203,6 +204,8 @@ def evaluate(
         paired=baselines or theirs is not None,
         outputs=home and home / "outputs" / "evaluation",
     )
+    if theirs is not None:
+        schedule = replace(schedule, width=-(-schedule.episodes // ROUNDS))
     others = " and those of the baselines, which include random ones" if baselines else ""
     announce_steps(ours.run, ours.objects, "eval", f"the actions of {schedule.episodes} episodes{others}")
     place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
@@ -231,6 +234,10 @@ def evaluate(
             traces.save_episodes(file, list_completed(played[OURS]), ours.description)
         longest = max(episode.length for episode in played[OURS])
         weak = _play_baselines(ours, schedule, longest) if baselines and not figures else {}
+        independent = keep_independent(played, list(played))
+        if len(independent[OURS]) < len(played[OURS]):
+            warnings.append(SHARED.format(len(independent[OURS])))
+            played = independent
         record = replace(record_evaluation(ours, theirs, played, weak, schedule, home), absent_controller=absent)
         if theirs is not None and split != "train":
             record = _add_training_episodes(record, ours, theirs, schedule)

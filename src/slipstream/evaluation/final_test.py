@@ -26,6 +26,7 @@ from slipstream.evaluation.recorder import (
     record_plays,
     record_untested_plays,
 )
+from slipstream.evaluation.shared_draws import keep_independent
 from slipstream.evaluation.stress.after_win import add_stress_test, count_run_stresses
 from slipstream.evaluation.traces import Curves, extract_curves
 from slipstream.planning.allotment import POLICY_EPISODES
@@ -182,7 +183,8 @@ def _explain_cut(test: FreshEpisodes, steps: int) -> _NotMeasured:
 
 def _record_so_far(test: FreshEpisodes, tested: Sequence[str]) -> TestRecord:
     checks = test.list_checks(tested)
-    return record_plays(test.finished, test.quotas, test.played, checks, test.limits.split, test.of_training)
+    played = replace(test.played, episodes=keep_independent(test.played.episodes, tested))
+    return record_plays(test.finished, test.quotas, played, checks, test.limits.split, test.of_training)
 
 
 def _count_further_episodes(test: FreshEpisodes, names: Sequence[str], tested: Sequence[Estimate]) -> int:

@@ -36,6 +36,7 @@ from slipstream.evaluation.progress import Progress
 from slipstream.evaluation.protocol.control import Control, join_controls, mend_leak, run_control
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
+from slipstream.evaluation.shared_draws import ROUNDS, count_round_episodes
 from slipstream.evaluation.stress.data_walk import examine_data_walk
 from slipstream.planning import allotment
 from slipstream.planning.allotment import POLICY_EPISODES, allot_control_seconds, count_asked_test, count_test
@@ -183,6 +184,10 @@ class FreshEpisodes:
         )
         scenarios = choose_scenarios(finished, limits)
         self.scheduler = replace(widest, scenarios=scenarios, should_stop=limits.should_stop, is_test=True)
+        if finished.run.has_one_seed and finished.rules:
+            width = count_round_episodes(finished.run, has_opponents=True)
+            width = min(width, math.ceil(limits.episodes / ROUNDS) or width)
+            self.scheduler = replace(self.scheduler, width=width)
         self.most_copies = widest.copies
         self.is_trial = not (limits.episodes or limits.timeline.is_budget) and is_trial(finished, limits.steps)
         self.cost_class = self._classify_steps()
@@ -230,7 +235,10 @@ class FreshEpisodes:
         """Count the episodes for so much time, and make the quotas of the first rounds."""
         limits = self.limits
         self.counts = count_test(seconds, limits.timeline.is_budget, limits.steps, self.costs)
-        first = min(self.counts.episodes, self.finished.listed_episodes or max(POLICY_EPISODES, self.test_costs.batch))
+        first = min(
+            self.counts.episodes,
+            self.finished.listed_episodes or max(POLICY_EPISODES, self.test_costs.batch, ROUNDS * self.scheduler.width),
+        )
         if limits.episodes:
             first = count_listed_episodes(self.finished.run, self.finished.objects, limits.split) or limits.episodes
             self.counts = count_asked_test(first, self.counts.steps, bool(self.finished.listed_episodes))

@@ -42,7 +42,7 @@ class Schedule:
     """The episodes of an evaluation, which all of its players play.
 
     Attributes:
-        max_steps, paired, outputs: see `Scheduler`.
+        max_steps, paired, outputs, width: see `Scheduler`.
         simulators: the most environments that may be open; 0: one for each stream, in one batch.
     """
 
@@ -54,6 +54,7 @@ class Schedule:
     paired: bool = False
     outputs: Path | None = None
     control: Control = field(default_factory=lambda: Control(Staging()))
+    width: int = 0
 
 
 @dataclass
@@ -114,6 +115,7 @@ class PlayerSetup:
             paired=schedule.paired,
             is_here=count < 2,
             outputs=schedule.outputs,
+            width=schedule.width,
         )
 
     def _make_sendable(self) -> MakePlayer:

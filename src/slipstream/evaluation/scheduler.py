@@ -24,6 +24,7 @@ from slipstream.assembly.environment import make_environment, seed_worker
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
 from slipstream.envs.controller_copies import list_controller_generators
+from slipstream.envs.core.batch_types import takes_copy_seeds
 from slipstream.envs.core.generators import GeneratorStates, seed_generators
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.native_vector import Native
@@ -155,6 +156,7 @@ class Scheduler:
         paired: a vectorized environment is reset for each round of episodes, as only then does it repeat their seeds.
         is_here: the calling thread is the only worker.
         is_test: a share is one scenario even without a deadline, and a worker that hangs ends the play.
+        width: the most episodes of a round, in a batch whose copies may share a draw; 0: no limit.
         outputs: the folder of the files that a simulator writes.
     """
 
@@ -173,6 +175,7 @@ class Scheduler:
     is_here: bool = False
     outputs: Path | None = None
     is_test: bool = False
+    width: int = 0
 
     @property
     def plays_rounds(self) -> bool:
@@ -415,7 +418,7 @@ class Scheduler:
 
     def _play_turns(self, stage: Stage, quotas: Mapping[str, Quota], index: int, leader: str) -> Reports:
         """Play the shares of worker `index`. Only the leader's error is raised."""
-        copies = self.copies if stage.env is None else stage.env.copies
+        copies = self.copies if stage.env is None else self._count_round_episodes(stage.env)
         if copies != self.copies and not self.plays_rounds and self.processes == 1:
             # A function that makes a vectorized environment decides its size itself.
             resized = replace(self, copies=copies, scenarios=replace(self.scenarios, streams=copies))
@@ -443,6 +446,13 @@ class Scheduler:
                         shares[name] = []
                     elif isinstance(report, Unfinished):
                         return
+
+    def _may_share_draws(self, env: Environment) -> bool:
+        is_users = bool(self.width) and registry.is_python(self.objects.env or self.run.env)
+        return is_users and isinstance(env, Native) and not takes_copy_seeds(env.env)
+
+    def _count_round_episodes(self, env: Environment) -> int:
+        return min(env.copies, self.width) if self._may_share_draws(env) else env.copies
 
     def _is_by_episode(self, stage: Stage, players: int) -> bool:
         if self.plays_rounds or not self.staging.is_plain:
@@ -473,6 +483,7 @@ class Scheduler:
         elif self.paired and isinstance(env, Native):
             set_episode_seeds(env, self.derive_batch_seeds(number * self.processes + index))
         steps = itertools.count()
+        shares_draws = self._may_share_draws(env)
 
         def should_stop() -> bool:
             next(steps)
@@ -483,6 +494,7 @@ class Scheduler:
             player = stage.get_player(name, quota.make)
             for copy, episode in self.play_shares(player, env, own, quota, should_stop):
                 episode.origin = self._locate(episode, own[copy], index * env.copies + copy, number)
+                episode.round = (index, number) if shares_draws else None
                 if self.plays_rounds:
                     episodes.append(replace(episode, last_info={}))
                 else:
@@ -495,7 +507,9 @@ class Scheduler:
         if self.plays_rounds and len(episodes) < len(own):
             yield Unfinished(name, next(steps))
         elif self.plays_rounds:
-            seconds = (read_clock() - begun) / (env.copies if self.run.vector_size else len(episodes))
+            seconds = (read_clock() - begun) / (
+                self._count_round_episodes(env) if self.run.vector_size else len(episodes)
+            )
             yield Round(name, [replace(episode, seconds=seconds) for episode in episodes])
 
     def _locate(self, episode: PlayedEpisode, share: Share, copy: int, number: int) -> tuple[int, int]:

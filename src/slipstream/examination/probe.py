@@ -28,6 +28,7 @@ from slipstream.config.step_cost import CostClass, classify_step_cost
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.envs.controllers import Controller
+from slipstream.envs.core.batch_types import takes_copy_seeds
 from slipstream.envs.core.goals import find_outermost_method
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.native_vector import FirstOfBatch, find_functional, find_native
@@ -221,6 +222,7 @@ def _add_batch_facts(run: Run, env: Environment, facts: Facts) -> Facts:
         batched_step_seconds=seconds,
         expensive=is_expensive,
         is_resizable=find_functional(env) is not None,
+        has_one_seed=not takes_copy_seeds(native.env),
         is_on_device=native.is_on_device,
     )
 

@@ -28,7 +28,7 @@ from slipstream.examination.recorded_steps import RecordedSteps
 from slipstream.examination.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.nets import distributions
 from slipstream.nets.images import choose_default_torso
-from slipstream.rollout import Array, Environment
+from slipstream.rollout import Array, Environment, Step
 from slipstream.system.clock import read_clock
 from slipstream.system.resources import read_own_clock
 
@@ -242,6 +242,8 @@ def play(
         if not played.not_finite and not (np.isfinite(numbers).all() and np.isfinite(step.reward).all()):
             what = "the observation" if np.isfinite(step.reward).all() else "the reward"
             played.not_finite = f"{what} was NaN or infinite at step {played.steps:,} of random play"
+        if not played.not_finite and isinstance(env, FirstOfBatch):
+            played.not_finite = _describe_non_finite_copy(env.whole_step, played.steps)
         if played.features and not (step.terminated[0] and step.final is None):  # that may be a placeholder
             finite = np.where(np.isfinite(numbers), numbers, np.nan)
             low, high = np.fmin(low, finite), np.fmax(high, finite)
@@ -262,6 +264,15 @@ def play(
             first, _encode_actions(d.head, actions), reward, following, age, ended_early
         )
     return played
+
+
+def _describe_non_finite_copy(step: Step | None, steps: int) -> str:
+    assert step is not None
+    for what, values in (("reward", step.reward), ("observation", step.obs)):
+        if not np.isfinite(values).all():
+            copy = np.argwhere(~np.isfinite(values))[0, 0]
+            return f"the {what} of copy {copy} was NaN or infinite at step {steps:,} of random play"
+    return ""
 
 
 def _encode_actions(head: distributions.Head, actions: Array) -> Array:

@@ -146,8 +146,9 @@ class Native:
         self.actions = self._choose_actions(action)
         given = map_leaves(np.copy, self.actions)  # it may change them in place
         obs, reward, terminated, truncated, info = move_cost_to_info(self.tensors.step(self.env, given))
-        reward = infos.as_rewards(reward).reshape(self.copies)
-        terminated, truncated = (np.asarray(flag, bool).reshape(self.copies) for flag in (terminated, truncated))
+        reward = self._require_rows("reward", infos.as_rewards(reward))
+        terminated = self._require_rows("terminated", np.asarray(terminated, bool))
+        truncated = self._require_rows("truncated", np.asarray(truncated, bool))
         if not self.declares_mode and any(key in info for key in FINAL_KEYS):
             self.mode = AutoresetMode.SAME_STEP
         if self.transform is not None:
@@ -177,6 +178,13 @@ class Native:
         encoded, mask = self._observe(obs, mask, starts)
         said = self.infos.take()
         return Step(encoded, reward, terminated, truncated, valid, starts, final, mask, unobserved=unobserved, **said)
+
+    def _require_rows(self, name: str, values: Array) -> Array:
+        if values.size != self.copies:
+            raise ConfigError(
+                f"env: {name} has the shape {values.shape}; return one for each of the {self.copies} copies"
+            )
+        return values.reshape(self.copies)
 
     def _encode_finals(self, obs: Any, rows: Array) -> Array:
         if self.transform is not None:
@@ -284,6 +292,7 @@ class FirstOfBatch:
         batch.is_used[1:] = False
         self.replace, self.save, self.restore, self.close = batch.replace, batch.save, batch.restore, batch.close
         self.mask: Array | None = None
+        self.whole_step: Step | None = None  # the last one, with all copies
         self.infos = batch.infos
         self.recent = batch.recent
 
@@ -312,6 +321,7 @@ class FirstOfBatch:
         chosen = distributions.compute_mode(head, np.zeros((self.batch.copies, head.parameters), np.float32), self.mask)
         step = self.batch.step(np.concatenate([action, chosen[1:]]))
         self.mask = step.mask
+        self.whole_step = step
         first: Json = {name: value[:1] for name, value in step._asdict().items() if isinstance(value, np.ndarray)}
         final = (step.final[0][:1], step.final[1][:1]) if step.final is not None and step.final[0][0] == 0 else None
         last_infos = {0: step.last_infos[0]} if step.last_infos and 0 in step.last_infos else None

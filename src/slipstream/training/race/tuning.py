@@ -66,6 +66,9 @@ def tune_controller(state: BudgetState, callbacks: Callbacks) -> None:
     ledger.request = begin_ledger(state.plan, ledger.seconds).request
     state.save()
     shown = ", ".join(f"{name} {format_value(value)}" for name, value in values.items())
+    if not result.steps:
+        state.say(f"the time was too short for a single generation, so the controller keeps {shown}")
+        return
     state.say(f"after {result.steps:,} steps the tuned controller has {shown}; corrections build on it")
 
 
