@@ -298,6 +298,7 @@ PARSED = (
     "net.base",
     "keep-workers",
     "one-per-process",
+    "has-one-seed",
 )
 
 
