@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import Callable
+from contextlib import redirect_stderr
 from dataclasses import dataclass
 from typing import Any
 
@@ -164,7 +166,9 @@ def adapt_brax(wrapped: Any) -> FunctionalEnv:
         return (state, age + repeat), outcome
 
     def draw(aged: Any) -> Any:
-        return env.render([getattr(aged[0], "pipeline_state", aged[0])], **IMAGE_SIZE)[0]  # Brax's, or Playground's
+        state = getattr(aged[0], "pipeline_state", aged[0])  # Brax's, or Playground's
+        with redirect_stderr(io.StringIO()):  # Playground shows a progress bar for each call
+            return env.render([state], **IMAGE_SIZE)[0]
 
     functions = Functions(jax.jit(reset), step)
     seconds = float(getattr(env, "dt", 0.0)) * repeat
