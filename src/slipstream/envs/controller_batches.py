@@ -244,7 +244,8 @@ def _vary(leaf: Array, rng: np.random.Generator) -> Array:
     leaf = rng.permutation(leaf)
     if leaf.dtype.kind != "f":
         return leaf
-    sizes = 10 ** rng.uniform(-3, 0, (len(leaf), *[1] * (leaf.ndim - 1)))
+    one_for_each_row = (len(leaf),) + (1,) * (leaf.ndim - 1)
+    sizes = 10 ** rng.uniform(-3, 0, one_for_each_row)
     scale = np.where(leaf.std(0) > 0, leaf.std(0), np.abs(leaf).max(0) + 1)
     return np.asarray(leaf + sizes * scale * rng.standard_normal(leaf.shape), leaf.dtype)
 

@@ -87,7 +87,9 @@ class Infos:
         is_of_copies = any(
             isinstance(value, np.ndarray | dict) and name not in LEFT_OUT for name, value in info.items()
         )
-        for copy in np.flatnonzero(ended).tolist() if is_of_copies else ():
+        if not is_of_copies:
+            return
+        for copy in np.flatnonzero(ended).tolist():
             self.end(copy, select_copy_info(info, copy, self.copies))
 
     def _add(self, name: str, value: float, count: float) -> None:

@@ -97,7 +97,9 @@ class Native:
 
     def use_encoder(self, encoder: Observations) -> None:
         """Encode observations in another shape, from the next reset on."""
-        self.encoder, self.shape, self.dtype = encoder, encoder.shape, encoder.dtype
+        self.encoder = encoder
+        self.shape = encoder.shape
+        self.dtype = encoder.dtype
 
     @property
     def is_on_device(self) -> bool:
@@ -287,7 +289,9 @@ class FirstOfBatch:
 
     def __init__(self, batch: Native) -> None:
         self.batch, self.env, self.max_restarts = batch, batch.env, batch.max_restarts
-        self.dtype, self.head, self.decoder = batch.dtype, batch.head, batch.decoder
+        self.dtype = batch.dtype
+        self.head = batch.head
+        self.decoder = batch.decoder
         self.shape = batch.shape
         batch.is_used[1:] = False
         self.replace, self.save, self.restore, self.close = batch.replace, batch.save, batch.restore, batch.close

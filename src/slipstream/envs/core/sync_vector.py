@@ -249,7 +249,9 @@ class Copies:
 
     def use_encoder(self, encoder: Observations) -> None:
         """Encode observations in another shape, from the next reset on."""
-        self.encoder, self.shape, self.dtype = encoder, encoder.shape, encoder.dtype
+        self.encoder = encoder
+        self.shape = encoder.shape
+        self.dtype = encoder.dtype
         self.obs = np.zeros((self.copies, *self.shape), self.dtype)
 
     def reset(self) -> tuple[Array, Array | None]:
