@@ -42,6 +42,8 @@ class Hyperparameters:
     """The most episodes for each candidate; their number rises from 1 while the ranking is unreliable."""
     episode_steps: int = option(10_000, AT_LEAST_ONE)
     """Steps after which an episode of the search is cut."""
+    part_steps: int = option(0, NOT_NEGATIVE, fixed=True, recent=True, kw_only=True)
+    """The first episodes are cut after so many steps, which double with every 12 generations or tests; 0: none."""
     full_covariance: int = option(300, NOT_NEGATIVE, fixed=True)
     """The most weights with a full covariance matrix; more get a diagonal one."""
     active: bool | None = on_in_new_runs(documented=True)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Generic, Literal, NamedTuple, TypeVar
 
 from slipstream.config.declarations import option
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, FRACTION_BELOW_ONE, POSITIVE, Range
+from slipstream.envs.core.error_features import compress
 from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:
@@ -27,6 +28,8 @@ DEFAULTS_OF = "mbpg"
 SEARCH = {"learning_rate": (0.001, 0.01), "gamma": (0.97, 0.998), "horizon": [16, 32, 64, 128], "noise": (0.1, 1.0)}
 MODEL_CORNER = 0.02  # of the smooth L1 losses
 CRITIC_CORNER = 0.3
+CLONE_CORNER = 0.05
+CLONE_RANGE = 0.97  # of the actions; tanh reaches 1 only with infinite weights
 TERMINATION_PRIOR = -5.0  # a logit
 SATURATION_PENALTY = 0.02
 MAX_GRADIENT_RATIO = 3.0
@@ -52,7 +55,7 @@ class Hyperparameters:
     rollouts: int = option(32, UP_TO_512)
     """Imagined rollouts in one update of the policy."""
     warmup_steps: int = option(2_000, AT_LEAST_ONE)
-    """Steps of noise alone before the first round. They fix the scales of observations and rewards."""
+    """Steps of noise before the first round. They fix the scales of observations and rewards."""
     round_steps: int = option(1_000, Range(1, 100_000, "is not between 1 and 100,000"))
     """Environment steps for each round of updates."""
     model_updates: int = option(250, AT_LEAST_ONE)
@@ -72,6 +75,9 @@ class Hyperparameters:
     """Decay of the moving average of the observation's changes, which stands in for hidden states in the model."""
     find_exogenous: bool = option(True, fixed=True)
     """Find the features that no action influences, and replay them from the data."""
+    clone_base: bool = option(False, fixed=True, recent=True, kw_only=True)
+    """The controller of `base` plays the warm-up, with noise, and the policy begins as its clone. Default: yes with
+    residual.form none."""
     width: int = option(64, UP_TO_512, fixed=True)
     """Units in each of the two hidden layers of the policy, the critic and the reward model."""
     model_width: int = option(128, UP_TO_512, fixed=True)
@@ -99,6 +105,7 @@ class Plant(NamedTuple, Generic[T]):
         can_terminate: 1 if any episode has terminated, and else 0.
         terminal_reward: the mean reward of such a step, less the offset that standardizing takes from all later ones.
         terminal_scale: the standard deviation of those rewards, by which they are standardized.
+        sources, coefficients: of the error features, which are the last ones; see `Losses.derive_errors`.
     """
 
     ratio: T
@@ -108,6 +115,8 @@ class Plant(NamedTuple, Generic[T]):
     can_terminate: float
     terminal_reward: float
     terminal_scale: float
+    sources: T | None = None
+    coefficients: T | None = None
 
 
 class Sequences(NamedTuple, Generic[T]):
@@ -176,7 +185,20 @@ class Losses:
     def advance_state(self, z: Tensor, action: Tensor, d: Tensor) -> Tensor:
         """Return the state after a change."""
         obs, trace, _ = z.tensor_split([d.shape[-1], 2 * d.shape[-1]], -1)
-        return concatenate([obs + d * self.plant.ratio, d.lerp(trace, self.hyper.trace_decay), action])
+        obs = self.derive_errors(obs + d * self.plant.ratio)
+        return concatenate([obs, d.lerp(trace, self.hyper.trace_decay), action])
+
+    def derive_errors(self, obs: Tensor) -> Tensor:
+        """Compute each error feature as p u + q compress(u) + r, with u = a obs[i] + b obs[j] + c.
+
+        The rows of `sources` are i and j, and those of `coefficients` are a, b, c, p, q and r.
+        """
+        if self.plant.sources is None or self.plant.coefficients is None:
+            return obs
+        i, j = self.plant.sources.long()
+        a, b, c, p, q, r = self.plant.coefficients
+        u = a * obs[:, i] + b * obs[:, j] + c
+        return concatenate([obs[:, : -len(i)], p * u + q * compress(u) + r])
 
     def estimate_value(self, z: Tensor) -> Tensor:
         """Estimate V(z). The critic's output is a reward per step."""
@@ -229,6 +251,10 @@ class Losses:
         returns = (weights[:-1] * rewards).sum(0) + weights[-1] * self.estimate_value(z)
         loss = (SATURATION_PENALTY * saturation - returns).mean()
         return loss, Imagined(concatenate(states, 0), weights, rewards, discounts)
+
+    def compute_clone_loss(self, obs: Tensor, advice: Tensor) -> Tensor:
+        """Fit the policy to the controller's actions."""
+        return smooth_l1(self.nets.policy(obs).tanh() - CLONE_RANGE * advice, CLONE_CORNER).mean()
 
     def compute_critic_loss(self, states: Tensor, targets: Tensor, weights: Tensor) -> Tensor:
         """Fit the TD(λ) returns of the imagined rollouts."""

@@ -25,6 +25,7 @@ from slipstream.config.scenario_lists import list_scenarios
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs import registry
 from slipstream.envs.core import generators, instances, module_state, registrations
+from slipstream.envs.core.error_features import ErrorFeatures
 from slipstream.envs.core.infos import KeptInfo
 from slipstream.envs.core.native_vector import FirstOfBatch, Native, find_native
 from slipstream.envs.core.privileged import separate_entries
@@ -324,6 +325,9 @@ def adapt_spaces(run: Run, env: Any) -> None:
                 f"single agent's observations in {run.env}"
             )
         env.encoder = replace(env.encoder, offset=run.observation_offset, scale=run.observation_scale)
+    if run.observation_errors:
+        _check_error_features(run, env)
+        env.use_encoder(env.encoder.add_errors(run.observation_errors))
     critics = describe_critics(run)
     if critics is None:
         return
@@ -335,6 +339,12 @@ def adapt_spaces(run: Run, env: Any) -> None:
     else:
         check_bounds(run, env.head, env.decoder.space)
         env.head = make_squashed_head(env.head, critics)
+
+
+def _check_error_features(run: Run, env: Any) -> None:
+    is_single = isinstance(env, Copies | Native | FirstOfBatch)
+    if not (is_single and ErrorFeatures(run.observation_errors).fits(env.encoder.shape)):
+        raise ConfigError(f"observation_errors: they are not of a single agent's observations in {run.env}")
 
 
 def describe_critics(run: Run) -> Critics | None:

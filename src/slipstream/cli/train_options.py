@@ -67,14 +67,20 @@ def _join_tuned_names(arguments: list[str]) -> list[str]:
         if flag == "--tune":
             is_in_tune = True
             names.append(value)
+        elif flag == "--no-tune":
+            is_in_tune = False
+            names.append("false")
         elif is_in_tune and (re.fullmatch(r"[\w.,]+", flag) or not (argument.startswith("--") or any(names))):
             names.append(argument)
         else:
             is_in_tune = False
             others.append(argument)
-    if names and not any(names):
-        raise ConfigError("--tune: needs the names of the controller's parameters, as in --tune kp=0.1:20 ki")
-    return [*others, "--tune", " ".join(names).strip()] if names else others
+    words = " ".join(names).strip() or "true"
+    if "false" in names and words != "false":
+        raise ConfigError("--no-tune: contradicts --tune; give only one of them")
+    if words.lower() in ("true", "false"):
+        return [*others, f"--finds-gains={words}"] if names else others
+    return [*others, "--tune", words]
 
 
 def _complete_robust(arguments: list[str]) -> list[str]:

@@ -93,6 +93,7 @@ class BaseFacts:
         limit_to_units: the largest ratio of an action's range to its unit.
         sample: the fields of its `ControllerSample`.
         parameters: `Residual.parameters`.
+        errors: `Run.observation_errors`, and `error_names` their description.
         has_real_actions: they are one Box of real numbers.
         guess_reason: why `noise` is a guess; empty if it was calibrated, or the user has given it.
     """
@@ -110,6 +111,8 @@ class BaseFacts:
     parameters: tuple[str, ...] = ()
     has_real_actions: bool = False
     guess_reason: str = ""
+    errors: tuple[str, ...] = ()
+    error_names: str = ""
 
 
 @dataclass(frozen=True)

@@ -236,6 +236,8 @@ class Residual:
     """Those of `tune`, each as JSON with the controller's own value and its range."""
     values: tuple[float, ...] = option((), documented=False)
     """Their flat elements, as a time budget has tuned them before its race."""
+    races_gains: bool = option(False, documented=False, kw_only=True)
+    """They are tuned unasked. The tuned controller is then only a rival, and a network corrects the untuned one."""
 
 
 @dataclass(frozen=True)

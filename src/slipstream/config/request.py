@@ -16,7 +16,7 @@ from slipstream.config.registry import expand_a2c, get_hyperparameter_class, get
 from slipstream.config.robust import normalize_robust
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import normalize_scenarios
-from slipstream.config.tuning import list_implied_options, normalize_tune
+from slipstream.config.tuning import expand_tune, list_implied_options
 from slipstream.config.values import KWARGS, Json, coerce, flatten_options, nest_options, replace_aliases
 from slipstream.config.yaml_files import SEARCH_HEADING
 from slipstream.errors import ConfigError, abbreviate_value
@@ -95,7 +95,7 @@ def expand_aliases(settings: Mapping[str, object], folder: Path = Path()) -> Jso
     if "constraints" in options:
         options["constraints"] = normalize_constraints(options["constraints"])
     if "tune" in options:
-        options["tune"] = normalize_tune(options["tune"])
+        options |= expand_tune(options.pop("tune"))
     if "robust" in options:
         options["robust"] = normalize_robust(options["robust"])
     if algorithm:

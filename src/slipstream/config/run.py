@@ -170,7 +170,19 @@ class Run(Compatibility):
         kw_only=True,
     )
     """Parameters of the controller of `base` to tune, as in `kp=0.1:20 ki inner.kd`: arguments of its class or
-    function, or dotted attributes. Without a range, within a factor of 100. A time budget then also trains networks."""
+    function, or dotted attributes. Without a range, within a factor of 100. A time budget then also trains networks.
+    true: its gains, which Slipstream finds. A time budget races those by default, and false turns that off."""
+    finds_gains: bool | None = option(
+        None,
+        needs=(
+            requires("run.base", "is tune true, which tunes your controller; give that as base", only_for=(True,)),
+            excludes("run.init", "is tune true, which is incompatible with init", only_for=(True,)),
+        ),
+        fixed=True,
+        documented=False,
+        kw_only=True,
+    )
+    """The truth value that was given as `tune`."""
     teacher: Literal["controller", "log"] | None = option(None, documented=False, kw_only=True)
     """What `init` names, if that is cloned."""
     cloning_steps: int = option(0, documented=False, kw_only=True)
@@ -323,6 +335,19 @@ class Run(Compatibility):
     """Offset subtracted from each feature in float64, before the conversion to float32."""
     observation_scale: tuple[float, ...] = option((), fixed=True, in_policy=True, documented=False, kw_only=True)
     """Factor of each feature, applied after observation_offset."""
+    error_features: bool | None = option(
+        None,
+        group="environment",
+        needs=(
+            requires("run.base", "are found in the episodes of your controller; give that as base", only_for=(True,)),
+        ),
+        fixed=True,
+        kw_only=True,
+    )
+    """The networks also see the differences between features and their set points, and sharply peaked features on a
+    logarithmic scale. Both are found in the episodes of the controller of `base`. Default: yes for MBPG."""
+    observation_errors: tuple[str, ...] = option((), fixed=True, in_policy=True, documented=False, kw_only=True)
+    """Those features, each as JSON: its index, that of its set point, its centre and its width."""
     normalize_rewards: bool = option(False, group="environment", fixed=True, in_policy=True)
     """Divide rewards by the running standard deviation of the discounted return."""
     unit_invariant: bool = option(False, group="environment", fixed=True, in_policy=True, kw_only=True)
@@ -495,7 +520,9 @@ class Run(Compatibility):
     @property
     def awaits_tuning(self) -> bool:
         """Whether it is a time budget that has yet to tune the controller for its networks."""
-        return bool(self.tune) and not (self.only_tunes or self.residual.values)
+        options = self.residual
+        has_names = options.parameters if options.races_gains else self.tune or self.finds_gains
+        return bool(has_names) and not (self.only_tunes or options.values)
 
     @property
     def first_step(self) -> int:

@@ -15,7 +15,15 @@ from slipstream.errors import ConfigError, abbreviate_value
 
 ALGORITHM = "cmaes"
 ONLY_TUNES = {"algorithm": ALGORITHM, "residual.form": "parameters"}
+RACES_GAINS = {"finds_gains": True, "residual.races_gains": True}
+TRUTH = {"true": True, "false": False}
 EXAMPLE = "{'kp': (0.1, 20), 'ki': None}, or --tune kp=0.1:20 ki"
+
+
+def expand_tune(given: object) -> Json:
+    """Return the options that a value of `tune` stands for; raises as `normalize_tune`."""
+    truth = TRUTH.get(given.strip().lower()) if isinstance(given, str) else given
+    return {"finds_gains": truth} if isinstance(truth, bool) else {"tune": normalize_tune(given)}
 
 
 def normalize_tune(given: object) -> Json:
@@ -72,12 +80,21 @@ def list_implied_options(stated: Json, config: Run | None) -> Json:
         ConfigError: a whole configuration would ignore `tune`.
     """
     if config is not None:
-        if stated.get("tune", config.tune) != config.tune or config.awaits_tuning:
+        is_asked = stated.get("finds_gains") and not config.finds_gains
+        if stated.get("tune", config.tune) != config.tune or is_asked or config.awaits_tuning:
             raise ConfigError("tune: its options are derived, so it is not for a whole configuration; give single ones")
         return {}
-    if not (stated.get("tune") and stated.get("base")) or stated.get("residual.values"):
+    if not ((stated.get("tune") or stated.get("finds_gains")) and stated.get("base")) or stated.get("residual.values"):
         return {}
     only_tunes = not stated.get("time_budget") or stated.get("residual.form") == "parameters"
     if "algorithm" in stated:
         only_tunes = find_algorithm(stated["algorithm"]).Search is not None
     return {name: value for name, value in ONLY_TUNES.items() if only_tunes and name not in stated}
+
+
+def should_race_gains(stated: Json) -> bool:
+    """Tell whether a new run tunes its controller unasked: it has a time budget, and leaves all means to that."""
+    has_choice = any(name in ("algorithm", "finds_gains") or name.startswith("residual.") for name in stated)
+    has_start = stated.get("tune") or stated.get("init")
+    is_judged = stated.get("verdict", True)
+    return bool(stated.get("base") and stated.get("time_budget") and is_judged and not (has_choice or has_start))

@@ -129,6 +129,7 @@ class ResidualOptions(TypedDict, total=False):
     table: str
     parameters: Sequence[str]
     values: Sequence[float]
+    races_gains: bool
 
 
 class LimitsOptions(TypedDict, total=False):
@@ -195,6 +196,7 @@ class AlgoOptions(TypedDict, total=False):
     population: int
     step_size: float
     max_episodes: int
+    part_steps: int
     episode_steps: int
     full_covariance: int
     active: bool | None
@@ -228,6 +230,7 @@ class AlgoOptions(TypedDict, total=False):
     action_limit: float
     trace_decay: float
     find_exogenous: bool
+    clone_base: bool
     width: int
     model_width: int
     capacity: int
@@ -280,7 +283,8 @@ class TrainOptions(TypedDict, total=False):
     init: object
     network: object
     base: object
-    tune: Mapping[str, object]
+    tune: Mapping[str, object] | Sequence[str] | str | bool
+    finds_gains: bool | None
     critic_steps: int
     relative_noise: float
     total_steps: int
@@ -362,6 +366,8 @@ class TrainOptions(TypedDict, total=False):
     test_scenarios: int
     observation_offset: Sequence[float]
     observation_scale: Sequence[float]
+    error_features: bool | None
+    observation_errors: Sequence[str]
     explore_ranges: Sequence[float]
     num_envs: int
     n_envs: int

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import copy
 import dataclasses
 import functools
@@ -18,6 +19,7 @@ from slipstream.envs.episode_context import EpisodeEnvironment
 from slipstream.errors import ConfigError, format_one_line
 
 MAX_LISTED_DEPTH, MAX_LISTED_MEMBERS = 4, 100
+MAX_SEARCHED_OBJECTS = 200
 USUAL_SETTINGS = ("dt", "sample_time", "time_step", "setpoint", "seed")  # numbers that nobody would tune
 SEQUENCES = list, tuple, np.ndarray
 MISSING = object()
@@ -202,6 +204,40 @@ def list_attributes(instance: object) -> list[str]:
 def list_numbers(instance: object) -> dict[str, Any]:
     """Return the numbers of an episode's controller by their dotted names, also the private ones."""
     return dict(each for root in _list_roots(instance) for each in _walk_members(root, MAX_LISTED_DEPTH, "__"))
+
+
+def list_stored_numbers(instance: object) -> dict[str, Any]:
+    """Return the public numbers that an episode's controller stores, by their dotted names.
+
+    No property is called, and the search of a large object ends early.
+    """
+    numbers = {}
+    waiting = collections.deque[tuple[object, tuple[str, ...]]]((root, ()) for root in _list_roots(instance))
+    seen: set[int] = set()
+    while waiting and len(seen) < MAX_SEARCHED_OBJECTS:
+        holder, path = waiting.popleft()
+        if id(holder) in seen:
+            continue
+        seen.add(id(holder))
+        for name in _list_stored_names(holder)[:MAX_LISTED_MEMBERS]:
+            member = _read_member(holder, name)
+            if is_numeric(member):
+                numbers[".".join((*path, name))] = member
+            elif len(path) + 1 < MAX_LISTED_DEPTH and not inspect.isroutine(member) and _has_members(member):
+                waiting.append((member, (*path, name)))
+    return numbers
+
+
+def _list_stored_names(holder: object) -> list[str]:
+    if isinstance(holder, dict):
+        names = list(map(str, holder))
+    elif isinstance(holder, list | tuple):
+        names = list(getattr(holder, "_fields", map(str, range(len(holder)))))  # only a named tuple has them
+    else:
+        members = [pair for kind in type(holder).__mro__ for pair in vars(kind).items()]
+        of_class = [name for name, each in members if inspect.ismemberdescriptor(each) or not hasattr(each, "__get__")]
+        names = [*getattr(holder, "__dict__", ()), *of_class]  # one with slots has none
+    return [name for name in dict.fromkeys(names) if (name.isidentifier() and name[0] != "_") or name.isdecimal()]
 
 
 def _walk_members(holder: object, depth: int, hidden_prefix: str) -> Iterator[tuple[str, Any]]:

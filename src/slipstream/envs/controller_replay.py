@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from copy import deepcopy
 
 import numpy as np
@@ -24,6 +24,7 @@ class ControllerReplay:
     Attributes:
         is_random: the controller has drawn from a random generator in one of them.
         seconds: of the calls in the last one, on its clock.
+        function: what has computed the actions of the last one.
     """
 
     def __init__(self, controller: Controller, decoder: Actions, situations: Sequence[Situation]) -> None:
@@ -32,13 +33,24 @@ class ControllerReplay:
         self.situations = situations
         self.is_random = False
         self.seconds = 0.0
+        self.function: object = None
 
-    def replay(self, pauses_seconds: float = 0.0, read_time: Callable[[], float] = float) -> Array:
-        """Return the actions as rows; raises ConfigError if the controller fails."""
-        episode = ControlledEpisode(self.controller, self.decoder)
+    def replay(
+        self,
+        pauses_seconds: float = 0.0,
+        read_time: Callable[[], float] = float,
+        parameters: Mapping[str, object] = {},
+        constants: Collection[str] = (),
+    ) -> Array:
+        """Return the actions as rows, with tuned `parameters` as in `ControlledEpisode`.
+
+        Raises:
+            ConfigError: the controller fails.
+        """
+        episode = ControlledEpisode(self.controller, self.decoder, parameters=parameters, constants=constants)
         actions = []
         with fix_generators(list_controller_generators(self.controller)) as shared:
-            function = episode.begin(self.situations[0])
+            function = self.function = episode.begin(self.situations[0])
             with fix_generators(list_controller_generators(function)) as own:
                 begun = read_time()
                 for situation in self.situations:

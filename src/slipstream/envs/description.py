@@ -64,7 +64,7 @@ class Description:
         shape: of an encoded observation, which has `dtype`.
         head: the policy's distribution over actions.
         images_apart: images in a Dict or Tuple stay images.
-        offset, scale: see `Observations`.
+        offset, scale, errors: see `Observations`.
         stack: frames in an observation.
         reward_clip: rewards are clipped to [-1, 1] for learning.
         two_players: a zero-sum game in which the players take turns.
@@ -94,6 +94,7 @@ class Description:
     costs: int = 0
     has_masks: bool = field(default=False, compare=False)
     privileged: int = 0
+    errors: tuple[str, ...] = ()
 
     @property
     def outer(self) -> Description:
@@ -105,7 +106,7 @@ class Description:
         """The encoder of a single agent's observations."""
         encoder = make_observation_encoder(self.observation_space, self.images_apart)
         shape = self.shape if self.privileged else encoder.shape
-        return replace(encoder, shape=shape, offset=self.offset, scale=self.scale)
+        return replace(encoder, shape=shape, offset=self.offset, scale=self.scale).add_errors(self.errors)
 
     @cached_property
     def decoder(self) -> Actions:
@@ -206,6 +207,7 @@ class Description:
             **({} if self.plant is None else {"plant": self.plant.to_dict()}),
             **({"costs": self.costs} if self.costs else {}),
             **({"privileged": self.privileged} if self.privileged else {}),
+            **({"errors": list(self.errors)} if self.errors else {}),
             **({"has_masks": True} if self.has_masks else {}),
         }
 
@@ -221,6 +223,7 @@ class Description:
             plant=Description.from_dict(data["plant"]) if "plant" in data else None,
             costs=data.get("costs", 0),
             privileged=data.get("privileged", 0),
+            errors=tuple(data.get("errors", ())),
             has_masks=bool(data.get("has_masks")),
             **{name: arguments.decode(data[name]) for name in PLAIN},
         )
@@ -252,6 +255,7 @@ def describe(env: Any) -> Description:
         images_apart=env.encoder.parts is not None,
         offset=env.encoder.offset,
         scale=env.encoder.scale,
+        errors=env.encoder.errors,
         stack=int(getattr(env, "stack", 1)),
         reward_clip=bool(getattr(env, "reward_clip", False)),
         two_players=hasattr(env, "player"),

@@ -241,6 +241,7 @@ def _label_test(finished: FinishedRun, scenarios: Scenarios, known: Labels) -> L
         choice_split=scenario_lists.find_split(run, "validation"),
         leaked_scenario=scenario_lists.find_leaked_scenario(run, objects, _list_former_scenarios(finished)),
         tunable=list_tunable(run, objects),
+        races_gains=run.residual.races_gains,
         actuators=() if finished.env is None or TRAVEL in run.metrics else tuple(name_actuators(finished.env)),
         reads_environment=finished.reads_environment,
     )

@@ -26,6 +26,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.machine import count_usable_cores, measure_free_memory
 from slipstream.config.request import Request, read_request
 from slipstream.config.run import EXTERNAL, Residual, Run, UserObjects
+from slipstream.config.tuning import RACES_GAINS, should_race_gains
 from slipstream.config.user_objects import ControllerSample
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
@@ -141,6 +142,8 @@ def plan_run(
         request = replace(request, config=separate_large_arguments(replace(request.config, **overridden), objects))
     inherited, objects = _inherit_options(request, objects)
     request = _spare_bounded_plant(replace(request, inherited=inherited))
+    if request.config is None and not request.exclusive and should_race_gains(request.stated):
+        request = request.with_arguments(RACES_GAINS)
     objects = capture_further_modules(objects, *map(request.stated.get, ("base", "init", "against")))
     is_auto = request.stated.get("device", request.config and request.config.device) == "auto"
     if is_auto:
@@ -264,8 +267,11 @@ def _make_probe_run(request: Request, access: Access) -> Run:
     has_output_noise = run.residual.form == "output"
     noise = run.residual.noise if has_output_noise else UNUSED_NOISE
     residual = Residual("none", noise, run.residual.limit, parameters=run.residual.parameters)
+    residual = replace(residual, races_gains=run.residual.races_gains)
     run = replace(run, robust={}, plant_scales=None)
-    return replace(run, copies=copies, observation_offset=(), observation_scale=(), residual=residual)
+    return replace(
+        run, copies=copies, observation_offset=(), observation_scale=(), observation_errors=(), residual=residual
+    )
 
 
 def _check_bounds(run: Run, stated: Json) -> None:

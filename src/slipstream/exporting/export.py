@@ -111,7 +111,7 @@ def export(
         run: a run directory, a checkpoint in it, a policy file, or the result of `train`.
         format: `onnx`, `torchscript`, `torch.export`, `numpy` or `c`; `policy` is the file of `Policy.save`.
             `json` and `yaml` hold the values of `tune`. Default: the format that the suffix of `out` names, or else
-            `onnx`, and `json` for a tuned controller.
+            `onnx`, and `json` for a controller that was tuned on request.
         out: the file; default `exports/<env>-step<steps>` with the format's suffix in the run directory.
         tolerance: the largest difference from the original on 1,000 observations, relative to numbers above 1.
         env: the environment's factory, for a run trained with a callable.
@@ -141,15 +141,18 @@ def export(
 
     policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs, base=base)
     if format is None:
-        format = "json" if policy.is_controller_alone and policy.parameters and opset is None else "onnx"
+        has_asked = policy.parameters and not policy.run.residual.races_gains
+        format = "json" if policy.is_controller_alone and has_asked and opset is None else "onnx"
     if format in ("policy", *OF_VALUES):
         suffix = SUFFIX if format == "policy" else f".{format}"
         file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", suffix)
         return _export_unverified(run, format, policy, file)
     from slipstream.exporting import formats
+    from slipstream.policies.exported_network import choose_network
     from slipstream.policies.standalone import explain_lack_of_module
 
     kind = formats.check(format)
+    policy = choose_network(policy)
     if reason := explain_lack_of_module(policy):
         raise ConfigError(f"{Path(run)}: {reason}")
     file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", kind.suffix)

@@ -36,7 +36,7 @@ def write(standalone: Standalone, path: Path, about: Json) -> None:
         ConfigError: as `translate_policy`.
     """
     layers = None
-    if isinstance(standalone.space, spaces.Box) and standalone.last_action is None:
+    if isinstance(standalone.space, spaces.Box) and standalone.last_action is None and standalone.errors is None:
         layers = standalone.kind.list_layers(standalone.network, standalone.has_value)
     arrays = _list_program(standalone) if layers is None else _list_normalization(standalone) | layers
     arrays |= {"kind": standalone.head.kind, "sizes": np.array(standalone.head.sizes)}

@@ -75,6 +75,8 @@ class Translation:
             size = self.network.state_size
             x = memory.translate_extension(program, given, program.take_columns(self.state, size, memory.size))
             self.state = program.take_columns(self.state, 0, size)
+        if self.policy.errors is not None:
+            x = self.policy.errors.translate(program, x)
         program.outputs = {"value": program.add_constant(0.0), "state_after": self.state}
         program.outputs["parameters"] = self.policy.kind.translate(self, self._normalize(x))
         if memory is not None:

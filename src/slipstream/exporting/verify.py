@@ -154,7 +154,9 @@ def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outp
     made, columns = [], np.resize(list(subject.agents) or [0], e.starts.shape[1])
     last = _LastActions(policy.description.outer.action_space) if policy.kind.remembers_action() else None
     for t, (rows, starts) in enumerate(zip(e.obs, e.starts, strict=True)):
-        rows = rows if last is None else last.insert(rows, starts)
+        if last is not None:  # the error features follow the last action, and do not depend on it
+            own, errors = np.split(rows, [rows.shape[1] - len(subject.encoder.errors)], 1)
+            rows = np.hstack([last.insert(own, starts), errors])
         seen = rows
         if policy.normalizer.obs:
             seen = np.zeros(rows.shape, np.float32)

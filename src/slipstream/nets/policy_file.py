@@ -45,6 +45,7 @@ class Usage:
         samples: its deterministic actions are clearly worse, so it samples by default.
         follows_base: no correction has beaten the controller of `base`, which therefore acts alone.
         follows_tuned: it acts alone with its tuned values, which the network has not beaten.
+        network_beats_base: that network has beaten the controller as it came.
         environments: the number that training had open, and whether their steps wait off the CPU.
     """
 
@@ -54,6 +55,7 @@ class Usage:
     waits: bool = False
     follows_base: bool = False
     follows_tuned: bool = False
+    network_beats_base: bool = False
 
     def __post_init__(self) -> None:
         if not all(isinstance(value, int) and value >= 0 for value in vars(self).values()):

@@ -25,6 +25,7 @@ from slipstream.config.presets import (
 from slipstream.config.registry import find_algorithm, list_built_in_names
 from slipstream.config.request import Request, find_foreign_options, is_exclusive
 from slipstream.config.run import Run
+from slipstream.config.tuning import RACES_GAINS
 from slipstream.config.values import KWARGS, Json, flatten_options, nest_options
 from slipstream.errors import ConfigError
 from slipstream.planning import defaults
@@ -43,7 +44,7 @@ from slipstream.planning.time_limits import estimate_speed, get_time_limit, shor
 
 MAX_LIGHT_WEIGHTS = 50_000  # of an MLP's hidden layers, up to which learning is faster than a Python environment
 # These select the preset or say what is trained, so every intermediate plan has them.
-DEFINING_OPTIONS = ("algorithm", "total_steps", "init", "base", "residual.noise", *KWARGS)
+DEFINING_OPTIONS = ("algorithm", "total_steps", "init", "base", "residual.noise", *RACES_GAINS, *KWARGS)
 # These follow from the other options, and later ones from earlier ones.
 LAYOUT_OPTIONS = (
     "split.schedule",

@@ -9,6 +9,7 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.run import Run
+from slipstream.envs.core.error_features import ErrorFeatures
 from slipstream.envs.core.spaces import (
     Space,
     count_features,
@@ -84,18 +85,22 @@ def _name_elements(prefix: str, path: tuple[object, ...], leaf: Space, count: in
     return [f"{name}[{i}]" for i in range(count)]
 
 
+def name_space_features(space: Space) -> list[str]:
+    """Name the elements that encode an observation of a space."""
+    leaves = list_leaf_paths(space)
+    return [name for path, leaf in leaves for name in _name_elements("observation", path, leaf, count_features(leaf))]
+
+
 def name_features(run: Run, env: Description) -> list[str]:
     """Name the elements of an encoded observation."""
-    names = []
-    for path, leaf in list_leaf_paths(env.observation_space):
-        names += _name_elements("observation", path, leaf, count_features(leaf))
+    names = name_space_features(env.observation_space)
     plant = env.plant
     if plant is not None and env.single_box and run.residual.form == "output":
         own = _name_elements("observation", (), plant.observation_space, count_features(plant.observation_space))
         added = ["base_action", "last_action_less_base"] if run.residual.last_action else ["base_action"]
         count = (len(names) - len(own)) // len(added)
         names = own + [name for each in added for name in _name_elements(each, (), plant.action_space, count)]
-    return names
+    return names + ErrorFeatures(env.errors).name_each(names)
 
 
 def list_feature_quantities(policy: Policy) -> list[Quantity]:

@@ -57,7 +57,7 @@ from slipstream.policies.finite import require_finite
 from slipstream.policies.resizing import ResizedPolicies
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
-from slipstream.store.delivery import TUNED_VALUES, read_delivery
+from slipstream.store.delivery import TUNED_VALUES, read_delivery, read_verdict
 from slipstream.verdict.decision import Delivery
 from slipstream.verdict.tuning import restore_containers
 
@@ -255,14 +255,16 @@ class Policy:
         Raises:
             ConfigError: the policy has no such output, is multi-agent, or has only the export format `policy`.
         """
+        from slipstream.policies.exported_network import choose_network
         from slipstream.policies.module import PolicyModule
         from slipstream.policies.standalone import explain_lack_of_module
 
-        if reason := explain_lack_of_module(self):
+        policy = choose_network(self)
+        if reason := explain_lack_of_module(policy):
             raise ArgumentError(f"as_module: {reason}")
         if self.description.team is not None:
             raise ArgumentError("as_module: this policy is multi-agent; `export` writes a file for each network")
-        return PolicyModule(self, output)
+        return PolicyModule(policy, output)
 
     @property
     def value_unit(self) -> float:
@@ -562,7 +564,9 @@ def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) ->
     longest = 0 if run.time_limit else max(loaded.state.get("lengths", ()), default=0)
     follows_base = bool(loaded.state.get("follows_base"))
     environments = run.worker_count * run.copies
-    return Usage(samples, int(longest), environments, bool(run.waits), follows_base, TUNED_VALUES in loaded.state)
+    usage = Usage(samples, int(longest), environments, bool(run.waits), follows_base, TUNED_VALUES in loaded.state)
+    verdict = read_verdict(loaded) if usage.follows_tuned else None
+    return replace(usage, network_beats_base=bool(verdict and verdict.tuning and verdict.tuning.network_beats_base))
 
 
 def has_mixed_strategy(run: Run, env: description.Description) -> bool:

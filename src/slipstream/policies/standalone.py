@@ -35,6 +35,7 @@ from slipstream.nets.heads import q_values
 from slipstream.nets.tables import Tables
 from slipstream.nets.torsos.module import TorsoModule
 from slipstream.policies.action_memory import ActionMemory
+from slipstream.policies.error_module import ErrorModule
 from slipstream.policies.subjects import Subject, TrainedPolicy, list_subjects
 from slipstream.rollout import Array
 
@@ -158,7 +159,8 @@ class Standalone(nn.Module):
         """`masks`: whether the environment has action masks. `subject`: of a team; `value`: it is an output."""
         super().__init__()
         subject = subject or list_subjects(policy)[0]
-        self.encoder, self.shape, self.head = subject.encoder, subject.encoder.shape, subject.head
+        self.encoder, self.shape, self.head = subject.encoder.without_errors, subject.encoder.shape, subject.head
+        self.errors = ErrorModule(subject.encoder.error_features) if subject.encoder.errors else None
         self.space = subject.encoder.space
         self.kind = policy.kind
         self.has_value = subject.has_value
@@ -228,6 +230,8 @@ class Standalone(nn.Module):
         if self.last_action is not None:
             obs = self.last_action.extend(given, before[:, self.network.state_size :])
             state = state[:, : self.network.state_size]
+        if self.errors is not None:
+            obs = self.errors(obs)
         if self.normalized:
             raw = obs
             obs = ((obs - self.mean) * self.scale).clamp(-CLIP, CLIP)

@@ -47,6 +47,8 @@ class _Adviser:
         options: dict[str, str | int] = {}
         if self.training.needs_policy_format and not self.record.is_tuned_controller(self.findings.player):
             options["format"] = "policy"
+        elif self.record.labels.races_gains and self.record.is_tuned_controller(self.findings.player):
+            options["format"] = "json"
         return [*(steps or [self._suggest_improvement()]), NextStep(Reason.EXPORT, "export", options)]
 
     def advise_others(self) -> Steps:

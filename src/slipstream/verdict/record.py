@@ -195,6 +195,7 @@ class Labels:
     choice_split: str = ""
     leaked_scenario: str = ""
     tunable: tuple[str, ...] = ()
+    races_gains: bool = False
     actuators: tuple[str, ...] = ()
     reads_environment: bool = False
     has_mixed_strategy: bool = False

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 
@@ -32,6 +32,9 @@ class Tuning:
         beats_base: the tuned controller has won its test against the controller as it came.
         is_in_policy: the run's policy acts with the tuned values.
         network: the comparison of the best network with the tuned controller, in a time budget.
+        is_unasked: a time budget has chosen the gains. Its networks correct the controller as it came.
+        network_beats_base: the best network would be delivered if there were no tuned controller.
+        corrects_untuned: the delivered policy is a correction of the controller as it came.
     """
 
     before: Json = field(default_factory=dict, hash=False)
@@ -43,11 +46,18 @@ class Tuning:
     is_in_policy: bool = False
     network: Comparison | None = None
     containers: dict[str, str] = field(default_factory=dict, hash=False)
+    is_unasked: bool = False
+    network_beats_base: bool = False
+    corrects_untuned: bool = False
 
     @property
     def to_install(self) -> Json:
-        """The tuned values if they have won, alone or under a correction, and else the controller's own."""
-        return self.after if self.beats_base or self.is_in_policy else self.before
+        """The tuned values if they have won, alone or under a correction, and else the controller's own.
+
+        A delivered correction of the controller as it came needs that one's values.
+        """
+        is_alone = self.beats_base and not self.corrects_untuned
+        return self.after if is_alone or self.is_in_policy else self.before
 
 
 def summarize_tuning(assessment: Assessment, findings: Findings) -> Tuning | None:
@@ -60,6 +70,9 @@ def summarize_tuning(assessment: Assessment, findings: Findings) -> Tuning | Non
     holder = TUNED if TUNED in record.plays else shown
     is_played = holder in estimates and record.is_tuned_controller(holder)
     own = findings if holder == shown else assessment.examine(holder, findings.test_number)
+    network = FINAL if shown == TUNED else shown
+    is_unasked = record.labels.races_gains
+    is_correction = findings.beats_base and shown != TUNED and record.labels.form != "none"
     return Tuning(
         before=record.plays[BASE].parameters,
         after=record.plays[holder].parameters,
@@ -67,10 +80,18 @@ def summarize_tuning(assessment: Assessment, findings: Findings) -> Tuning | Non
         mean=estimates[holder].interval.mean if is_played else None,
         base_mean=estimates[BASE].interval.mean if BASE in estimates else None,
         beats_base=is_played and own.beats_base,
-        is_in_policy=findings.beats_base and (shown == TUNED or record.labels.form != "none"),
-        network=_compare_network(assessment, FINAL if shown == TUNED else shown, findings.test_number),
+        is_in_policy=(findings.beats_base and shown == TUNED) or (is_correction and not is_unasked),
+        network=_compare_network(assessment, network, findings.test_number),
         containers=record.plays[BASE].containers,
+        is_unasked=is_unasked,
+        network_beats_base=network in estimates
+        and _beats_base_alone(assessment.examine(network, findings.test_number)),
+        corrects_untuned=is_correction and is_unasked,
     )
+
+
+def _beats_base_alone(findings: Findings) -> bool:
+    return replace(findings, opponents=tuple(each for each in findings.opponents if each != TUNED)).beats_base
 
 
 def _compare_network(assessment: Assessment, network: PlayerId, test_number: int) -> Comparison | None:
@@ -106,6 +127,8 @@ def describe_values(tuning: Tuning) -> str:
         f"{name} from {format_value(old)} to {format_new_value(tuning, name)}" for name, old in tuning.before.items()
     ]
     text = ", ".join(changes) + ("; a wider range may be better" if tuning.on_bounds else "")
+    if tuning.corrects_untuned and tuning.mean is not None:
+        return f"{text}; these values alone return {format_figure(tuning.mean)}, and the policy keeps the old ones"
     if tuning.beats_base:
         return text
     if tuning.mean is None:

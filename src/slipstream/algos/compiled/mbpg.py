@@ -111,12 +111,21 @@ class CompiledGradients:
         gradient = self.nets.critic.backward_to_weights(states, (weights * error / size)[:, None])
         return float((weights * size).sum()), gradient
 
+    def differentiate_clone(self, obs: Array, advice: Array) -> tuple[float, Array]:
+        """See `Losses.compute_clone_loss`."""
+        action = np.tanh(self.nets.policy.forward(obs, TO_WEIGHTS))
+        error = action - mbpg.CLONE_RANGE * advice
+        size = np.sqrt(error * error + mbpg.CLONE_CORNER**2)
+        slope = error / size * (1 - action * action) / size.size
+        return float(size.mean()), self.nets.policy.backward_to_weights(obs, slope)
+
     def _list_common_arguments(self, rows: int, has_policy: bool) -> list[object]:
         model = self.nets.model
         policy = self.nets.policy
         of_model = [model.weights, model.sizes.width, model.reserve_tape(rows)]
         of_policy = [policy.weights if has_policy else None, policy.sizes.width, policy.reserve_tape(rows)]
-        return [*of_model, *of_policy, self.plant.ratio, self.plant.modelled]
+        plant = self.plant
+        return [*of_model, *of_policy, plant.ratio, plant.modelled, plant.sources, plant.coefficients]
 
     def _roll_out(self, start: Array, actions: Array, given: Array, errors: Array | None) -> tuple[Array, Array, float]:
         """With `errors` the policy acts, and `actions` are its noise."""

@@ -45,6 +45,7 @@ SAME = (
     "normalize_observations",
     "observation_offset",
     "observation_scale",
+    "observation_errors",
     "net.activation",
     "net.centre",
     "net.relative_goals",

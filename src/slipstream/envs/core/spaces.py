@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, cached_property, partial
 from typing import Any
 from zlib import crc32
@@ -13,6 +13,7 @@ from zlib import crc32
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.envs.core.error_features import ErrorFeatures
 from slipstream.envs.core.sequences import Padded
 from slipstream.errors import ConfigError, format_one_line
 from slipstream.nets.distributions import Head
@@ -42,6 +43,8 @@ class Observations:
     The floats of a Box are (x - `offset`) * `scale`, computed in float64; both are empty where they change nothing.
 
     The entries of `privileged` follow those of a Dict. Without them, the rest of `shape` is zero.
+
+    The features of `errors` come last; see `error_features.py`.
     """
 
     space: Space
@@ -51,6 +54,7 @@ class Observations:
     offset: tuple[float, ...] = ()
     scale: tuple[float, ...] = ()
     privileged: spaces.Dict | None = None
+    errors: tuple[str, ...] = ()
 
     def encode(self, obs: Any, lead: tuple[int, ...] = ()) -> Array:
         """Encode one observation, or a batch with leading shape `lead`, as the network's array (a copy or a cast).
@@ -58,6 +62,8 @@ class Observations:
         Raises:
             ConfigError: it cannot be of the space: another shape, a missing key, an index out of range.
         """
+        if self.errors:
+            return self.error_features.extend(self.without_errors.encode(obs, lead))
         path: tuple[Any, ...] = ()
         try:
             if isinstance(self.space, Padded):
@@ -90,7 +96,21 @@ class Observations:
     def as_is(self) -> tuple[int, ...] | None:
         """The shape of arrays whose encoding is only a cast to float32; None if there are none."""
         plain = isinstance(self.space, spaces.Box) and self.dtype == np.float32 and self._affine is None
-        return self.shape if plain else None
+        return self.shape if plain and not self.errors else None
+
+    def add_errors(self, errors: tuple[str, ...]) -> Observations:
+        """Return the encoder of a row of floats with these features after its own."""
+        return replace(self, shape=(self.floats + len(errors),), errors=errors) if errors else self
+
+    @cached_property
+    def error_features(self) -> ErrorFeatures:
+        """Those of `errors`."""
+        return ErrorFeatures(self.errors)
+
+    @cached_property
+    def without_errors(self) -> Observations:
+        """The encoder of the observation's own features."""
+        return replace(self, shape=(self.floats - len(self.errors),), errors=()) if self.errors else self
 
     @cached_property
     def _affine(self) -> Affine | None:

@@ -17,7 +17,7 @@ from slipstream.envs.core.batch_types import BatchTransform
 from slipstream.envs.core.rows import select_rows, stack_rows
 from slipstream.envs.core.spaces import Space, make_action_decoder
 from slipstream.envs.residual.forms import OutputForm, ParameterForm, make_form
-from slipstream.envs.residual.parameters import list_class_constants, read_tuned_values
+from slipstream.envs.residual.parameters import list_class_constants, read_corrected_values
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
@@ -140,7 +140,7 @@ def make_correction(
 ) -> BatchTransform:
     """Make the transform in which a correction is trained; raises ConfigError if the form does not suit the spaces."""
     decoder = make_action_decoder(actions)
-    tuned = read_tuned_values(options)
+    tuned = read_corrected_values(options)
     constants = list_class_constants(options)
 
     def make_episode(values: Json | None) -> ControlledEpisode:

@@ -25,7 +25,7 @@ class Parameter:
     """A number or an array. `start`, `low` and `high` have its flat elements; one with `low` = `high` is fixed.
 
     `container` is what the controller keeps an array in, if that is no list: `array` or `tuple`. One that
-    `is_class_constant` is set before the constructor.
+    `is_class_constant` is set before the constructor. `step_factor` scales the steps of the search in it.
     """
 
     name: str
@@ -36,12 +36,15 @@ class Parameter:
     is_integer: bool
     container: str = ""
     is_class_constant: bool = False
+    step_factor: float = 1.0
 
     def to_text(self) -> str:
         """Return it as `Residual.parameters` holds it."""
         values = asdict(self)
         if not self.is_class_constant:  # a configuration of release 0.9 is compared with this text
             del values["is_class_constant"]
+        if self.step_factor == 1:
+            del values["step_factor"]
         return json.dumps(values)
 
     def shape_value(self, elements: Sequence[float] | Array) -> object:
@@ -65,7 +68,8 @@ class Parameters:
         self.is_log = np.sign(self.low) == np.sign(self.high)
         self.origin = np.clip(self.start[self.is_free], self.low, self.high)
         width = self._scale(self.high) - self._scale(self.low)
-        self.unit = np.where(self.is_log, np.minimum(width, MAX_LOG_UNIT), width)
+        factors = np.array([each.step_factor for each in self.each for _ in each.start])[self.is_free]
+        self.unit = factors * np.where(self.is_log, np.minimum(width, MAX_LOG_UNIT), width)
 
     def _scale(self, free: Array) -> Array:
         """Return logarithms where they apply, which rise with the value also below zero."""
@@ -123,6 +127,11 @@ def read_own_values(options: Residual) -> Json:
 def read_tuned_values(options: Residual) -> Json:
     """Return the values that a time budget has tuned before its race; nothing if it has not."""
     return Parameters(options.parameters).name_values(options.values) if options.values else {}
+
+
+def read_corrected_values(options: Residual) -> Json:
+    """Return the tuned values of the controller that a network corrects; nothing if that is the untuned one."""
+    return {} if options.races_gains else read_tuned_values(options)
 
 
 def list_class_constants(options: Residual) -> tuple[str, ...]:

@@ -12,7 +12,7 @@ from slipstream.envs.core import infos
 from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.spaces import make_action_decoder
 from slipstream.envs.residual.forms import ParameterForm, make_form
-from slipstream.envs.residual.parameters import list_class_constants, read_tuned_values
+from slipstream.envs.residual.parameters import list_class_constants, read_corrected_values
 from slipstream.envs.wrappers.delegate import Delegate, Reset, Stepped, strip_wrappers
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
@@ -24,7 +24,7 @@ class Corrected(Delegate):
     def __init__(self, env: Any, controller: Callable[..., Any], options: Residual) -> None:
         super().__init__(env)
         self._controller = controller
-        self._parameters = read_tuned_values(options)
+        self._parameters = read_corrected_values(options)
         self._constants = list_class_constants(options)
         self._decoder = make_action_decoder(env.action_space)
         self._form = make_form(env.observation_space, env.action_space, options)

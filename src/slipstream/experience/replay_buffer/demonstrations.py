@@ -47,7 +47,9 @@ class DemonstrationEpisodes:
             self.done[name].append(value)
 
     def restore_units(self, encoder: Observations) -> None:
-        """Undo the run's `observation_offset` and `observation_scale`, which another run does not have."""
+        """Undo the run's `observation_offset`, `observation_scale` and error features, which another run lacks."""
+        if encoder.errors:
+            self.done["obs"] = [obs[:, : -len(encoder.errors)] for obs in self.done["obs"]]
         if (affine := encoder.get_affine(slice(None), (-1,))) is not None:
             for obs in self.done["obs"]:
                 numbers = encoder.view_floats(obs.reshape(len(obs), -1))
@@ -117,6 +119,8 @@ def _has_same_axes(a: tuple[int, ...], b: tuple[int, ...]) -> bool:
 def _encode_observations(obs: Array, encoder: Observations, source: str) -> Array:
     """Encode logged observations for the network. They may have any dtype, and be encoded already or discrete."""
     space = encoder.space
+    if encoder.errors and not _has_same_axes(obs.shape[1:], encoder.shape):
+        return encoder.error_features.extend(_encode_observations(obs, encoder.without_errors, source))
     try:
         if _has_same_axes(obs.shape[1:], encoder.shape):
             if obs.dtype == encoder.dtype or encoder.dtype == np.float32:

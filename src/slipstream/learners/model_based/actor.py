@@ -39,7 +39,7 @@ class Actor:
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue only after a step that the learner has, as a replay knows no others."""
         slot = self.store.current
-        steps = State(self.explorer.description, slot.optimizer).transitions[: slot.steps]
+        steps = State(self.context.run, self.explorer.description, slot.optimizer).transitions[: slot.steps]
         is_own = (steps["worker"] == self.context.index) & (steps["incarnation"] == self.context.incarnation)
         if steps["serial"][is_own].max(initial=-1) + 1 != values["position"]["serial"]:
             raise ValueError("the checkpoint lacks their last steps")

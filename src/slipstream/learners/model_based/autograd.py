@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+import numpy as np
 import torch
 from torch import Tensor, from_numpy
 
@@ -28,8 +29,9 @@ class TorchGradients:
             layers.append([from_numpy(layer).requires_grad_() for layer in size.view_layers(flat)])
             nets.append(partial(apply_layers, layers[-1], ACTIVATIONS[size.activation]))
         self.layers = Networks(*layers)
-        ratio, modelled, low, high = map(from_numpy, plant[:4])
-        tensors = Plant(ratio, modelled, low, high, *plant[4:])
+        tensors: Plant[Tensor] = Plant._make(
+            from_numpy(each) if isinstance(each, np.ndarray) else each for each in plant
+        )
         self.losses: Losses = run.traits.Losses(run.algo, Networks(*nets), tensors)
 
     def predict_changes(self, start: Array, actions: Array, given: Array) -> Array:
@@ -69,6 +71,11 @@ class TorchGradients:
         """See `Losses.compute_critic_loss`."""
         loss = self.losses.compute_critic_loss(*map(from_numpy, (states, targets, weights)))
         return _differentiate(loss, self.layers.critic)
+
+    @torch.enable_grad()
+    def differentiate_clone(self, obs: Array, advice: Array) -> tuple[float, Array]:
+        """See `Losses.compute_clone_loss`."""
+        return _differentiate(self.losses.compute_clone_loss(from_numpy(obs), from_numpy(advice)), self.layers.policy)
 
 
 def _differentiate(loss: Tensor, layers: list[Tensor]) -> tuple[float, Array]:

@@ -8,9 +8,11 @@ from dataclasses import dataclass
 import numpy as np
 
 from slipstream.algos.mbpg import Hyperparameters, Plant, Sequences
+from slipstream.envs.core.error_features import ErrorFeatures
 from slipstream.rollout import Array
 
 MIN_EXOGENOUS_CHANGES = 10
+STEADY_CHANGES = 0.1  # of the steps
 MIN_TRACE_WEIGHT = 1e-3
 MAX_STANDARDIZED = 1e6  # so that the squares of a diverged plant stay finite
 
@@ -69,6 +71,23 @@ def find_exogenous_features(steps: Array) -> Array:
     return is_alike & (changes >= MIN_EXOGENOUS_CHANGES)
 
 
+def find_steady_set_points(steps: Array, errors: ErrorFeatures) -> Array:
+    """Mark those that seldom change. A model would let them drift, and that would swamp their errors."""
+    is_set_point = np.zeros(steps["obs"].shape[1], bool)
+    is_set_point[errors.set_points[errors.signs > 0]] = True
+    return np.asarray(is_set_point & ((steps["next_obs"] != steps["obs"]).mean(0) < STEADY_CHANGES))
+
+
+def standardize_errors(errors: ErrorFeatures, scales: Scales) -> tuple[Array, Array]:
+    """Return `Plant.sources` and `Plant.coefficients`."""
+    mean, scale = scales.mean.astype(np.float64), scales.obs.astype(np.float64)
+    first, second = errors.features, errors.set_points
+    offsets = mean[first] - errors.signs * mean[second] - errors.centres
+    inner = errors.factors * np.stack([scale[first], -errors.signs * scale[second], offsets])
+    outer = np.stack([~errors.is_compressed, errors.is_compressed, -mean[-len(errors) :]]) / scale[-len(errors) :]
+    return np.array([first, second], np.int32), np.vstack([inner, outer]).astype(np.float32)
+
+
 def compute_traces(changes: Array, positions: Array, decay: float) -> Array:
     """Compute the moving average of the changes before each row. `positions` count the rows of each sequence."""
     traces = np.zeros_like(changes)
@@ -97,7 +116,14 @@ class Dataset:
         remaining: the rows from each one to the end of its sequence.
     """
 
-    def __init__(self, hyper: Hyperparameters, steps: Array, scales: Scales, exogenous: Array) -> None:
+    def __init__(
+        self,
+        hyper: Hyperparameters,
+        steps: Array,
+        scales: Scales,
+        exogenous: Array,
+        errors: ErrorFeatures | None = None,
+    ) -> None:
         order = np.argsort(steps["worker"], kind="stable")
         steps = steps.take(order)
         rows = np.arange(len(steps))
@@ -114,6 +140,8 @@ class Dataset:
         changes = _standardize(steps["next_obs"] - steps["obs"], scales.change)
         ratio = scales.change / scales.obs
         next_obs = obs + changes * ratio
+        if errors:  # they follow from the other features, so the model predicts no change of them
+            changes[:, -len(errors) :] = 0
         last_actions = np.roll(steps["action"], 1, 0)
         last_actions[firsts] = 0
         traces = compute_traces(changes, rows - firsts[sequence], hyper.trace_decay)
@@ -140,6 +168,11 @@ class Dataset:
             terminal_reward=float(last.mean()) - lost_offset,
             terminal_scale=float(last.std()),
         )
+        if errors:
+            sources, coefficients = standardize_errors(errors, scales)
+            self.plant.low[-len(errors) :] = -MAX_STANDARDIZED
+            self.plant.high[-len(errors) :] = MAX_STANDARDIZED
+            self.plant = self.plant._replace(sources=sources, coefficients=coefficients)
 
     def sample_rows(self, rng: np.random.Generator, *shape: int) -> Array:
         """Sample rows with a probability that grows linearly with their time."""

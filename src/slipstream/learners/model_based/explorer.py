@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import asdict, dataclass
+from functools import partial
 from time import perf_counter
 
 import numpy as np
@@ -13,12 +15,16 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.batches.single_copy import LOST_OBSERVATION
+from slipstream.envs.controllers import ControlledEpisode
 from slipstream.envs.core import snapshot
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import describe
+from slipstream.envs.own_values import OwnValues
+from slipstream.errors import ConfigError
 from slipstream.experience.lagrangian import describe_outcome
 from slipstream.learners.model_based.policy import PolicyNetwork
-from slipstream.learners.model_based.state import describe_transition
+from slipstream.learners.model_based.state import clones_base, describe_transition
+from slipstream.policies.corrected import find_base
 from slipstream.rollout import Array, Saved, Step
 
 NOISE_STEPS = 50  # after which the size and the autocorrelation of the noise are sampled again
@@ -37,6 +43,7 @@ class Position:
     total: float = 0.0
     noise_size: float = 0.0
     autocorrelation: float = 0.0
+    is_advised: bool = False
 
 
 def _lacks_outcome(step: Step) -> bool:
@@ -44,8 +51,28 @@ def _lacks_outcome(step: Step) -> bool:
     return not step.terminated[0] and LOST_OBSERVATION in (step.last_infos or {}).get(0, {})
 
 
+class Adviser:
+    """The user's controller beside a batch of one environment, which has yet to be reset."""
+
+    def __init__(self, controller: Callable[..., object], env: Copies) -> None:
+        self.env = env
+        self.values = OwnValues(env)
+        self.begin_episode = partial(ControlledEpisode, controller, env.decoder)
+        self.episode = self.begin_episode()
+
+    def ask(self, is_first: bool) -> Array:
+        """Return its raw action `[1, actions]`; raises as `ControlledEpisode.ask`."""
+        if is_first:
+            self.episode = self.begin_episode()
+        return self.episode.encode(self.episode.ask(self.values.get_situation(0, self.env.obs, None)))[None]
+
+
 class Explorer:
-    """In the warm-up its first episodes come in pairs with one seed, which reveals the exogenous features."""
+    """In the warm-up its first episodes come in pairs with one seed, which reveals the exogenous features.
+
+    Attributes:
+        controller: acts in the warm-up, if the policy is to be its clone.
+    """
 
     def __init__(self, run: Run, objects: UserObjects, worker: int, incarnation: int) -> None:
         self.run = run
@@ -61,8 +88,9 @@ class Explorer:
         self.env = env
         self.description = describe(env)
         self.policy = PolicyNetwork(run, self.description)
-        self.transition = np.zeros(1, describe_transition(self.description))
+        self.transition = np.zeros(1, describe_transition(self.description, clones_base(run)))
         self.rng = np.random.default_rng(derive_seeds(run, Role.ACTIONS, worker, incarnation))
+        self.controller = Adviser(find_base(run, objects), env) if clones_base(run) else None
         self.noise = np.zeros(env.head.outputs)
         self.position = Position()
         self.unrecorded: tuple[float, int] | None = None  # the return and length of an episode without its last step
@@ -77,12 +105,14 @@ class Explorer:
             self._reset_environment()
         elif env.ended[0] or (position.probe % 2 and position.age == PROBE_STEPS):
             self._begin_episode()
+        position.is_advised = self.controller is not None and not version
         noise = self._sample_noise(version)
         failures: list[str] = []
         while True:
             begun = perf_counter()
             obs = env.obs.flatten()
-            action = self._choose_action(obs, noise)
+            advice = self._ask_controller() if position.is_advised else None
+            action = self._choose_action(obs, noise, advice)
             self.acting_seconds += perf_counter() - begun
             step = env.step(self.policy.centre + self.policy.limit * action)
             failures += step.failures
@@ -102,9 +132,20 @@ class Explorer:
         position.serial += 1
         position.age += 1
         position.total += float(step.reward[0])
-        costs = self._read_costs(step)
-        self.transition[0] = obs, next_obs, action[0], step.reward[0], step.terminated[0], *place, *costs
+        further = self._read_costs(step)
+        if self.controller is not None:
+            further = *further, np.nan if advice is None else advice[0]
+        self.transition[0] = obs, next_obs, action[0], step.reward[0], step.terminated[0], *place, *further
         return step
+
+    def _ask_controller(self) -> Array | None:
+        """Return its action within [-1, 1]; None if it has no answer where the noise has led."""
+        assert self.controller is not None
+        try:
+            raw = self.controller.ask(is_first=not self.position.age)
+        except ConfigError:
+            return None
+        return np.asarray(np.clip((raw - self.policy.centre) / self.policy.limit, -1, 1))
 
     def _read_costs(self, step: Step) -> tuple[object, ...]:
         meter = self.env.meter
@@ -136,14 +177,14 @@ class Explorer:
         innovation = math.sqrt(1 - position.autocorrelation**2) * self.rng.standard_normal(len(self.noise))
         self.noise = position.autocorrelation * self.noise + innovation
         size: float = self.run.algo.noise * position.noise_size
-        if not version and self.description.plant is None:
+        if not version and self.description.plant is None and self.controller is None:
             size *= WARMUP_NOISE_FACTOR
         return size * self.noise
 
-    def _choose_action(self, obs: Array, noise: Array) -> Array:
+    def _choose_action(self, obs: Array, noise: Array, advice: Array | None) -> Array:
         if not np.isfinite(obs).all():  # the environment must never get a NaN
             obs = self.policy.mean
-        action = self.policy.compute_unit_actions(obs[None]) + noise
+        action = (self.policy.compute_unit_actions(obs[None]) if advice is None else advice) + noise
         return np.asarray(np.fmin(np.fmax(action, -1), 1), np.float32)
 
     def save(self) -> Saved:
@@ -155,6 +196,8 @@ class Explorer:
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Execute the open episode again; raise ValueError if that is impossible."""
         self.position = Position(**values["position"])
+        if self.position.is_advised:
+            raise ValueError("the state of the controller in the warm-up is not stored")
         self.rng = snapshot.restore_generator(values["rng"])
         self.noise = arrays["noise"].copy()
         if values["episode"] is not None:

@@ -34,7 +34,7 @@ def read_findings(directory: Path) -> Findings:
     run = run_from_dict(loaded.state["config"])
     env = read_description(loaded.state["parts"])
     assert env is not None
-    state = State(env, {name.removeprefix("optimizer."): array for name, array in loaded.arrays.items()})
+    state = State(run, env, {name.removeprefix("optimizer."): array for name, array in loaded.arrays.items()})
     offset, factor = env.encoder.get_affine(slice(None), (-1,)) or (0.0, 1.0)
     values = offset + state.prediction[:, : state.counts[Count.PREDICTED_STEPS]].astype(np.float64) / factor
     predictions = {

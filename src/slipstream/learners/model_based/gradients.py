@@ -1,4 +1,4 @@
-"""The interface of the four gradients, and the choice between the kernels and autograd."""
+"""The interface of the gradients, and the choice between the kernels and autograd."""
 
 from __future__ import annotations
 
@@ -36,6 +36,9 @@ class Gradients(Protocol):
 
     def differentiate_critic(self, states: Array, targets: Array, weights: Array) -> tuple[float, Array]:
         """See `Losses.compute_critic_loss`."""
+
+    def differentiate_clone(self, obs: Array, advice: Array) -> tuple[float, Array]:
+        """See `Losses.compute_clone_loss`."""
 
 
 def find_kernels(run: Run) -> Library | None:

@@ -10,6 +10,7 @@ from slipstream.config.run import EXTERNAL, Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.learners.model_based.decisions import DECISIONS, MAX_ACTIONS
+from slipstream.learners.model_based.state import clones_base
 from slipstream.planning.gradient_options import ONLY_FOR_GRADIENTS
 from slipstream.planning.learner_kind import ExplorationNoise, LearnerKind, refuse_cheap_batch, require_seeded_episodes
 from slipstream.planning.plan import Plan
@@ -67,6 +68,8 @@ class Kind(LearnerKind):
             raise ConfigError(f"algorithm: {who} lacks a class `Losses`, as that of mbpg")
         if run.env == EXTERNAL:
             raise ConfigError(f"algorithm: {who} seeds its episodes, which an external environment cannot do")
+        if clones_base(run) and not (run.base and run.residual.form == "none"):
+            raise ConfigError("algo.clone_base: true needs your controller as base, and residual.form none")
         for name, value in changed.items():
             if name.startswith(ONLY_FOR_GRADIENTS) or (name == "device" and value != "auto"):
                 raise ConfigError(f"{name}: {value} is not supported by {who}")

@@ -15,17 +15,17 @@ from slipstream.rollout import Array
 MAX_DEVIATIONS = 30  # a validation plays a diverging episode to its end
 
 
-def read_shared_steps(directory: Path, step: int, env: Description) -> Array:
+def read_shared_steps(directory: Path, step: int, env: Description, has_advice: bool = False) -> Array:
     """Read those that apply at this step of the run, the newest episodes first."""
     found = find_shared_steps(directory, step)
     if found is None:
-        return np.zeros(0, describe_transition(env))
+        return np.zeros(0, describe_transition(env, has_advice))
     with np.load(found[0]) as file:
         arrays = dict(file)
     lengths = arrays["length"]
     episode = np.repeat(np.arange(len(lengths)), lengths)
     rows = np.arange(len(episode))
-    steps = np.zeros(len(rows), describe_transition(env))
+    steps = np.zeros(len(rows), describe_transition(env, has_advice))
     steps["obs"] = arrays["obs"][rows + episode]
     steps["next_obs"] = arrays["obs"][rows + episode + 1]
     steps["action"] = env.decoder.encode(arrays["action"])
@@ -33,6 +33,8 @@ def read_shared_steps(directory: Path, step: int, env: Description) -> Array:
     steps["age"] = rows - (lengths.cumsum() - lengths)[episode]
     steps["terminated"] = arrays["terminated"][episode] & (steps["age"] == lengths[episode] - 1)
     steps["worker"] = -1
+    if has_advice:
+        steps["advice"] = np.nan
     return steps
 
 

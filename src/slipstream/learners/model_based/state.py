@@ -27,18 +27,25 @@ class Count(IntEnum):
     FIRST_STEP = 3  # earlier ones had other `env_kwargs`
 
 
-def describe_transition(env: Description) -> np.dtype[np.void]:
+def describe_transition(env: Description, has_advice: bool = False) -> np.dtype[np.void]:
     """Return the type of one step.
 
     `serial` counts the steps of a worker's incarnation, and `age` those of an episode. `probe` numbers the first
     episodes, of which 2k - 1 and 2k share a seed, and is 0 afterwards. `version` is that of the policy.
     With constraints it has its `costs`, and an `outcome` for the Lagrangian, which is NaN unless an episode ends.
+    `advice` is the action of a controller that is cloned, and NaN where it was not asked.
     """
     features = (math.prod(env.shape),)
     numbers = [("obs", "f4", features), ("next_obs", "f4", features), ("action", "f4", (env.head.outputs,))]
     counts = ("terminated", "age", "probe", "worker", "incarnation", "serial", "version")
     constrained = [("costs", "f4", (env.costs,)), ("outcome", "f4", (2 + env.costs,))] if env.costs else []
-    return np.dtype([*numbers, ("reward", "f4"), *((name, "i4") for name in counts), *constrained])
+    advice = [("advice", "f4", (env.head.outputs,))] if has_advice else []
+    return np.dtype([*numbers, ("reward", "f4"), *((name, "i4") for name in counts), *constrained, *advice])
+
+
+def clones_base(run: Run) -> bool:
+    """Tell whether the controller plays the warm-up. A user's copy of the algorithm may lack the option."""
+    return bool(vars(run.algo).get("clone_base"))
 
 
 def size_networks(run: Run, env: Description) -> Networks[SkipMLP]:
@@ -58,7 +65,7 @@ def list_state_sizes(run: Run, env: Description) -> dict[str, int]:
     """Count the float32 of each array of the state."""
     features = math.prod(env.shape)
     sizes = {
-        "transitions": run.algo.capacity * describe_transition(env).itemsize // 4,
+        "transitions": run.algo.capacity * describe_transition(env, clones_base(run)).itemsize // 4,
         "counts": 2 * len(Count),
         "change_scale": features,
         "reward_moments": 2,
@@ -84,9 +91,9 @@ class State:
         prediction: the real and the predicted observations of a sequence that the model had not seen.
     """
 
-    def __init__(self, env: Description, arrays: Mapping[str, Array]) -> None:
+    def __init__(self, run: Run, env: Description, arrays: Mapping[str, Array]) -> None:
         self.arrays = arrays
-        self.transitions = arrays["transitions"].view(describe_transition(env))
+        self.transitions = arrays["transitions"].view(describe_transition(env, clones_base(run)))
         self.counts = arrays["counts"].view(np.int64)
         self.change_scale = arrays["change_scale"]
         self.reward_moments = arrays["reward_moments"]

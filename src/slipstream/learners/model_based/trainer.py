@@ -29,7 +29,7 @@ from slipstream.learners.model_based.hazard import restrict_termination
 from slipstream.learners.model_based.muon import Muon
 from slipstream.learners.model_based.policy import IMAGINED_NOISE, PolicyNetwork
 from slipstream.learners.model_based.shared_steps import add_shared_steps
-from slipstream.learners.model_based.state import Count, State, size_networks
+from slipstream.learners.model_based.state import Count, State, clones_base, size_networks
 from slipstream.rollout import Array
 from slipstream.store.named_numbers import MULTIPLIER
 
@@ -38,6 +38,7 @@ MODEL_STEPS = 4
 BATCH_SIZE = 256  # of the reward model and of the critic
 CRITIC_UPDATES = 4  # for each update of the policy
 FINAL_RATE = 0.05
+CLONE_UPDATES, CLONE_RATE = 600, 3e-3
 MOMENTA = Networks(model=0.9, reward=0.9, policy=0.7, critic=0.9)
 
 
@@ -59,7 +60,8 @@ class Trainer:
         self.policy = PolicyNetwork(run, env)
         self.policy.weights[:] = weights
         own = {name: array.copy() for name, array in arrays.items()}
-        self.state = State(env, own)
+        self.state = State(run, env, own)
+        self.errors = env.encoder.error_features
         self.sizes = size_networks(run, env)
         self.weights = Networks(own["model"], own["reward"], self.policy.mlp, own["critic"])
         moments = [own[f"{name}_adam"] for name in Networks._fields]
@@ -117,6 +119,8 @@ class Trainer:
         data = self._prepare_data(rng)
         gradients = self.make_gradients(data.plant)
         metrics = self._test_model(data, rng) if self.version else {}
+        if clones_base(self.run) and not self.version:
+            self._clone_controller(gradients, rng)
         decay = FINAL_RATE + max(0.0, 1 - self.steps / self.run.total_steps)
         self._fit_models(data, gradients, rng, decay * self.hyper.model_learning_rate)
         if self.run.uncaused_ends:
@@ -139,7 +143,23 @@ class Trainer:
             self._initialize(dataset.measure_scales(steps), rng)
         if self.steps <= len(state.transitions) and not state.counts[Count.FIRST_STEP]:  # else the probes are gone
             state.exogenous[:] = dataset.find_exogenous_features(steps)
-        return Dataset(self.hyper, add_shared_steps(steps, self.shared, self.scales), self.scales, state.exogenous)
+            if self.errors:
+                state.exogenous[dataset.find_steady_set_points(steps, self.errors)] = 1
+                state.exogenous[-len(self.errors) :] = 0
+        steps = add_shared_steps(steps, self.shared, self.scales)
+        return Dataset(self.hyper, steps, self.scales, state.exogenous, self.errors)
+
+    def _clone_controller(self, gradients: Gradients, rng: np.random.Generator) -> None:
+        """The policy's own optimizer is left for gradients of another size."""
+        steps = dataset.keep_finite_steps(self.state.list_transitions(self.steps))
+        steps = steps[np.isfinite(steps["advice"]).all(1)]
+        if not len(steps):
+            return
+        obs = (steps["obs"] - self.policy.mean) / self.policy.scale
+        optimizer = Adam(self.policy.mlp, np.zeros(2 * len(self.policy.mlp) + 1, np.float32), MOMENTA.model)
+        for rows in rng.integers(len(steps), size=(CLONE_UPDATES, BATCH_SIZE)):
+            batch = obs[rows], steps["advice"][rows]
+            self._update("clone_loss", optimizer, CLONE_RATE, *gradients.differentiate_clone(*batch))
 
     def _penalize_steps(self, steps: Array) -> Array:
         """Update the multipliers by the new episodes, and relabel all steps, to which the reward model is fitted."""

@@ -8,6 +8,7 @@ from enum import IntEnum
 
 import numpy as np
 
+from slipstream.config.run import Run
 from slipstream.rollout import Array
 from slipstream.verdict.metrics import Metric, MetricValues
 
@@ -26,7 +27,17 @@ class Purpose(IntEnum):
 
 
 PURPOSES = 8  # room for them in a batch's identity
+DOUBLING_BATCHES = 12  # see `algo.part_steps`
 MISSING = -1e308  # no metric has this value
+
+
+def limit_episode_steps(run: Run, identity: int) -> int:
+    """Return the steps after which the episodes of a batch are cut. An audit is reported, so it plays whole ones."""
+    first = vars(run.algo).get("part_steps", 0)  # only an evolution strategy has it
+    number, purpose = divmod(identity, PURPOSES)
+    if not first or purpose == Purpose.AUDIT:
+        return int(run.algo.episode_steps)
+    return int(min(run.algo.episode_steps, first << min(number // DOUBLING_BATCHES, 32)))
 
 
 @dataclass

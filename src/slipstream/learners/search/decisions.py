@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+from slipstream.learners.search.batches import DOUBLING_BATCHES
 from slipstream.nets.small.blocks import AVERAGES
 from slipstream.nets.small.feedback import MAX_OUTPUTS
 from slipstream.planning.decisions.batches import BATCH_SIZE, LARGE_BATCH
@@ -25,6 +26,7 @@ MAX_LAGS = 64  # of the default window
 MAX_STATES = 400  # likewise
 ENDLESS_STEPS = 1_000
 BATCH_EPISODES, MAX_POPULATION = 8, 128  # of a tuning in a batched simulator; the first is for each candidate
+MIN_GENERATIONS, MIN_PART_STEPS = 20, 100
 TUNING_EPISODES, MIN_TUNING_STEPS, MAX_TUNING_STEPS = 1_000, 100_000, 1_000_000
 
 
@@ -40,6 +42,16 @@ def _choose_tuning_steps(case: Case) -> int:
 
 def _fill_batch(case: Case) -> int:
     return int(max(case.chosen["algo.population"], min(MAX_POPULATION, case.get("copies") // BATCH_EPISODES)))
+
+
+def _has_few_generations(case: Case) -> bool:
+    length = max(case.facts.length, case.facts.lockstep)
+    return bool(MIN_GENERATIONS * case.get("algo.population") * length > case.get("total_steps"))
+
+
+def _choose_part_steps(case: Case) -> int:
+    """The steps last until the parts have doubled once."""
+    return int(max(MIN_PART_STEPS, case.get("total_steps") // (3 * DOUBLING_BATCHES * case.get("algo.population"))))
 
 
 def _has_endless_episodes(case: Case) -> bool:
@@ -111,7 +123,7 @@ EVOLUTION_DECISIONS = (
     ),
     Decision(
         "cost of a search",
-        when=(EXPENSIVE | When("waiting steps", lambda case: case.facts.waits), when_unstated("tune")),
+        when=(EXPENSIVE | When("waiting steps", lambda case: case.facts.waits), ~ONLY_TUNING),
         sets={},
         reason="another algorithm needs far fewer steps",
         note=lambda case: (
@@ -149,6 +161,23 @@ EVOLUTION_DECISIONS = (
         sets={"algo.population": Formula(f"one for {BATCH_EPISODES} copies, up to {MAX_POPULATION}", _fill_batch)},
         reason="a generation takes as long whatever its size",
         benchmark="versus.batches",
+    ),
+    Decision(
+        "parts of episodes",
+        when=(
+            ONLY_TUNING,
+            ~LARGE_BATCH,
+            When(f"the steps hold fewer than {MIN_GENERATIONS} generations", _has_few_generations),
+            when_unstated("algo.part_steps"),
+        ),
+        sets={
+            "algo.part_steps": Formula(
+                f"for {2 * DOUBLING_BATCHES} generations, and at least {MIN_PART_STEPS}", _choose_part_steps
+            )
+        },
+        reason="the beginnings of episodes rank the first candidates well enough",
+        benchmark="learning.published.plant_races",
+        algorithms=("cmaes",),
     ),
     CUT,
     OWN_RULE,

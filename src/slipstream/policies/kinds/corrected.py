@@ -11,7 +11,7 @@ from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.controllers import name_controller
 from slipstream.envs.description import Description
-from slipstream.envs.residual.parameters import Parameters, read_own_values, read_tuned_values
+from slipstream.envs.residual.parameters import Parameters, read_corrected_values, read_own_values, read_tuned_values
 from slipstream.nets.policy_file import PolicyFile, Usage
 from slipstream.nets.program import Translator, Value
 from slipstream.policies.corrected import CorrectedEpisode, check_same_base
@@ -62,7 +62,9 @@ class CorrectedKind(PolicyKind):
             _, biases, _ = SmallKind(self.run).lay_out_blocks(env).each[0].view_weights(weights)
             parameters = Parameters(self.run.residual.parameters)
             return parameters.name_values(parameters.decode(biases))
-        return read_tuned_values(self.run.residual) if self.needs_controller(usage) else {}
+        if usage.follows_tuned:
+            return read_tuned_values(self.run.residual)
+        return read_corrected_values(self.run.residual) if self.needs_controller(usage) else {}
 
     def check_controller(self, objects: UserObjects, env: Description, usage: Usage) -> None:
         if self.needs_controller(usage):
@@ -76,7 +78,7 @@ class CorrectedKind(PolicyKind):
         if self.run.only_tunes:
             return f"{self.name}, tuned by {self.title}"
         text = self.learned.describe(env, own_torso, parent)
-        name = f"the tuned {self.name}" if self.run.residual.values else self.name
+        name = f"the tuned {self.name}" if read_corrected_values(self.run.residual) else self.name
         return text if self.form == "none" else f"{name} with its {self.form} corrected by {text}"
 
     def list_burdens(self, default: Net) -> list[str]:
@@ -98,5 +100,6 @@ class CorrectedKind(PolicyKind):
         if self.run.only_tunes:
             return ""
         text = explain_deployment(self.name, self.run.residual, env)
-        values = [f"{name} = {format_value(value)}" for name, value in read_tuned_values(self.run.residual).items()]
+        tuned = read_corrected_values(self.run.residual)
+        values = [f"{name} = {format_value(value)}" for name, value in tuned.items()]
         return f"give {self.name} the values {', '.join(values)}; {text}" if text and values else text

@@ -12,6 +12,7 @@ from pathlib import Path
 from slipstream.config import arguments
 from slipstream.config.files import load_config
 from slipstream.config.source_files import hide_folder
+from slipstream.config.tuning import RACES_GAINS
 from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json, nest_options
 from slipstream.envs.controllers import name_controller
@@ -80,6 +81,13 @@ def _copy_file(source: Path, target: Path) -> None:
 def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects, steps: int) -> str:
     """Format the plain command, or the call, that trains the trial again, which has made so many `steps`."""
     trained, request = load_config(trial / "config.yaml"), plan.request
+    if trained.residual.races_gains:  # the network does not depend on the tuning
+        own = {
+            name: value for name, value in request.arguments.items() if name not in (*RACES_GAINS, "residual.values")
+        }
+        request = replace(request, arguments=own)
+        plan = replace(plan, request=request)
+        trained = replace(trained, finds_gains=None, residual=replace(trained.residual, races_gains=False, values=()))
     options = request.stated | options | {"workers": trained.workers, "total_steps": trained.total_steps}
     plain = False
     with suppress(ConfigError):

@@ -20,6 +20,7 @@ from slipstream.assembly.features import list_features
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.step_cost import CostClass
 from slipstream.envs import registry
+from slipstream.envs.core.error_features import ErrorFeatures
 from slipstream.experience.logs.step_log import StepLog, read_logged_steps
 from slipstream.experience.replay_buffer.shared_steps import write_shared_steps
 from slipstream.planning.learner_kind import get_race_profile
@@ -90,6 +91,8 @@ def share_steps(state: BudgetState, number: int, run: Run, first_step: int, last
         bounds = np.array(run.residual.span * np.array(run.residual.units or 1.0), np.float32)
     arrays = read_logged_steps(_locate_log(state) / folder, number, facts.features, MAX_BYTES, bounds)
     if arrays is not None:
+        if run.observation_errors:
+            arrays["obs"] = ErrorFeatures(run.observation_errors).extend(arrays["obs"])
         if facts.discrete:
             arrays["action"] = arrays["action"].ravel().astype(np.int64)
         with suppress(OSError):  # the trial reports a full disk

@@ -69,7 +69,8 @@ class Validator:
         ended = state.now
         has_repeated = state.cost_class > CostClass.NEGLIGIBLE and are_whole and is_one_episode(episodes)
         rules = self._play_rules(finished, has_repeated) if order.with_rules and not state.is_stopping else {}
-        corrected = TUNED_NAME if TUNED_NAME in finished.rules else next(iter(finished.rules), "")
+        is_tuned = TUNED_NAME in finished.rules and not finished.run.residual.races_gains
+        corrected = TUNED_NAME if is_tuned else next(iter(finished.rules), "")
         return Validated(
             order.trial,
             _list_outcomes(episodes),

@@ -158,8 +158,9 @@ class SearchLearner:
             context.numbers.add(name, value)
         if news.line:
             context.log("info", news.line)
-        for episode in news.episodes:
-            if math.isfinite(episode.total):  # a worker has reported the others
+        for episode in news.episodes:  # a worker has reported those without a finite return
+            is_part = episode.is_cut and episode.length < context.run.algo.episode_steps
+            if math.isfinite(episode.total) and not (is_part and vars(context.run.algo).get("part_steps")):
                 info = {METRICS_KEY: episode.name_metrics(self.metrics)} if self.metrics else None
                 report_episode(context, self.store, episode.total, episode.length, info=info)
 

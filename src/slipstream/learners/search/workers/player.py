@@ -20,7 +20,7 @@ from slipstream.envs.core.step_loop import Program, StepLoop
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import describe
 from slipstream.envs.random_actions import sample_random_actions
-from slipstream.learners.search.batches import MISSING, PURPOSES, BatchEpisode, Purpose
+from slipstream.learners.search.batches import MISSING, PURPOSES, BatchEpisode, Purpose, limit_episode_steps
 from slipstream.learners.search.evolution.measurement import Measurement
 from slipstream.learners.search.identification.recording import Recording
 from slipstream.learners.search.parts import count_own_weights, require_copies
@@ -59,7 +59,7 @@ class PopulationPlayer:
         self.network.update_frozen()
         self.normalizer = make_normalizer(run, self.env)
         self.normalizer.use(moments)
-        self.limit = run.algo.episode_steps
+        self.run = run
         self.capacity = run.copies
         self.metrics = list_metrics(run)
 
@@ -72,9 +72,10 @@ class PopulationPlayer:
         self.state = np.zeros((run.copies, self.network.state_size), np.float32)
         self.totals = np.zeros(run.copies)
         self.first_steps = np.zeros(run.copies, np.int64)  # the values of `steps` at which they began
+        self.last_steps = np.zeros(run.copies, np.int64)  # and those at which they are cut
         self.steps = 0
         self.acting_seconds = 0.0  # the rest of its time is the environments'
-        self.next_cut = self.limit
+        self.next_cut = run.algo.episode_steps
         self.measured = 0  # open episodes with a measurement
         kernels = get_kernels(run) if run.revised_search and not find_edited_file() else None
         self.compiled: CompiledSmallPolicy | None = None
@@ -106,6 +107,8 @@ class PopulationPlayer:
         self.state[row] = 0
         self.totals[row] = 0
         self.first_steps[row] = self.steps
+        self.last_steps[row] = self.steps + limit_episode_steps(self.run, job.batch)
+        self.next_cut = min(self.next_cut, int(self.last_steps[row]))
         measurement = None
         if job.batch % PURPOSES in (Purpose.RANDOM_UNITS, Purpose.UNITS):
             measurement = Measurement(self.network.blocks)
@@ -149,9 +152,9 @@ class PopulationPlayer:
         self.steps += 1
         cut: list[int] = []
         if self.steps >= self.next_cut:
-            ages = self.steps - self.first_steps[:count]
-            cut = [row for row in np.flatnonzero(ages >= self.limit).tolist() if row not in ended]
-            self.next_cut = self.steps + self.limit - ages[ages < self.limit].max(initial=0)
+            ends = self.last_steps[:count]
+            cut = [row for row in np.flatnonzero(ends <= self.steps).tolist() if row not in ended]
+            self.next_cut = int(ends[ends > self.steps].min(initial=self.steps + self.run.algo.episode_steps))
         if self.noise:
             cut = self._record_steps(rewards, ended, cut)
         if not (ended or cut):
@@ -273,7 +276,7 @@ class PopulationPlayer:
         episode = BatchEpisode(job.batch, job.index, float(self.totals[row]), length, is_cut, moments, metrics)
         last = len(self.jobs) - 1
         self.episodes.remove(row)
-        for array in (self.weights, self.state, self.totals, self.first_steps):
+        for array in (self.weights, self.state, self.totals, self.first_steps, self.last_steps):
             array[row] = array[last]
         self.jobs[row] = self.jobs[last]
         self.measurements[row] = self.measurements[last]

@@ -2,16 +2,64 @@
  *
  * A row of `x` is the model's input: the state (observation, trace, last action), the action, and the exogenous change.
  * A row of `outcomes` is the next observation, its change, and the action. With a policy, `actions` are its noise, and
- * the changes get `errors` and keep the observations within their ranges.
+ * the changes get `errors` and keep the observations within their ranges. The last features of an observation
+ * may be errors, which `Losses.derive_errors` computes from the others.
  */
+
+typedef struct {
+    const int32_t *sources;
+    const float *coefficients;
+    Index count, features;
+} ErrorFeatures;
+
+static const float COMPRESSION_WIDTHS[] = {1, 8, 64, 512};
+
+static bool errors_fit(ErrorFeatures e) {
+    bool is_outside = false;
+    FOR(k, 2 * e.count) is_outside |= e.sources[k] < 0 || e.sources[k] >= e.features - e.count;
+    return !is_outside;
+}
+
+INLINE float compute_error(ErrorFeatures e, Index k, const float *obs) {
+    const float *c = e.coefficients + k;
+    return fmaf(c[0], obs[e.sources[k]], fmaf(c[e.count], obs[e.sources[e.count + k]], c[2 * e.count]));
+}
+
+static void derive_errors(ErrorFeatures e, float *obs, float *copy) {
+    FOR(k, e.count) {
+        const float u = compute_error(e, k, obs), *c = e.coefficients + 3 * e.count + k;
+        float compressed = 0;
+        FOR(w, 4) compressed += u / (fabsf(u) + COMPRESSION_WIDTHS[w]);
+        const Index j = e.features - e.count + k;
+        obs[j] = copy[j] = fmaf(c[0], u, fmaf(c[e.count], compressed, c[2 * e.count]));
+    }
+}
+
+/* Moves the gradient of the errors, which is `d` + `d_outcome`, to their sources. */
+static void reverse_errors(ErrorFeatures e, const float *obs, const float *d_outcome, float *d) {
+    FOR(k, e.count) {
+        const float size = fabsf(compute_error(e, k, obs)), *c = e.coefficients + k;
+        float slope = 0;
+        FOR(w, 4) slope += COMPRESSION_WIDTHS[w] / ((size + COMPRESSION_WIDTHS[w]) * (size + COMPRESSION_WIDTHS[w]));
+        const Index j = e.features - e.count + k;
+        const float d_error = (d[j] + d_outcome[j]) * fmaf(c[4 * e.count], slope, c[3 * e.count]);
+        d[e.sources[k]] = fmaf(c[0], d_error, d[e.sources[k]]);
+        d[e.sources[e.count + k]] = fmaf(c[e.count], d_error, d[e.sources[e.count + k]]);
+        d[j] = -d_outcome[j];
+    }
+}
 
 KERNEL(imagine, const float *model OF(W); Index model_width; float *model_tape OF(L);
        OPTIONAL const float *policy OF(V); Index policy_width; float *policy_tape OF(K);
-       const float *ratio, *modelled, *low, *high OF(N); double decay; const float *actions OF(T, B, M);
+       const float *ratio, *modelled OF(N); OPTIONAL const int32_t *sources OF(S, E);
+       OPTIONAL const float *coefficients OF(C, E); const float *low, *high OF(N); double decay;
+       const float *actions OF(T, B, M);
        const float *given, *errors OF(T, B, N); float *x OF(U, B, I); float *outcomes OF(T, B, J);
-       Size W, L, V, K, N, T, B, M, U, I, J) {
+       Size W, L, V, K, N, S, C, E, T, B, M, U, I, J) {
     const Index n = a.N, m = a.M;
     REQUIRE(a.U == a.T + 1 && a.I == 3 * n + 2 * m && a.J == 2 * n + m && a.B > 0);
+    const ErrorFeatures derived = {a.sources, a.coefficients, a.sources ? a.E : 0, n};
+    REQUIRE(!a.sources || (a.coefficients && a.S == 2 && a.C == 6 && errors_fit(derived)));
     SkipNet model = {.inputs = a.I, .width = a.model_width, .outputs = n, .activation = SKIP_SILU};
     SkipNet policy = {.inputs = n, .width = a.policy_width, .outputs = m, .activation = SKIP_TANH};
     model.is_frozen = a.policy;
@@ -53,6 +101,7 @@ KERNEL(imagine, const float *model OF(W); Index model_width; float *model_tape O
                 outcome[n + j] = change;
                 next[n + j] = fmaf(decay, now[n + j] - change, change);
             }
+            derive_errors(derived, next, outcome);
         }
     }
     deallocate(model.room);
@@ -74,11 +123,14 @@ static void clip_rows(Matrix m, float factor, float *norms) {
 /* `d_state` comes as the gradient of the last states. `gradient` is the policy's, or without one the model's. */
 KERNEL(imagine_backward, const float *model OF(W); Index model_width; float *model_tape OF(L);
        OPTIONAL const float *policy OF(V); Index policy_width; float *policy_tape OF(K);
-       const float *ratio, *modelled OF(N); double decay, penalty, clip; const float *x OF(U, B, I);
+       const float *ratio, *modelled OF(N); OPTIONAL const int32_t *sources OF(S, E);
+       OPTIONAL const float *coefficients OF(C, E); double decay, penalty, clip; const float *x OF(U, B, I);
        const float *d_outcomes OF(T, B, J); float *d_state OF(B, J); float *gradient OF(G);
-       Size W, L, V, K, N, U, B, I, T, J, G) {
+       Size W, L, V, K, N, S, C, E, U, B, I, T, J, G) {
     const Index n = a.N, m = a.J - 2 * n;
     REQUIRE(a.U == a.T + 1 && m > 0 && a.I == 3 * n + 2 * m && a.G == (a.policy ? a.V : a.W) && a.B > 0);
+    const ErrorFeatures derived = {a.sources, a.coefficients, a.sources ? a.E : 0, n};
+    REQUIRE(!a.sources || (a.coefficients && a.S == 2 && a.C == 6 && errors_fit(derived)));
     SkipNet model = {.inputs = a.I, .width = a.model_width, .outputs = n};
     SkipNet policy = {.inputs = n, .width = a.policy ? a.policy_width : 0, .outputs = m};
     REQUIRE(open_tape(&model, a.W, a.model_tape, a.L, a.T * a.B));
@@ -91,6 +143,7 @@ KERNEL(imagine_backward, const float *model OF(W); Index model_width; float *mod
         FOR(b, a.B) {
             const float *d_outcome = a.d_outcomes + (first + b) * a.J;
             float *d = a.d_state + b * a.J, *output = model.out.at + (first + b) * model.out.down;
+            reverse_errors(derived, a.x + (first + a.B + b) * a.I, d_outcome, d);
             INDEPENDENT FOR(j, n) {
                 const float d_obs = d[j] + d_outcome[j], d_change = fmaf(1 - decay, d[n + j], d_outcome[n + j]);
                 d[j] = output[j] != 0 ? d_obs : -d_change / a.ratio[j];

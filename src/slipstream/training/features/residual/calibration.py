@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import astuple, dataclass, field, replace
 from functools import partial
 
@@ -17,9 +18,9 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.columns import split_leaves
 from slipstream.envs.controller_batches import has_plain_actions
 from slipstream.envs.controller_sample import take_sample
-from slipstream.envs.controllers import Controller, Situation, list_parameters
+from slipstream.envs.controllers import Controller, Situation, list_parameters, name_controller
 from slipstream.envs.core.native_vector import FirstOfBatch, Native
-from slipstream.envs.core.spaces import list_leaf_paths, make_action_decoder
+from slipstream.envs.core.spaces import Actions, list_leaf_paths, make_action_decoder
 from slipstream.envs.description import describe
 from slipstream.envs.plant_scales import count_actuators
 from slipstream.envs.random_actions import sample_random_actions
@@ -27,7 +28,7 @@ from slipstream.envs.residual.forms import MAX_UNIT_TO_ACTION, compute_limits, l
 from slipstream.envs.residual.noise import add_action_noise
 from slipstream.envs.seeding import set_episode_seeds
 from slipstream.envs.tables.layout import list_entries, name_tables
-from slipstream.errors import ConfigError
+from slipstream.errors import USER_ERRORS, ConfigError
 from slipstream.evaluation.episodes import ENDLESS, play_episodes
 from slipstream.evaluation.player import Player
 from slipstream.evaluation.players import ControllerPlayer
@@ -36,6 +37,8 @@ from slipstream.planning.costs import Phase
 from slipstream.planning.timeline import allot_preparations
 from slipstream.policies.corrected import find_base
 from slipstream.rollout import Array, Environment
+from slipstream.training.features.residual.errors import describe_error_features, find_error_features
+from slipstream.training.features.residual.gains import find_gains
 from slipstream.training.features.residual.tuning import examine_parameters
 from slipstream.verdict.episode import PlayedEpisode, list_returns
 
@@ -72,6 +75,7 @@ class Recording:
     observations: list[object] = field(default_factory=list)
     actions: list[object] = field(default_factory=list)
     situations: list[Situation] = field(default_factory=list)
+    env: object = None
 
 
 class NoisyController(Player):
@@ -125,6 +129,7 @@ class NoisyController(Player):
             return
         situation = self.values.get_situation(0, obs, mask)
         info = copy_argument(situation.info) if self.takes_info else None
+        self.recording.env = situation.env
         self.recording.observations.append(situation.obs)
         self.recording.actions.append(action)
         self.recording.situations.append(Situation(situation.obs, copy_argument(situation.mask), info))
@@ -163,13 +168,39 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     steps_played = list(zip(recording.situations, recording.actions, strict=True))
     first_episode = own[0].length if own else len(steps_played)
     sample = take_sample(controller, described.decoder, steps_played, first_episode, facts.action_seconds)
+    if run.finds_gains and not (run.tune or run.exclusive):
+        situations = [each._replace(env=recording.env) for each in recording.situations[:first_episode]]
+        parameters = _list_gains(run, controller, described.decoder, situations, facts)
     lengths = [episode.length for episode in own if not (episode.error or episode.cut)]
     lockstep = max(lengths, default=len(recording.actions)) if len(set(lengths)) < 2 else 0
     base = replace(base, returns=tuple(list_returns(own)), sample=astuple(sample), parameters=parameters)
+    errors = tuple(each.to_text() for each in find_error_features(described.observation_space, recording.observations))
+    base = replace(base, errors=errors, error_names=describe_error_features(errors, described.observation_space))
     length = float(np.mean(lengths or 0))
     if countdown.is_late:
         facts = replace(facts, stopped=(*facts.stopped, Phase.CALIBRATION.title))
     return replace(facts, base=base, length=length, lockstep=lockstep, masks=player.plain.has_masks, warnings=warnings)
+
+
+def _list_gains(
+    run: Run, controller: Controller, decoder: Actions, situations: list[Situation], facts: Facts
+) -> tuple[str, ...]:
+    """Return `Residual.parameters`. A whole configuration keeps its own, and a search that nobody asked for may fail.
+
+    Raises:
+        ConfigError: the user has asked for gains, and there are none.
+    """
+    if run.residual.parameters:
+        return run.residual.parameters
+    gains = []
+    with suppress(*USER_ERRORS):
+        gains = find_gains(controller, decoder, situations, facts.action_seconds)
+    if not (gains or run.residual.races_gains):
+        raise ConfigError(
+            f"tune: no number of {name_controller(controller)} is clearly a gain that changes its actions; name the "
+            "numbers to tune, as in --tune kp=0.1:20 ki"
+        )
+    return tuple(each.to_text() for each in gains)
 
 
 def _play_seed(

@@ -48,7 +48,7 @@ class Hooks(Feature):
         when="`base`",
         sets=(
             "residual.noise residual.units residual.table residual.span replay.hindsight correlated_noise "
-            "residual.parameters residual.last_action "
+            "residual.parameters residual.last_action observation_errors algo.clone_base "
             "net.log_std algo.noise algo.entropy algo.random_steps algo.random_share algo.explore_start "
             "algo.explore_end algo.noise_range algo.anneal_imagined_noise"
         ),
@@ -72,7 +72,7 @@ class Hooks(Feature):
         return options.describe_corrected_environment(facts, residual)
 
     def choose_options(self, facts: Facts | None, own_torso: bool) -> Json:
-        return options.choose_residual_options(self.run, facts)
+        return options.choose_residual_options(self.run, facts, own_torso)
 
     def adapt_portfolio(self, portfolio: Json, facts: Facts | None) -> Json:
         return portfolio if facts is None or facts.base is None else options.list_base_candidates(portfolio, facts)
@@ -112,7 +112,8 @@ class Hooks(Feature):
         form = run.residual.form
         name = name_controller(run.base)
         if form == "none":
-            setup.messages.append(f"the network learns from scratch, and must beat {name} to be delivered")
+            start = "begins as its clone" if vars(run.algo).get("clone_base") else "learns from scratch"
+            setup.messages.append(f"the network acts without {name} and {start}; it must beat {name} to be delivered")
             return
         if run.copies > 1 and not is_copyable(find_base(run, setup.objects)):
             raise ConfigError(f"base: {name} cannot be copied for parallel episodes; give its class, or copies=1")
@@ -137,12 +138,15 @@ class Hooks(Feature):
     def announce(self, objects: UserObjects, facts: Facts | None) -> str:
         run = self.run
         lines = [describe_ranges(run)] if run.residual.parameters and not run.residual.values else []
+        base = facts.base if facts else None
+        if base and base.errors and (run.observation_errors or (run.time_budget and run.error_features is None)):
+            who = "the networks" if run.observation_errors else "the networks of MBPG"
+            lines.append(f"{who} also see {base.error_names} (error_features)")
         if run.residual.form == "output":
             lines.append(
                 f"note: the correction follows {name_controller(run.base)}, so it can override an interlock there, "
                 "also in training; enforce an interlock in a wrapper of the environment"
             )
-            base = facts.base if facts else None
             if base and base.guess_reason and base.noise == run.residual.noise:
                 lines.append(f"note: residual.noise {base.noise:g} is a guess, as {base.guess_reason}")
         return "\n".join(lines)

@@ -86,7 +86,7 @@ def _add_column(facts: Facts, base: BaseFacts, added: int) -> TableFacts:
     return replace(tables, names=tuple(names))
 
 
-def choose_residual_options(run: Run, facts: Facts | None) -> Json:
+def choose_residual_options(run: Run, facts: Facts | None, own_torso: bool = False) -> Json:
     """Return the units of the correction, and the options with which a learner explores around the controller.
 
     Without facts the run has a whole configuration, whose units stay.
@@ -94,7 +94,33 @@ def choose_residual_options(run: Run, facts: Facts | None) -> Json:
     chosen = {} if run.residual.form in ("none", "parameters") else _choose_correction(run, facts)
     if facts is not None and facts.base is not None and facts.base.parameters:
         chosen["residual.parameters"] = facts.base.parameters
+    if facts is not None and facts.base is not None and facts.base.errors and _sees_errors(run, facts, own_torso):
+        chosen["observation_errors"] = facts.base.errors
+    if run.residual.form == "none" and facts is not None and "clone_base" in vars(run.algo):
+        chosen["algo.clone_base"] = True
     return chosen
+
+
+def _sees_errors(run: Run, facts: Facts, own_torso: bool) -> bool:
+    """Other inputs than a plain row keep their layout, and the weights of `init` keep theirs.
+
+    Raises:
+        ConfigError: the user asks for the features, and the network cannot have them.
+    """
+    obstacles = {
+        "a network of yours": own_torso or run.net.torso not in ("auto", "mlp"),
+        "tables": run.net.has_tables,
+        "goals": facts.goals or run.net.relative_goals,
+        "privileged": run.privileged,
+        "features that need an offset": run.observation_offset,
+        "init": run.init,
+        "a search": not find_learner(run.algorithm).trains_network and "clone_base" not in vars(run.algo),
+    }
+    obstacle = next((name for name, holds in obstacles.items() if holds), "")
+    if obstacle and run.error_features and not run.only_tunes:
+        raise ConfigError(f"error_features: true is incompatible with {obstacle}")
+    is_wanted = run.algorithm == "mbpg" if run.error_features is None else run.error_features
+    return is_wanted and not obstacle
 
 
 def _choose_correction(run: Run, facts: Facts | None) -> Json:

@@ -38,12 +38,14 @@ EPISODES, STEPS = 5, 3_000  # the most in which a parameter has to change an act
 def check_tuning(run: Run) -> None:
     """Raise ConfigError for options that a search of the controller's parameters could not follow."""
     options = run.residual
-    if run.only_tunes and not (run.tune or options.parameters):
+    if run.only_tunes and not (run.tune or run.finds_gains or options.parameters):
         raise ConfigError("residual.form: parameters needs their names, as in --tune kp=0.1:20 ki")
     if options.values and options.parameters and len(options.values) != len(Parameters(options.parameters).start):
         raise ConfigError("residual.values: needs one number for each element of tune")
-    if not (run.awaits_tuning or run.only_tunes):
+    if options.races_gains or not (run.awaits_tuning or run.only_tunes):
         return
+    if run.exclusive and run.finds_gains:
+        raise ConfigError("tune: true is not for an exclusive environment; name each gain with its range")
     if options.limit or (options.noise and not options.parameters):  # a calibrated noise comes with them
         name = "limit" if options.limit else "noise"
         raise ConfigError(f"residual.{name}: cannot hold with tune, as other values may give any action")
@@ -160,7 +162,7 @@ def _find_parameters(
         found = arguments.get(name) or controller_parameters.find_attribute(function, name)
         if found is None:
             raise _refuse_name(controller, name, [*arguments, *controller_parameters.list_attributes(function)])
-        parameter = _make_parameter(name, found, bounds)
+        parameter = make_parameter(name, found, bounds)
         setting = Setting.AS_ATTRIBUTE
         if name not in arguments:
             setting = choose_setting(make, name, _choose_probe(parameter), is_factory(controller))
@@ -197,7 +199,8 @@ def _refuse_name(controller: Any, name: str, known: list[str]) -> ConfigError:
     return ConfigError(f"tune: {name_controller(controller)} has no argument or attribute {name!r}.{hint} {others}")
 
 
-def _make_parameter(name: str, found: Found, bounds: list[float] | None) -> Parameter:
+def make_parameter(name: str, found: Found, bounds: list[float] | None) -> Parameter:
+    """Give a controller's value its range; raises ConfigError if it cannot be tuned."""
     if not is_numeric(found.value):
         raise ConfigError(f"tune.{name}: {abbreviate_value(found.value)} is no finite number, and no array of them")
     array = np.asarray(found.value)
@@ -223,6 +226,10 @@ def _name_container(value: object) -> str:
 
 def describe_ranges(run: Run) -> str:
     """Say what is searched."""
+    if run.finds_gains:
+        names = ", ".join(each.name for each in Parameters(run.residual.parameters).each)
+        hint = "; --tune names other numbers" + (", and --no-tune tunes none" if run.residual.races_gains else "")
+        return f"tuning the gains of {name_controller(run.base)}, each within a factor of {FACTOR}: {names}{hint}"
     texts = []
     for each in Parameters(run.residual.parameters).each:
         text = f"{each.name} from {min(each.low):g} to {max(each.high):g}"

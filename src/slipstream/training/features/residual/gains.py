@@ -1,0 +1,150 @@
+"""Finds the gains of a controller, by their names and by how they change its actions on recorded observations.
+
+A limit, a time step or a physical constant must never be among them, so a number stays as it is in any doubt.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from slipstream.envs import controller_parameters
+from slipstream.envs.controller_dependents import Setting, choose_setting
+from slipstream.envs.controller_parameters import Found, is_numeric, list_stored_numbers
+from slipstream.envs.controller_replay import ControllerReplay
+from slipstream.envs.controllers import ControlledEpisode, Situation, is_factory
+from slipstream.envs.core.instances import unwrap_environment
+from slipstream.envs.core.spaces import Actions
+from slipstream.envs.gain_names import select_gain_names
+from slipstream.envs.residual.parameters import Parameter
+from slipstream.errors import ConfigError
+from slipstream.rollout import Array
+from slipstream.training.features.residual.tuning import make_parameter
+
+MAX_GAINS = 40  # numbers in all; a search for more would not get anywhere in its part of a budget
+MIN_STEPS, MAX_STEPS = 4, 300  # of one replay
+REPLAYS_SECONDS = 2.0  # of all replays, as far as the least steps allow
+LARGE_CHANGE, SMALL_CHANGE = 1.35, 1.01  # factors of a value, for the size of its effect and for its form
+EQUAL_CHANGES, MAX_OTHER_CHANGES = 0.02, 0.01  # the tolerance of a limit's effect, and the fraction that may differ
+STEP_FACTORS = 0.2, 2.0
+ROUND_DIGITS = 2  # a value with no more may equal one of the simulator's by chance
+
+
+def find_gains(
+    controller: Any, decoder: Actions, situations: Sequence[Situation], action_seconds: float
+) -> list[Parameter]:
+    """Return the gains that move the actions in the first `situations` of an episode, in the controller's order.
+
+    The search gets smaller steps in the more sensitive ones.
+
+    Raises:
+        ConfigError: the controller fails with its own values.
+    """
+    candidates = _list_candidates(controller, decoder, situations[0])
+    if not candidates:
+        return []
+    affordable = REPLAYS_SECONDS / max(action_seconds, 1e-9) / (2 * len(candidates) + 2)
+    replays = ControllerReplay(controller, decoder, situations[: int(np.clip(affordable, MIN_STEPS, MAX_STEPS))])
+    usual = replays.replay()
+    final = list_stored_numbers(replays.function)
+    if not np.array_equal(usual, replays.replay()):  # any number would seem to have an effect
+        return []
+    effects = {}
+    for each in candidates:
+        is_state = each.name in final and not np.allclose(np.ravel(final[each.name]), each.start, 1e-6, 0)
+        with suppress(ConfigError):  # it cannot be set, or the controller refuses another value
+            effects[each.name] = 0.0 if is_state else _measure_effect(replays, usual, each)
+    gains = _keep_strongest([each for each in candidates if effects.get(each.name)], effects)
+    typical = np.median([effects[each.name] for each in gains] or 1.0)
+    factors = (np.clip(np.sqrt(typical / effects[each.name]), *STEP_FACTORS) for each in gains)
+    return [replace(each, step_factor=float(f"{factor:.1g}")) for each, factor in zip(gains, factors, strict=True)]
+
+
+def _list_candidates(controller: Any, decoder: Actions, situation: Situation) -> list[Parameter]:
+    """List those whose names are of gains, and whose tuned values would act alike once they are typed in."""
+
+    def make(values: Mapping[str, object], constants: Collection[str] = ()) -> object:
+        return ControlledEpisode(controller, decoder, parameters=values, constants=constants).begin(situation)
+
+    arguments = {name: found.value for name, found in controller_parameters.list_arguments(controller).items()}
+    attributes = list_stored_numbers(make({}))
+    values = attributes | arguments
+    of_simulator = _list_simulator_numbers(situation.env)
+    candidates = []
+    derived: set[str] = set()  # the attributes that follow from a tuned argument
+    for name in sorted(select_gain_names(values), key=lambda name: name not in arguments):
+        if name in derived or not np.any(values[name]) or _is_of_simulator(name, values[name], of_simulator):
+            continue
+        parameter = make_parameter(name, Found(values[name], is_float=True), None)
+        probe = _scale_value(parameter, SMALL_CHANGE)
+        with suppress(ConfigError):
+            setting = Setting.AS_ATTRIBUTE
+            if name in arguments:
+                changed = list_stored_numbers(make({name: probe}))
+                derived |= {key for key in attributes if not np.array_equal(attributes[key], changed.get(key, ()))}
+                derived -= arguments.keys()
+            else:
+                setting = choose_setting(make, name, probe, is_factory(controller))
+            if setting is not Setting.IMPOSSIBLE:
+                candidates.append(replace(parameter, is_class_constant=setting is Setting.AS_CLASS_CONSTANT))
+    return candidates
+
+
+def _list_simulator_numbers(env: object) -> list[tuple[str, Any]]:
+    """List those of the environment, of its class, and of the dictionaries and dataclasses in them."""
+    own = unwrap_environment(env)
+    members = [*getattr(own, "__dict__", {}).items(), *vars(type(own)).items()]  # one with slots has none
+    for _, member in list(members):
+        if isinstance(member, dict):
+            members += member.items()
+        elif dataclasses.is_dataclass(member):
+            members += getattr(member, "__dict__", {}).items()
+    return [(str(name).strip("_").lower(), value) for name, value in members if is_numeric(value)]
+
+
+def _is_of_simulator(name: str, value: Any, numbers: list[tuple[str, Any]]) -> bool:
+    """Tell whether the controller has only copied a constant of the simulator."""
+    last = name.rpartition(".")[2].lower()
+    is_round = all(float(f"{element:.{ROUND_DIGITS}g}") == element for element in np.ravel(value).tolist())
+    return any(np.array_equal(value, other) and (last == key or not is_round) for key, other in numbers)
+
+
+def _scale_value(parameter: Parameter, factor: float) -> object:
+    return parameter.shape_value(factor * np.array(parameter.start))
+
+
+def _measure_effect(replays: ControllerReplay, usual: Array, parameter: Parameter) -> float:
+    """Return the mean change of the most affected action, in its standard deviations; 0 if it acts as a limit."""
+    replay = partial(replays.replay, constants=[parameter.name] * parameter.is_class_constant)
+    is_real = not replays.decoder.head.choices
+    if is_real and acts_as_limit(usual, replay(parameters={parameter.name: _scale_value(parameter, SMALL_CHANGE)})):
+        return 0.0
+    changed = replay(parameters={parameter.name: _scale_value(parameter, LARGE_CHANGE)})
+    scales = np.maximum(usual.std(0), changed.std(0)) + 1e-3 * np.abs(usual).max(0) + np.finfo(float).tiny
+    return float((np.abs(changed - usual).mean(0) / scales).max())
+
+
+def acts_as_limit(usual: Array, changed: Array) -> bool:
+    """Tell whether each action has moved by one amount wherever it has moved, as with a limit, a bias or a set point.
+
+    A gain multiplies a signal, so its effect varies with that.
+    """
+    columns = [column[column > 0] for column in np.abs(changed - usual).T if column.any()]
+    others = [np.abs(sizes / np.median(sizes) - 1) > EQUAL_CHANGES for sizes in columns]
+    return bool(columns) and all(each.sum() <= 1 + MAX_OTHER_CHANGES * len(each) for each in others)
+
+
+def _keep_strongest(gains: list[Parameter], effects: Mapping[str, float]) -> list[Parameter]:
+    room = MAX_GAINS
+    kept = []
+    for each in sorted(gains, key=lambda each: -effects[each.name]):
+        if (count := int(np.count_nonzero(each.start))) <= room:
+            kept.append(each.name)
+            room -= count
+    return [each for each in gains if each.name in kept]
