@@ -279,3 +279,24 @@ def test_sarsa_uses_the_expected_q_value() -> None:
     found = nstep_q.tail_values(nstep_q.Hyperparameters(sarsa=True), q, r)
     assert found[:, 0] == pytest.approx([0.7 * 3 + 0.3 * 2, 0.7 * 4 + 0.3 * 2, 0.7 * 5 + 0.3 * 3])
     assert nstep_q.tail_values(nstep_q.Hyperparameters(), q, r)[:, 0] == pytest.approx([3.0, 4.0, 5.0])
+
+
+def test_branches_share_one_target_and_their_errors_do_not_cancel() -> None:
+    online, target = Table([[1.0, 9.0, 3.0, 0.0, 0.0], [0.0, 5.0, 4.0, 1.0, 8.0]]), Table([[0.0] * 5, [7, 1, 6, 2, 9.0]])
+    online.head = Head("multi", (2, 3))
+    b = batch(1.0, mask=(True, True, True, True, False))
+    b.action = np.array([[1, 1]])
+    total, _ = dqn.loss(dqn.Hyperparameters(huber=False), online, b, 0, 1, target)
+    y = 0.5 + (1 + 6) / 2
+    assert total.item() == pytest.approx(((9 - y) ** 2 + (0 - y) ** 2) / 4)
+    assert b.error[0] == pytest.approx((5 + 4) / 2)
+
+
+def test_each_branch_explores_by_itself_among_its_allowed_actions() -> None:
+    choose = EpsilonGreedy(Head("multi", (2, 3)), 4_000)
+    choose.epsilon[:] = 0.5
+    mask = np.tile([True, True, True, False, True], (4_000, 1))
+    actions = choose(np.tile([0.0, 1.0, 0.0, 9.0, 1.0], (4_000, 1)), np.random.default_rng(0), mask)
+    assert set(actions[:, 1]) == {0, 2}
+    assert (actions == 0).mean(0) == pytest.approx(0.25, abs=0.03)
+    assert (actions == 0).all(1).mean() == pytest.approx(1 / 16, abs=0.02)

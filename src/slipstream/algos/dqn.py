@@ -31,6 +31,7 @@ SPLIT = True  # separate actors and a learner
 FRUGAL = True  # it suits a small budget of expensive steps
 REPLAY = True  # the learner samples from a replay buffer
 ENSEMBLE = True  # supports an ensemble of Q-heads
+BRANCHES = True  # takes an action with several discrete components
 BONUS = True  # adds the exploration bonus to the Q-values itself
 NEVER = np.float32(-np.inf)  # the Q-value of a masked action
 IS_LINEAR = excludes("run.algo.explore", "algo.explore is ladder", among=("ladder",))
@@ -136,6 +137,9 @@ def loss(
     With quantiles (Dabney et al. 2018, algorithm 1) their mean selects the action, h is `quantile_loss`, and the TD
     error is the distance between the two distributions.
 
+    An action with several components has a branch of Q-values for each (Tavakoli et al. 2018, arXiv 1711.08946, eqs. 6
+    to 8). All branches share one y, with the mean of their values of s', and L is the mean over them.
+
     A per-action exploration bonus in the batch is added to Q' (Rashid et al. 2020).
 
     Each member of an ensemble (`policy.ensemble`) has its own Q and Q', and selects its own actions.
@@ -166,18 +170,16 @@ def loss(
     if batch.bonus is not None:
         more = batch.bonus[..., None] if several else batch.bonus
         chooser, later = chooser + more, later + more
-    n, rows = max(1, batch.samples), torch.arange(len(q), device=q.device)
+    n = max(1, batch.samples)
+    branches = policy.head.branches if batch.action.numel() > len(q) else [slice(0, None)]
     mask = batch.mask.reshape(len(q), -1)
     reward, discount = (a.reshape((-1, 1) if several else -1) for a in (batch.reward, batch.discount))
     with torch.no_grad():
-        if members:
-            best = heads.best_action(chooser.transpose(-1, -2), mask.unsqueeze(-2))
-            value = later.gather(-2, best.unsqueeze(-2)).squeeze(-2)
-        else:
-            value = later[rows, heads.best_action(chooser.mean(-1) if several else chooser, mask)]
-        y = reward + torch.where(discount == 0, 0, discount * value)
-    q = q[rows, batch.action.reshape(-1)]
-    predicted = q.detach()
+        of_branches = [_evaluate_best_action(chooser[:, b], later[:, b], mask[:, b], members) for b in branches]
+        y = reward + torch.where(discount == 0, 0, discount * torch.stack(of_branches).mean(0))
+    chosen = batch.action.reshape(len(q), -1) + torch.tensor([b.start for b in branches], device=q.device)
+    q = q[torch.arange(len(q), device=q.device)[:, None], chosen]
+    predicted, y = q.detach(), y.unsqueeze(1).expand_as(q)
     if hyper.quantiles:
         part, error = heads.quantile_loss(q, y, hyper.huber), heads.distance(predicted, y)
         predicted, y = predicted.mean(-1), y.mean(-1)
@@ -186,6 +188,9 @@ def loss(
         part, error = kind(q, y, reduction="none") * (1.0 if hyper.huber else 0.5), predicted - y
         if members:
             part, error, predicted, y = (x.mean(-1) for x in (part, error, predicted, y))
+    if len(branches) > 1:  # errors of opposite signs must not cancel in a priority
+        error = error.abs()
+    part, error, predicted, y = (x.mean(1) for x in (part, error, predicted, y))
     total = (part * weight).sum() / n
     batch.set_errors(error)
     return total, {
@@ -194,6 +199,19 @@ def loss(
         "q_value": (predicted if valid is None else torch.where(valid, predicted, 0)).sum() / n,
         "explained_variance": compute_explained_variance(predicted, y, valid),
     }
+
+
+def _evaluate_best_action(chooser: Tensor, later: Tensor, mask: Tensor, has_members: bool) -> Tensor:
+    """Return the values in `later [N, A, ...]` of the actions that are best by `chooser`."""
+    import torch
+
+    from slipstream.nets import heads
+
+    if has_members:
+        best = heads.best_action(chooser.transpose(-1, -2), mask.unsqueeze(-2))
+        return later.gather(-2, best.unsqueeze(-2)).squeeze(-2)
+    best = heads.best_action(chooser.mean(-1) if chooser.dim() > 2 else chooser, mask)
+    return later[torch.arange(len(later), device=later.device), best]
 
 
 def _compute_transition_q_values(

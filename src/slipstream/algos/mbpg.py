@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Generic, Literal, NamedTuple, TypeVar
 
 from slipstream.config.declarations import option
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, FRACTION_BELOW_ONE, POSITIVE, Range
-from slipstream.envs.core.error_features import compress
+from slipstream.nets.soft_logarithm import compress
 from slipstream.twins import compiled_twin
 
 if TYPE_CHECKING:

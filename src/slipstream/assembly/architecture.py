@@ -31,9 +31,10 @@ def resolve_architecture(run: Run, env: Description) -> Net:
     """
     net = run.net
     if is_value_based(run):
-        if env.head.kind != "categorical":
+        if not run.traits.has_q_values_for(env.head.kind):
+            needed = "discrete actions" if run.traits.BRANCHES else "a Discrete action space"
             raise ConfigError(
-                f"algorithm: {run.algorithm!r} is value-based, so it needs a Discrete action space; this "
+                f"algorithm: {run.algorithm!r} is value-based, so it needs {needed}; this "
                 f"environment's actions are {env.head.kind} (a3c, ppo, impala and appo take them)"
             )
         if net.critic == "central":

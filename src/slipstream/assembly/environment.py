@@ -363,7 +363,7 @@ def check_bounds(run: Run, head: Head, space: Space) -> None:
     if head.kind != "gaussian":
         raise ConfigError(
             f"algorithm: {run.algorithm!r} needs continuous actions (a Box); those of {run.env} are "
-            f"{head.kind} ({others}{', and dqn' if head.kind == 'categorical' else ''})"
+            f"{head.kind} ({others}{', and dqn' if head.kind != 'mixed' else ''})"
         )
     for leaf in list_leaves(space):
         if isinstance(leaf, spaces.Box) and not find_bounded_components(leaf).all():

@@ -39,10 +39,10 @@ def make_exploration(run: Run, source: Described) -> Exploration:
     if env.team is not None or env.two_players:
         raise ConfigError(f"explore: {run.explore} needs a single-agent environment; it does not support {run.env}")
     if run.explore == "ucb":
-        return UCB(env.head.outputs, run.bonus)
+        return UCB(env.head.outputs, run.bonus, [branch.start for branch in env.head.branches])
     width = int(np.prod(env.shape)) // count_stacked_frames(env, run.normalize_observations)
     if run.explore == "counts":
-        pairs = algorithm.by_value and algorithm.REPLAY and algorithm.BONUS
+        pairs = algorithm.by_value and algorithm.REPLAY and algorithm.BONUS and env.head.kind == "categorical"
         actions = env.head.outputs if pairs else 0
         return Counts(env.encoder, width, run.bonus, actions, run.explore_until, run.total_steps, run.explore_ranges)
     standardize = run.net.standardize_rnd and not run.normalize_observations

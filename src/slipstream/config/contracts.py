@@ -139,6 +139,8 @@ class Algorithm(Contract):
     """Its returns handle agents that wait for their turn (`rollout.waits`)."""
     ENSEMBLE: bool = False
     """Its loss trains each member of `policy.ensemble`, if there is one."""
+    BRANCHES: bool = field(default=False, kw_only=True)
+    """Its Q-values have a branch for each component of an action."""
     FRUGAL: bool = field(default=False, kw_only=True)
     """It suits a small budget of expensive steps, and then gets a derived exploration bonus though it is off-policy."""
     derive_defaults: Callable[..., tuple[dict[str, Any], list[str]]] | None = field(default=None, kw_only=True)
@@ -238,6 +240,10 @@ class Algorithm(Contract):
     def takes_schedule(self) -> bool:
         """Whether it corrects for the policy lag of a `split.schedule`."""
         return not self.REPLAY and (self.SPLIT or self.prepare is not None)
+
+    def has_q_values_for(self, actions: str) -> bool:
+        """Tell whether a value-based algorithm takes a kind of head."""
+        return actions == "categorical" or (actions == "multi" and self.BRANCHES)
 
     @property
     def by_value(self) -> bool:

@@ -94,6 +94,8 @@ class BaseFacts:
         sample: the fields of its `ControllerSample`.
         parameters: `Residual.parameters`.
         errors: `Run.observation_errors`, and `error_names` their description.
+        steps: its own, as a correction of its output meets them; see `step_log.pack_rows`.
+        may_be_cloned: false in the ledger of a time budget whose trials of MBPG have begun from scratch.
         has_real_actions: they are one Box of real numbers.
         guess_reason: why `noise` is a guess; empty if it was calibrated, or the user has given it.
     """
@@ -113,6 +115,8 @@ class BaseFacts:
     guess_reason: str = ""
     errors: tuple[str, ...] = ()
     error_names: str = ""
+    may_be_cloned: bool = False
+    steps: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True)
@@ -166,7 +170,7 @@ class Facts:
         is_slow_to_open: so that its processes are worth keeping, and its copies share no state that would forbid it.
         is_reusable: it is slow to open, and a used copy does what a new one would.
         masks: its actions are masked.
-        has_plain_actions: its action space is a Discrete or a Box, and no Dict or Tuple of them.
+        has_plain_actions: its action space is no Dict or Tuple.
         uses_global_generators: a single-agent environment has drawn from `random` or `numpy.random`.
         divergence_limit: `Run.divergence_limit`.
         action_scale: the size of unbounded actions that the plant responds to.

@@ -345,7 +345,8 @@ class Run(Compatibility):
         kw_only=True,
     )
     """The networks also see the differences between features and their set points, and sharply peaked features on a
-    logarithmic scale. Both are found in the episodes of the controller of `base`. Default: yes for MBPG."""
+    logarithmic scale. Both are found in the episodes of the controller of `base`. Default: yes for continuous
+    actions."""
     observation_errors: tuple[str, ...] = option((), fixed=True, in_policy=True, documented=False, kw_only=True)
     """Those features, each as JSON: its index, that of its set point, its centre and its width."""
     normalize_rewards: bool = option(False, group="environment", fixed=True, in_policy=True)

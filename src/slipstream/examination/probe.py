@@ -297,7 +297,7 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         vector_size=played.vector_size,
         privileged=tuple(run.privileged or ()),
         masks=played.masks,
-        has_plain_actions=isinstance(d.action_space, spaces.Discrete | spaces.Box),
+        has_plain_actions=not d.decoder.parts,
         returns=tuple(r for r in played.returns if np.isfinite(r)),
         warnings=tuple(filter(None, problems))[:3],
         ordered=not run.has_start and is_action_ordered(d.head, played.samples),

@@ -42,13 +42,14 @@ class EpsilonGreedy(ActionNoise):
         self.temperature = temperature
 
     def __call__(self, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
-        """Actions `[B]` from Q-values `[B, actions]`."""
+        """Actions `[B, ...]` from Q-values `[B, actions]`. Each component of an action is random by itself."""
         noisy = params + self.temperature * rng.gumbel(size=params.shape) if self.temperature else params
         best = select_greedy_actions(self.head, noisy, mask)
         scores = rng.random(params.shape)  # their argmax is uniform
         if mask is not None:
             scores[~mask] = -1.0
-        return np.where(rng.random(len(params)) < self.epsilon, scores.argmax(-1), best)
+        is_random = (self.epsilon > rng.random(best.shape).T).T
+        return np.where(is_random, select_greedy_actions(self.head, scores, None), best)
 
 
 class CorrelatedNoise:

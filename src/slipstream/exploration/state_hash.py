@@ -38,7 +38,8 @@ class StateHash:
         self.encoder, space = encoder, encoder.space
         if encoder.privileged is not None:
             width -= count_features(encoder.privileged)
-        self.width = width if encoder.privileged else None
+        width -= len(encoder.errors)
+        self.width = width if encoder.privileged or encoder.errors else None
         if encoder.parts is not None:  # numbers as their bytes, then images
             width -= 3 * encoder.parts.numbers
         rng = np.random.default_rng(0)

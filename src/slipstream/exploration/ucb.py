@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import numpy as np
 
 from slipstream.exploration.interface import ActionSelector, Exploration, Sample
@@ -11,7 +13,9 @@ from slipstream.rollout import Array, MetricSink, Rollout
 class UCB(Exploration):
     """Actions maximize mean Q + `weight` * std Q over the ensemble. It has no shared state."""
 
-    def __init__(self, actions: int, weight: float) -> None:
+    def __init__(self, actions: int, weight: float, starts: Sequence[int] = (0,)) -> None:
+        """`starts` are the first outputs of the components of an action."""
+        self.starts = np.array(starts)
         self.actions, self.weight = actions, np.float32(weight)
 
     def selector(self, sample: Sample, steps: int, envs: int, deferred: bool) -> ActionSelector:
@@ -29,7 +33,9 @@ class _Selector(ActionSelector):
         n = self.ucb.actions  # `params` holds the Q-values, then each member's difference from them
         bonus = self.ucb.weight * params[:, n:].reshape(len(params), n, -1).std(-1)
         action = self.sample(params[:, :n] + bonus, rng, mask)
-        self.bonus += float(bonus[np.arange(len(params)), action].sum())
+        self.bonus += float(
+            np.take_along_axis(bonus, action.reshape(len(bonus), -1) + self.ucb.starts, 1).mean(1).sum()
+        )
         self.taken += len(params)
         return action
 

@@ -7,6 +7,7 @@ torch.
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -66,6 +67,12 @@ class Head:
     def choices(self) -> int:
         """The total number of discrete actions, each of which may be masked."""
         return 0 if self.kind in ("gaussian", "squashed", "noisy") else sum(self.sizes)
+
+    @property
+    def branches(self) -> list[slice]:
+        """The outputs of each discrete component."""
+        ends = list(itertools.accumulate(self.sizes))
+        return [slice(end - size, end) for end, size in zip(ends, self.sizes, strict=True)]
 
     @property
     def halves(self) -> tuple[Head, Head]:
@@ -129,6 +136,16 @@ def log_prob(head: Head, params: Array, action: Array, mask: Array | None = None
 def q_values(params: Array, value: Array, dueling: bool) -> Array:
     """Values of actions `[..., A]`, as `q_values` of nets/heads.py."""
     return np.asarray(value[..., None] + params - params.mean(-1, keepdims=True)) if dueling else params
+
+
+def by_branches(grad: Array, chosen: Array, choices: int, dueling: bool) -> tuple[Array, Array | None]:
+    """As `by_action` for `[N, branches]`, where `chosen` are indices of the outputs."""
+    out = np.zeros((len(grad), choices), np.float32)
+    out[np.arange(len(grad))[:, None], chosen] = grad
+    total = grad.sum(1)
+    if dueling:
+        out -= total[:, None] / choices
+    return out, total if dueling else None
 
 
 def by_action(grad: Array, action: Array, choices: int, dueling: bool) -> tuple[Array, Array | None]:

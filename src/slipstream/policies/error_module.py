@@ -6,8 +6,9 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from slipstream.envs.core.error_features import WIDTHS, ErrorFeatures, compress
+from slipstream.envs.core.error_features import ErrorFeatures
 from slipstream.nets.program import Program, Value
+from slipstream.nets.soft_logarithm import WIDTHS, compress
 
 
 class ErrorModule(nn.Module):

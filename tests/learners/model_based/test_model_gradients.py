@@ -44,6 +44,11 @@ def compute_everything(seed: int, kernels: library.Library | None) -> list[np.nd
     weights.reward[-1] = 3  # so that terminations matter
     modelled = np.float32(sample(n) > -1)
     plant = Plant(0.1 + abs(sample(n)) / 3, modelled, -1 - abs(sample(n)), 1 + abs(sample(n)), seed % 2, -3.0, 2.0)
+    if derived := n // 3 * (seed % 3 > 0):
+        modelled[-derived:] = 0
+        sources = rng.integers(n - derived, size=(2, derived), dtype=np.int32)
+        plant.low[-derived:], plant.high[-derived:] = -1e6, 1e6
+        plant = plant._replace(sources=sources, coefficients=sample(6, derived))
     changes, given, errors = sample(3, steps, count, n)
     valid = np.float32(sample(steps, count, 1) > -1)
     real = Sequences(sample(count, 2 * n + m), sample(steps, count, m), changes, given * (1 - modelled), errors, valid)
@@ -55,11 +60,12 @@ def compute_everything(seed: int, kernels: library.Library | None) -> list[np.nd
     loss, gradient, imagined = gradients.differentiate_policy(real, real.actions / 2)
     return [
         loss,
-        gradient,
+        gradient.copy(),
         *imagined,
         *gradients.differentiate_model(real),
         *gradients.differentiate_reward(real.start, sample(count), 1 - valid[0, :, 0]),
         *gradients.differentiate_critic(real.start, sample(count), abs(sample(count))),
+        *gradients.differentiate_clone(real.start[:, :n].copy(), real.actions[0]),
         gradients.estimate_values(real.start),
         gradients.predict_changes(real.start, real.actions, real.given),
         gradients.predict_changes(real.start, real.actions[:1], real.given[:1]),

@@ -144,6 +144,16 @@ def test_q_learning(name: str, seed: int) -> None:
     check(name, hyper, (ours, experience, our_target), (module, copy.deepcopy(experience), target), gradient)
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_q_learning_with_branches(seed: int) -> None:
+    rng, head = np.random.default_rng(seed), HEADS[2]
+    (ours, module, gradient), (our_target, target, _) = policies(head, 2 * seed + 1), policies(head, 99)
+    hyper = find_algorithm("dqn").Hyperparameters(dueling=seed % 2 == 0, double=seed < 2, huber=seed != 1)
+    batch = random_batch(rng, rng.integers(head.sizes, size=(33, 2)), head.choices)
+    batch.mask[::3, [0, 3]] = False
+    check("dqn", hyper, (ours, batch, our_target), (module, copy.deepcopy(batch), target), gradient)
+
+
 class KernelNoise:
     """Gives a torch loss the normal numbers that the kernels draw for a batch."""
 

@@ -9,7 +9,7 @@ import numpy as np
 from slipstream.algos import dqn, nstep_q
 from slipstream.algos.dqn import NEVER
 from slipstream.algos.nstep_q import tail_values
-from slipstream.nets.distributions import by_action, q_values
+from slipstream.nets.distributions import by_action, by_branches, q_values
 from slipstream.returns import explained_variance, n_step_returns
 from slipstream.rollout import Array, Batch, Rollout
 
@@ -36,7 +36,10 @@ def differentiate_dqn(
     chooser = online[n:] if hyper.double else later
     if batch.bonus is not None:
         chooser, later = chooser + batch.bonus, later + batch.bonus
-    value = later[rows, np.where(batch.mask, chooser, NEVER).argmax(-1)]
+    chooser = np.where(batch.mask, chooser, NEVER)
+    if net.head.kind == "multi":
+        return _differentiate_branches(hyper, net, batch, online[:n], chooser, later)
+    value = later[rows, chooser.argmax(-1)]
     y = batch.reward + np.where(batch.discount == 0, np.float32(0), batch.discount * value)
     q = online[rows, batch.action]
     error = q - y
@@ -49,6 +52,30 @@ def differentiate_dqn(
         "value_loss": total,
         "q_value": float(q.sum()) / n,
         "explained_variance": explained_variance(q, y),
+    }
+
+
+def _differentiate_branches(
+    hyper: dqn.Hyperparameters, net: CompiledPolicy, batch: Batch, online: Array, chooser: Array, later: Array
+) -> dict[str, float]:
+    """The same for an action with several components. A single one is faster without their axis."""
+    n, branches = batch.samples, net.head.branches
+    rows = np.arange(n)[:, None]
+    starts = np.array([branch.start for branch in branches])
+    best = starts + np.stack([chooser[:, branch].argmax(-1) for branch in branches], 1)
+    y = batch.reward + np.where(batch.discount == 0, np.float32(0), batch.discount * later[rows, best].mean(1))
+    q = online[rows, starts + batch.action]
+    error = q - y[:, None]
+    grad = np.minimum(np.maximum(error, -1), 1) if hyper.huber else error
+    weights = batch.weight[:, None] / q.size
+    net.backward(*by_branches(grad * weights, starts + batch.action, net.head.outputs, hyper.dueling))
+    batch.error[:] = np.abs(error).mean(1)
+    total = net.dot((grad * (error - 0.5 * grad)).mean(1), batch.weight) / n
+    return {
+        "loss": total,
+        "value_loss": total,
+        "q_value": float(q.mean()),
+        "explained_variance": explained_variance(q.mean(1), y),
     }
 
 

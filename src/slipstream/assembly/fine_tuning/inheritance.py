@@ -78,7 +78,7 @@ def _choose_algorithm(source: PolicyFile, asked: Json, needs_learner: bool) -> s
 
 def _suits_actions(algorithm: Algorithm, actions: str) -> bool:
     if algorithm.by_value:
-        return actions == "categorical"
+        return algorithm.has_q_values_for(actions)
     return actions in ("gaussian", "squashed", "noisy") or not algorithm.critics
 
 

@@ -4,17 +4,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import NamedTuple
 
 import numpy as np
 
+from slipstream.nets.soft_logarithm import compress
 from slipstream.rollout import Array
 
-if TYPE_CHECKING:
-    from torch import Tensor
-
-Matrix = TypeVar("Matrix", Array, "Tensor")
-WIDTHS = (1.0, 8.0, 64.0, 512.0)  # as in nets/kernels/c/imagination.h
 NO_SET_POINT = -1
 
 
@@ -29,18 +25,6 @@ class ErrorFeature(NamedTuple):
     def to_text(self) -> str:
         """Return it as `Run.observation_errors` holds it."""
         return json.dumps(self)
-
-
-def compress(x: Matrix) -> Matrix:
-    """Compute the sum of x / (|x| + w) over `WIDTHS`, which rises as log x from 1 to 1,000.
-
-    Unlike a logarithm it has the same bits on every CPU, and an export needs no library for it.
-    """
-    size = abs(x)
-    total: Matrix = x / (size + WIDTHS[0])
-    for width in WIDTHS[1:]:
-        total = total + x / (size + width)
-    return total
 
 
 class ErrorFeatures:

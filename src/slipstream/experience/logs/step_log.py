@@ -5,6 +5,7 @@ A file is float32 rows of an observation, the action and the reward that led to 
 
 from __future__ import annotations
 
+import base64
 import math
 import os
 import secrets
@@ -82,14 +83,25 @@ class StepLog(Delegate):
                 self._written = MAX_FILE_BYTES
 
 
+def pack_rows(rows: Array) -> str:
+    """Return the rows of a log as text."""
+    return f"{rows.shape[1]}:{base64.b64encode(rows.astype('<f4').tobytes()).decode()}"
+
+
+def _unpack_rows(text: str) -> Array:
+    width, _, numbers = text.partition(":")
+    return np.frombuffer(base64.b64decode(numbers), "<f4").reshape(-1, int(width))
+
+
 def read_logged_steps(
-    folder: Path, skipped_source: int, features: int, most_bytes: int, bounds: Array | None = None
+    folder: Path, skipped_source: int, features: int, most_bytes: int, bounds: Array | None = None, packed: str = ""
 ) -> dict[str, Array] | None:
     """Return the newest steps of the other sources as the arrays of demonstrations; None if there are none.
 
-    A step whose action exceeds the reader's `bounds` is left out, and a new episode begins after it.
+    The `packed` rows come first. A step whose action exceeds the reader's `bounds` is left out, and a new
+    episode begins after it.
     """
-    parts = []
+    parts = [_unpack_rows(packed)] if packed else []
     with suppress(OSError):
         for file in sorted(folder.glob("*.steps"), key=os.path.getmtime, reverse=True):
             source, width, _ = file.stem.split("-")

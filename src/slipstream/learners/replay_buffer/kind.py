@@ -80,8 +80,8 @@ class Kind(LearnerKind):
     def check_candidate(self, plan: Plan, actions: str, is_corrected: bool) -> None:
         algorithm = self.algorithm
         refuse_cheap_batch(plan.facts)
-        if algorithm.by_value and actions != "categorical":
-            raise ConfigError(f"{algorithm.name} needs a single discrete action")
+        if algorithm.by_value and not algorithm.has_q_values_for(actions):
+            raise ConfigError(f"{algorithm.name} has no Q-values for these actions")
         if algorithm.critics and plan.facts and not (plan.facts.bounded or is_corrected):
             raise ConfigError(f"{algorithm.name} needs actions with finite bounds")
 

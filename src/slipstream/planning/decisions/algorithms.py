@@ -82,6 +82,7 @@ def _name_replay_option(case: Case) -> str:
 
 
 ONE_CHOICE = When("one discrete action", lambda case: case.facts.actions == "categorical")
+DISCRETE = When("discrete actions", lambda case: case.facts.discrete)
 REPLAY_OPTION = When("an option of `replay`", _list_replay_options)
 FAST_GOALS = When(
     f"goals at more than {MAX_RELABELLED_STEP_RATE} steps/s", lambda case: _needs_fast_updates(case.facts, case.asked)
@@ -141,7 +142,7 @@ CHOICES = (
     ),
     Choice(
         "DQN for an option",
-        when=(REPLAY_OPTION, ONE_CHOICE),
+        when=(REPLAY_OPTION, DISCRETE),
         sets={"algorithm": "dqn"},
         reason="it has a replay buffer",
         note=_name_replay_option,

@@ -1,7 +1,8 @@
 """Lets the trials of a race that learn off-policy, or by a model, learn from the steps of all trials and validations.
 
 A correction has other spaces than the plant. So its steps are logged twice: as they are executed, for the trials from
-scratch, and as its network meets them, for the other corrections.
+scratch, and as its network meets them, for the other corrections. Those begin with the steps that the controller
+has made in the calibration.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.step_cost import CostClass
 from slipstream.envs import registry
 from slipstream.envs.core.error_features import ErrorFeatures
+from slipstream.envs.residual.parameters import read_corrected_values
 from slipstream.experience.logs.step_log import StepLog, read_logged_steps
 from slipstream.experience.replay_buffer.shared_steps import write_shared_steps
 from slipstream.planning.learner_kind import get_race_profile
@@ -45,7 +47,7 @@ def can_share_steps(state: BudgetState) -> bool:
     is_plain = not (facts.images or facts.bytes or facts.masks or facts.goals or facts.offset or facts.tables.names)
     is_single = facts.agents == 1 and not (facts.game or facts.vector_size)
     is_wrappable = registry.find_family(state.objects.env or run.env).wraps
-    is_off_policy = facts.actions == "categorical" or (facts.actions == "gaussian" and facts.bounded)
+    is_off_policy = facts.discrete or (facts.actions == "gaussian" and facts.bounded)
     return is_plain and is_single and is_wrappable and is_off_policy and not (run.max_rows or run.constraints)
 
 
@@ -89,12 +91,16 @@ def share_steps(state: BudgetState, number: int, run: Run, first_step: int, last
     bounds = None
     if folder == CORRECTIONS and not facts.discrete:  # each learner has a span of its own
         bounds = np.array(run.residual.span * np.array(run.residual.units or 1.0), np.float32)
-    arrays = read_logged_steps(_locate_log(state) / folder, number, facts.features, MAX_BYTES, bounds)
+    is_same_controller = folder == CORRECTIONS and not read_corrected_values(run.residual)
+    of_controller = facts.base.steps if facts.base and is_same_controller else ""
+    arrays = read_logged_steps(_locate_log(state) / folder, number, facts.features, MAX_BYTES, bounds, of_controller)
     if arrays is not None:
         if run.observation_errors:
             arrays["obs"] = ErrorFeatures(run.observation_errors).extend(arrays["obs"])
         if facts.discrete:
-            arrays["action"] = arrays["action"].ravel().astype(np.int64)
+            arrays["action"] = arrays["action"].astype(np.int64)
+        if facts.actions == "categorical":
+            arrays["action"] = arrays["action"].ravel()
         with suppress(OSError):  # the trial reports a full disk
             write_shared_steps(state.locate(number), first_step, (first_step + last_step) // 2, arrays)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import astuple, dataclass, field, replace
 from functools import partial
@@ -15,6 +15,7 @@ from slipstream.config.facts import BaseFacts, Facts
 from slipstream.config.options import Residual
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
+from slipstream.config.step_cost import CostClass
 from slipstream.envs.columns import split_leaves
 from slipstream.envs.controller_batches import has_plain_actions
 from slipstream.envs.controller_sample import take_sample
@@ -29,7 +30,7 @@ from slipstream.envs.residual.noise import add_action_noise
 from slipstream.envs.seeding import set_episode_seeds
 from slipstream.envs.tables.layout import list_entries, name_tables
 from slipstream.errors import USER_ERRORS, ConfigError
-from slipstream.evaluation.episodes import ENDLESS, play_episodes
+from slipstream.evaluation.episodes import ENDLESS, Observer, play_episodes
 from slipstream.evaluation.player import Player
 from slipstream.evaluation.players import ControllerPlayer
 from slipstream.examination.countdown import Countdown
@@ -39,6 +40,7 @@ from slipstream.policies.corrected import find_base
 from slipstream.rollout import Array, Environment
 from slipstream.training.features.residual.errors import describe_error_features, find_error_features
 from slipstream.training.features.residual.gains import find_gains
+from slipstream.training.features.residual.own_steps import OwnSteps
 from slipstream.training.features.residual.tuning import examine_parameters
 from slipstream.verdict.episode import PlayedEpisode, list_returns
 
@@ -152,8 +154,11 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
         env = env.batch  # many episodes take as long as one
     player = NoisyController(controller, env, np.random.default_rng(derive_seeds(run, Role.CLONING, 4)))
     recording = player.recording
-    own = _play_controller(player, env, run, countdown, steps)
     described = describe(env)
+    own_steps = OwnSteps(described)
+    is_scarce = run.time_budget and facts.cost_class > CostClass.NEGLIGIBLE and env.copies == 1
+    is_shared = is_scarce and facts.has_plain_actions and not (facts.images or facts.bytes or facts.offset)
+    own = _play_controller(player, env, run, countdown, steps, [own_steps] if is_shared else [])
     base = _measure_units(described.observation_space, described.action_space, recording)
     guess = _guess_noise(base, recording)
     if run.residual.noise or described.decoder.parts:  # the form `output` refuses parts
@@ -175,6 +180,7 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     lockstep = max(lengths, default=len(recording.actions)) if len(set(lengths)) < 2 else 0
     base = replace(base, returns=tuple(list_returns(own)), sample=astuple(sample), parameters=parameters)
     errors = tuple(each.to_text() for each in find_error_features(described.observation_space, recording.observations))
+    base = replace(base, steps=own_steps.pack(), may_be_cloned=True)
     base = replace(base, errors=errors, error_names=describe_error_features(errors, described.observation_space))
     length = float(np.mean(lengths or 0))
     if countdown.is_late:
@@ -204,23 +210,34 @@ def _list_gains(
 
 
 def _play_seed(
-    player: Player, env: Environment, run: Run, number: int, steps: int, should_stop: Callable[[], bool]
+    player: Player,
+    env: Environment,
+    run: Run,
+    number: int,
+    steps: int,
+    should_stop: Callable[[], bool],
+    observers: Sequence[Observer] = (),
 ) -> list[PlayedEpisode]:
     set_episode_seeds(env, derive_seeds(run, Role.CLONING, 5, number))
     quota = (np.arange(env.copies) < BATCH_EPISODES).astype(int)
-    episodes = sorted(play_episodes(player, env, quota, steps, should_stop=should_stop), key=lambda each: each.key)
+    episodes = sorted(play_episodes(player, env, quota, steps, observers, should_stop), key=lambda each: each.key)
     return episodes if len(episodes) == quota.sum() else []  # those that have ended first are no fair sample
 
 
 def _play_controller(
-    player: NoisyController, env: Environment, run: Run, countdown: Countdown, most_steps: int
+    player: NoisyController,
+    env: Environment,
+    run: Run,
+    countdown: Countdown,
+    most_steps: int,
+    observers: Sequence[Observer],
 ) -> list[PlayedEpisode]:
     """The first episode may take all the steps, as its length is worth the most."""
     episodes: list[PlayedEpisode] = []
     while len(episodes) < EPISODES or sum(episode.length for episode in episodes) < STEPS:
         left = most_steps - len(player.recording.actions)
         should_stop = partial(countdown.count_step, OWN_FRACTION if episodes else 1.0)
-        ended = _play_seed(player, env, run, len(episodes), max(1, left), should_stop)
+        ended = _play_seed(player, env, run, len(episodes), max(1, left), should_stop, observers)
         episodes += [] if any(episode.cut for episode in ended) else ended
         if not ended or ended[0].cut or ended[0].error or left <= 1 or len(ended) >= MIN_EPISODES:
             break

@@ -30,8 +30,8 @@ from slipstream.training.features.residual.tuning import make_parameter
 MAX_GAINS = 40  # numbers in all; a search for more would not get anywhere in its part of a budget
 MIN_STEPS, MAX_STEPS = 4, 300  # of one replay
 REPLAYS_SECONDS = 2.0  # of all replays, as far as the least steps allow
-LARGE_CHANGE, SMALL_CHANGE = 1.35, 1.01  # factors of a value, for the size of its effect and for its form
-EQUAL_CHANGES, MAX_OTHER_CHANGES = 0.02, 0.01  # the tolerance of a limit's effect, and the fraction that may differ
+LARGE_CHANGE, SMALL_CHANGE = 1.35, 1.002  # factors of a value, for the size of its effect and for its form
+EQUAL_CHANGES, MAX_OTHER_CHANGES = 0.02, 0.02  # the tolerance of a limit's effect, and the fraction that may differ
 STEP_FACTORS = 0.2, 2.0
 ROUND_DIGITS = 2  # a value with no more may equal one of the simulator's by chance
 
@@ -137,7 +137,7 @@ def acts_as_limit(usual: Array, changed: Array) -> bool:
     """
     columns = [column[column > 0] for column in np.abs(changed - usual).T if column.any()]
     others = [np.abs(sizes / np.median(sizes) - 1) > EQUAL_CHANGES for sizes in columns]
-    return bool(columns) and all(each.sum() <= 1 + MAX_OTHER_CHANGES * len(each) for each in others)
+    return bool(columns) and all(each.sum() <= 2 + MAX_OTHER_CHANGES * len(each) for each in others)
 
 
 def _keep_strongest(gains: list[Parameter], effects: Mapping[str, float]) -> list[Parameter]:

@@ -139,9 +139,8 @@ class Hooks(Feature):
         run = self.run
         lines = [describe_ranges(run)] if run.residual.parameters and not run.residual.values else []
         base = facts.base if facts else None
-        if base and base.errors and (run.observation_errors or (run.time_budget and run.error_features is None)):
-            who = "the networks" if run.observation_errors else "the networks of MBPG"
-            lines.append(f"{who} also see {base.error_names} (error_features)")
+        if base and run.observation_errors:
+            lines.append(f"the networks also see {base.error_names} (error_features)")
         if run.residual.form == "output":
             lines.append(
                 f"note: the correction follows {name_controller(run.base)}, so it can override an interlock there, "

@@ -8,6 +8,7 @@ from dataclasses import replace
 from slipstream.config.facts import BaseFacts, Facts, TableFacts
 from slipstream.config.metrics import list_constraints
 from slipstream.config.options import Residual
+from slipstream.config.registry import list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.envs.residual.noise import NOISES_IN_SPAN
@@ -92,11 +93,14 @@ def choose_residual_options(run: Run, facts: Facts | None, own_torso: bool = Fal
     Without facts the run has a whole configuration, whose units stay.
     """
     chosen = {} if run.residual.form in ("none", "parameters") else _choose_correction(run, facts)
-    if facts is not None and facts.base is not None and facts.base.parameters:
-        chosen["residual.parameters"] = facts.base.parameters
-    if facts is not None and facts.base is not None and facts.base.errors and _sees_errors(run, facts, own_torso):
-        chosen["observation_errors"] = facts.base.errors
-    if run.residual.form == "none" and facts is not None and "clone_base" in vars(run.algo):
+    if facts is None or facts.base is None:
+        return chosen
+    base = facts.base
+    if base.parameters:
+        chosen["residual.parameters"] = base.parameters
+    if base.errors and _sees_errors(run, facts, own_torso):
+        chosen["observation_errors"] = base.errors
+    if run.residual.form == "none" and base.may_be_cloned and "clone_base" in vars(run.algo):
         chosen["algo.clone_base"] = True
     return chosen
 
@@ -119,8 +123,10 @@ def _sees_errors(run: Run, facts: Facts, own_torso: bool) -> bool:
     obstacle = next((name for name, holds in obstacles.items() if holds), "")
     if obstacle and run.error_features and not run.only_tunes:
         raise ConfigError(f"error_features: true is incompatible with {obstacle}")
-    is_wanted = run.algorithm == "mbpg" if run.error_features is None else run.error_features
-    return is_wanted and not obstacle
+    if run.error_features is not None:
+        return run.error_features and not obstacle
+    is_built_in = run.algorithm in list_built_in_names("algorithm")  # an earlier copy of MBPG cannot derive them
+    return is_built_in and not (obstacle or facts.discrete)
 
 
 def _choose_correction(run: Run, facts: Facts | None) -> Json:
@@ -191,7 +197,7 @@ def check_inherited_noise(run: Run, source_noise: float) -> None:
 
 
 def list_base_candidates(portfolio: Json, facts: Facts) -> Json:
-    """Add trials from scratch, which no poor controller holds back, the other form, and a second level of noise."""
+    """Add trials without the controller, which no poor one holds back, the other form, and a second level of noise."""
     assert facts.base is not None
     noise = facts.base.noise
     other_noise = round(3 * noise if noise < 0.3 else noise / 3, 3)
@@ -199,12 +205,14 @@ def list_base_candidates(portfolio: Json, facts: Facts) -> Json:
     for sections in portfolio.values():  # the calibration has chosen the noise
         sections.get("continuous", {}).pop("net.log_std", None)
     of_model = {"continuous": scratch | portfolio["MBPG"]["continuous"]}
-    variants = {
-        "corrected input": {"any": {"residual.form": "input", "algorithm": "cmaes"}},
-        "more noise" if other_noise > noise else "less noise": {"any": {"residual.noise": other_noise}},
-    }
-    portfolio = insert_candidates(portfolio, "LQR", {"MBPG from scratch": of_model})
+    variants: Json = {"more noise" if other_noise > noise else "less noise": {"any": {"residual.noise": other_noise}}}
+    if not facts.base.parameters:  # tuned gains do what a shift of their inputs would
+        variants = {"corrected input": {"any": {"residual.form": "input", "algorithm": "cmaes"}}} | variants
+    portfolio = insert_candidates(portfolio, "LQR", {"MBPG as a clone": of_model})
     # A policy gradient's corrections of continuous actions seldom beat the controller.
     follower = "off-policy" if facts.discrete else DEFAULT
+    if facts.discrete and facts.expensive:  # there are steps for few trials, and none for an exploration bonus
+        portfolio["off-policy"]["discrete"] = {"algorithm": "dqn"}
+        follower = "evolution strategy"
     portfolio = insert_candidates(portfolio, follower, {"from scratch": {"any": scratch}})
     return insert_candidates(portfolio, FIRST_VARIANT, variants)

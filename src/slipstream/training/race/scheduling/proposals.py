@@ -51,6 +51,8 @@ class Proposer:
 
         for trial in self._list_continued_trials(most):
             admit(trial)
+        for trial in self._make_default_trial(bracket):
+            admit(trial)
         for trial in self._make_trials(bracket):
             if len(bracket.numbers) >= most:
                 return
@@ -161,6 +163,13 @@ class Proposer:
             self.add_trial(bracket, trial)
             bracket.waiting.append(trial.number)
         return trial
+
+    def _make_default_trial(self, bracket: Bracket) -> Iterator[TrialRecord]:
+        """What a run without a time budget would train is admitted first, if it can be ranked within the bracket."""
+        defaults = [each for each in self.setting.candidates if not each.options and not self.setting.fixed_steps]
+        for trial in self._make_trials(bracket, defaults) if defaults else ():
+            if self.timetable.size_first_slice(bracket, trial) <= self.timetable.get_length(bracket) / 2:
+                yield trial
 
     def _make_only_trial(self, bracket: Bracket) -> TrialRecord | None:
         first = self.choose_only_candidate(self.timetable.get_length(bracket))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from statistics import fmean
 
 from slipstream.training.race.scheduling.ledger import Ledger, TrialRecord
@@ -129,13 +129,21 @@ def beats_best_checkpoint(challenger: Returns, best_checkpoint: Returns, is_pref
 
 
 def _measure_tolerance(first: Returns, second: Returns) -> float:
-    """A part of the 95 % interval would not do: that of two episodes spans 25 standard errors."""
-    differences = [a - b for a, b in _list_pairs(first, second)]
-    if len(differences) < 2:
+    """A part of the 95 % interval would not do: that of two episodes spans 25 standard errors.
+
+    The failures of the worse policy must not excuse its lower mean, so the better one's own variance is a bound.
+    """
+    pairs = _list_pairs(first, second)
+    if len(pairs) < 2:
         return 0.0
-    mean = fmean(differences)
-    variance = sum((each - mean) * (each - mean) for each in differences) / (len(differences) - 1)
-    return TOLERANCE * math.sqrt(variance / len(differences)) if math.isfinite(variance) else 0.0
+    better = max(zip(*pairs, strict=True), key=fmean)
+    variance = min(_compute_variance([a - b for a, b in pairs]), 2 * _compute_variance(better))
+    return TOLERANCE * math.sqrt(variance / len(pairs)) if math.isfinite(variance) else 0.0
+
+
+def _compute_variance(values: Sequence[float]) -> float:
+    mean = fmean(values)
+    return sum((each - mean) * (each - mean) for each in values) / (len(values) - 1)
 
 
 def _wins_every_episode(first: Returns, second: Returns) -> bool:
