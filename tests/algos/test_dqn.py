@@ -282,7 +282,10 @@ def test_sarsa_uses_the_expected_q_value() -> None:
 
 
 def test_branches_share_one_target_and_their_errors_do_not_cancel() -> None:
-    online, target = Table([[1.0, 9.0, 3.0, 0.0, 0.0], [0.0, 5.0, 4.0, 1.0, 8.0]]), Table([[0.0] * 5, [7, 1, 6, 2, 9.0]])
+    online, target = (
+        Table([[1.0, 9.0, 3.0, 0.0, 0.0], [0.0, 5.0, 4.0, 1.0, 8.0]]),
+        Table([[0.0] * 5, [7, 1, 6, 2, 9.0]]),
+    )
     online.head = Head("multi", (2, 3))
     b = batch(1.0, mask=(True, True, True, True, False))
     b.action = np.array([[1, 1]])

@@ -58,7 +58,8 @@ def test_a_name_depends_on_its_neighbours(names: str, gains: str) -> None:
 def find(controller: Any, env: object = None, actions: spaces.Space | None = None) -> dict[str, Parameter]:
     errors = np.random.default_rng(0).normal(size=(200, 2)).astype(np.float32)
     decoder = make_action_decoder(actions or spaces.Box(-50, 50, (1,)))
-    return {each.name: each for each in find_gains(controller, decoder, [Situation(e, env=env) for e in errors], 1e-5)}
+    episodes = [[Situation(obs, env=env) for obs in episode] for episode in np.split(errors, 4)]
+    return {each.name: each for each in find_gains(controller, decoder, episodes, 1e-5)}
 
 
 class Autopilot:

@@ -194,7 +194,7 @@ def test_a_budget_races_both_forms_and_a_trial_from_scratch(tmp_path: Path, monk
     monkeypatch.setattr(budget, "list_candidates", list_first_candidates)
     monkeypatch.setattr("slipstream.training.race.scheduling.proposals.Proposer._fits", lambda *_: True)
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
-    run = ss.train(Room, base=Sluggish, time_budget="10m", total_steps=2_000, run=tmp_path, show="none")
+    run = ss.train(Room, base=Sluggish, tune=False, time_budget="10m", total_steps=2_000, run=tmp_path, show="none")
     assert [trial["failure"] for trial in run.summary["attempts"]] == [""] * 5
     # The first trial depends on the measured cost of a step.
     places = {trial["name"]: tmp_path / "attempts" / str(trial["number"]) for trial in run.summary["attempts"]}

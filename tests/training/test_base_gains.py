@@ -90,26 +90,29 @@ def test_only_the_gains_change_and_an_export_is_no_worse_than_the_controller(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {})
-    run = ss.train(Room, base=Limited, run=tmp_path, **BUDGET, **{"algo.learning_rate": 1e-9})
+    run = ss.train(Room, base=Limited, run=tmp_path, **BUDGET, **{"algo.learning_rate": 0.0})
     verdict = run.verdict
     assert (verdict.outcome, verdict.delivery, list(verdict.parameters)) == ("won", "tuned", ["kp", "ki"])
-    assert verdict.tuning.network.mean + verdict.tuning.network.difference == pytest.approx(verdict.tuning.base_mean, 0.01)
+    assert verdict.tuning.network.mean + verdict.tuning.network.difference == pytest.approx(
+        verdict.tuning.base_mean, 0.01
+    )
     assert "gains" not in run.summary["command"]
     assert json.loads(Path(ss.export(run, "json").file).read_text()) == verdict.parameters
     with pytest.warns(UserWarning, match="always zero"):
         export = ss.export(run, "numpy")
     assert export.deployment.startswith(f"give Limited the values kp = {verdict.parameters['kp']}")
     assert deploy(export.file, Limited, verdict.seeds) == pytest.approx(verdict.tuning.base_mean, 1e-4)
-    assert deploy(export.file, partial(Limited, **verdict.parameters), verdict.seeds) == pytest.approx(verdict.mean, 1e-4)
+    assert deploy(export.file, partial(Limited, **verdict.parameters), verdict.seeds) == pytest.approx(
+        verdict.mean, 1e-4
+    )
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("step_size", "delivery"), [(1e-6, "final"), (0.2, "tuned")])
+@pytest.mark.parametrize(("kp", "delivery"), [(0.21, "final"), (2.5, "tuned")])
 def test_an_exported_network_corrects_the_controller_as_it_came(
-    step_size: float, delivery: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    kp: float, delivery: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    only = {"algorithm": "cmaes", "residual.form": "parameters", "algo.step_size": step_size + 0.02}
-    monkeypatch.setattr("slipstream.training.race.tuning.ONLY_TUNES", only)
+    monkeypatch.setattr("slipstream.training.race.tuning._search_values", lambda *_: {"kp": kp, "ki": kp / 2})
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {})
     run = ss.train(Room, base=Limited, run=tmp_path, **BUDGET | {"total_steps": 8_000})
     verdict = run.verdict
@@ -132,7 +135,7 @@ def test_the_module_of_a_discrete_run_follows_the_controller(tmp_path: Path, mon
     import torch
 
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {})
-    run = ss.train(Match, base=switch, run=tmp_path, **BUDGET, **{"algo.learning_rate": 1e-9})
+    run = ss.train(Match, base=switch, run=tmp_path, **BUDGET, **{"algo.learning_rate": 0.0})
     assert run.verdict.delivery == "tuned"
     with pytest.warns(UserWarning, match="always zero"):
         module = ss.load(ss.load(run).save(tmp_path / "policy.safetensors"), base=switch).as_module()

@@ -389,6 +389,21 @@ def test_a_frugal_learner_starts_at_any_cost_of_a_step(step_seconds: float, core
     assert runner.ledger.trials[0].name == "slow"
 
 
+@pytest.mark.parametrize("cores", [1, 2])
+def test_the_default_has_a_trial_even_if_frugal_learners_fill_the_first_round(cores: int) -> None:
+    runner = make_frugal_runner(2e-3, cores=cores)
+    candidates = runner.scheduler.setting.candidates
+    candidates.insert(1, replace(candidates[0], name="other", options={"seed": 5}))
+    runner.scheduler.ask(0.0, cores)
+    assert [trial.name for trial in runner.ledger.trials[:2]] == ["slow", "gradient"]
+
+
+def test_failures_do_not_excuse_the_lower_mean_of_a_longer_training() -> None:
+    steady, erratic = [-40.0, -41.0, -42.0, -40.0] * 2, [-26.0] * 7 + [-200.0]
+    assert not standings.beats_best_checkpoint(erratic, steady, is_preferred=True)
+    assert standings.beats_best_checkpoint(steady, erratic, is_preferred=False)
+
+
 @pytest.mark.parametrize(
     ("step_seconds", "seconds", "name"), [(5e-3, 60, "slow"), (5e-3, 15, "gradient"), (1, 60, "gradient")]
 )

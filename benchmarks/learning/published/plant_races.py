@@ -1,4 +1,4 @@
-"""What a time budget with `base` delivers on ten plants of TargetGym, where 0 is the author's PID and 1 the MPC.
+"""What a time budget with `base` delivers on twenty plants of TargetGym, where 0 is the author's PID and 1 the MPC.
 
     make published
     .venv-published/bin/python -m benchmarks.learning.published.plant_races [--seeds 0 1 2] [--seconds 120]
@@ -29,6 +29,9 @@ FAMILIES: dict[str, dict[str, Any]] = {
     "MBPG": {"algorithm": "mbpg"},
     "MBPG-scratch": {"algorithm": "mbpg"} | SCRATCH,
     "LQR": {"algorithm": "lqr"},
+    "MBPG-no-errors": {"algorithm": "mbpg", "error_features": False} | SCRATCH,
+    "PPO-no-errors": {"algorithm": "ppo", "error_features": False},
+    "SAC-no-errors": {"algorithm": "sac", "error_features": False},
     "PPO": {"algorithm": "ppo"},
     "PPO-scratch": {"algorithm": "ppo"} | SCRATCH,
     "SAC": {"algorithm": "sac"},
@@ -48,7 +51,8 @@ def measure_race(name: str, seed: int, seconds: float, step_ms: float = 0.0, **o
     winner = next(trial["name"] for trial in trials if trial["number"] == run.summary["best_attempt"])
     return {
         "gain": gain,
-        "delivered": "the controller" if run.verdict.delivers_base else winner,
+        "delivered": {"controller": "the controller", "tuned": "tuned gains"}.get(run.verdict.delivery, winner),
+        "stresses": [each.outcome for each in run.verdict.stresses],
         "verdict": str(run.verdict),
         "work": run.summary["work_seconds"],
         "trials": {trial["name"]: [trial["steps"], trial["failure"] or trial["history"]] for trial in trials},

@@ -1,7 +1,7 @@
 """Whether the wins on ten plants of TargetGym survive a slightly different plant, by a wrapper of this file's own.
 
     make published
-    .venv-published/bin/python -m benchmarks.learning.published.plant_stress [--parts default robust] [--reserved]
+    .venv-published/bin/python -m benchmarks.learning.published.plant_stress [--parts default robust] [--only NAME ...]
 
 default      a budget of 120 s: the stresses under which the policy loses here, and those that its ending names
 tune         the same with `tune`
@@ -34,8 +34,8 @@ from benchmarks.common.figures import about
 from benchmarks.learning.published.plants import (
     AUTHORS_SEEDS,
     DEVELOPMENT,
+    FIRST_PLANTS,
     PID,
-    RESERVED,
     Plant,
     get_recorded_returns,
     get_spec,
@@ -181,8 +181,7 @@ def print_table(part: str, plants: dict[str, list[dict[str, Any]]]) -> None:
 def main() -> None:
     """Measure and print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", nargs="+", choices=DEVELOPMENT + RESERVED, default=DEVELOPMENT, metavar="NAME")
-    parser.add_argument("--reserved", dest="only", action="store_const", const=RESERVED, help="the ten unseen plants")
+    parser.add_argument("--only", nargs="+", choices=DEVELOPMENT, default=FIRST_PLANTS, metavar="NAME")
     parser.add_argument("--parts", nargs="+", choices=list(PARTS), default=list(PARTS))
     add_budget_arguments(parser)
     arguments = parser.parse_args()

@@ -23,6 +23,7 @@ import slipstream as ss
 from benchmarks.common.figures import about
 from benchmarks.learning.published.plants import (
     DEVELOPMENT,
+    FIRST_PLANTS,
     PID,
     Plant,
     compile_plant,
@@ -88,7 +89,7 @@ def measure_optuna(name: str, seed: int, steps: int) -> dict[str, Any]:
 def main() -> None:
     """Measure and print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", nargs="+", choices=DEVELOPMENT, default=DEVELOPMENT, metavar="PLANT")
+    parser.add_argument("--only", nargs="+", choices=DEVELOPMENT, default=FIRST_PLANTS, metavar="PLANT")
     parser.add_argument("--steps", type=int, default=100_000)
     parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
     parser.add_argument("--jobs", type=int, default=2, help="no figure depends on the time")

@@ -196,8 +196,8 @@ class AlgoOptions(TypedDict, total=False):
     population: int
     step_size: float
     max_episodes: int
-    part_steps: int
     episode_steps: int
+    part_steps: int
     full_covariance: int
     active: bool | None
     n_step: int
@@ -283,8 +283,7 @@ class TrainOptions(TypedDict, total=False):
     init: object
     network: object
     base: object
-    tune: Mapping[str, object] | Sequence[str] | str | bool
-    finds_gains: bool | None
+    tune: Mapping[str, object]
     critic_steps: int
     relative_noise: float
     total_steps: int
@@ -316,6 +315,7 @@ class TrainOptions(TypedDict, total=False):
     normalize_observations: bool
     normalize_epsilon: float
     privileged: Sequence[str] | None
+    error_features: bool | None
     normalize_rewards: bool
     unit_invariant: bool
     normalize_horizon: int
@@ -357,6 +357,7 @@ class TrainOptions(TypedDict, total=False):
     one_per_process: bool
     processes_per_worker: int
     own_torso: str
+    finds_gains: bool | None
     teacher: Literal["controller", "log"] | None
     cloning_steps: int
     only_mask_method: bool
@@ -366,7 +367,6 @@ class TrainOptions(TypedDict, total=False):
     test_scenarios: int
     observation_offset: Sequence[float]
     observation_scale: Sequence[float]
-    error_features: bool | None
     observation_errors: Sequence[str]
     explore_ranges: Sequence[float]
     num_envs: int

@@ -56,7 +56,11 @@ def test_pairs_and_peaks_are_found_and_independent_features_are_not() -> None:
     x = np.column_stack([rng.normal(size=500), targets + rng.normal(size=500), peaked, rng.normal(size=500), targets])
     space = Dict(mode=Discrete(2), x=Box(-np.inf, np.inf, (5,)))
     found = find_error_features(space, [{"mode": step % 2, "x": row} for step, row in enumerate(x)])
-    assert [(each.feature, each.set_point, each.width > 0) for each in found] == [(3, 6, False), (3, 6, True), (4, -1, True)]
+    assert [(each.feature, each.set_point, each.width > 0) for each in found] == [
+        (3, 6, False),
+        (3, 6, True),
+        (4, -1, True),
+    ]
     assert found[2].centre == pytest.approx(3, abs=0.01)
     assert describe_error_features([each.to_text() for each in found], space) == (
         "the errors x[1] - x[4], also on a logarithmic scale, and x[2] on a logarithmic scale"

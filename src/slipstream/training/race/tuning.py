@@ -103,7 +103,7 @@ def _plan_search(state: BudgetState, seconds: float) -> Plan:
         run = load_config(stored)
         options |= {"total_steps": run.total_steps, "algo.part_steps": run.algo.part_steps}
     elif facts is not None and not (state.has_fixed_steps or facts.vector_size):
-        opening = 0.0 if plan.run.keep_open else facts.open_seconds
+        opening = 0.0 if state.plan.run.keep_open else facts.open_seconds
         stepping = max(seconds / 2, seconds - opening - Ledger.overhead)
         speed = estimate_speed(plan.run, facts.step_seconds + facts.action_seconds + STEP_OVERHEAD_SECONDS, cores)
         options["total_steps"] = min(plan.run.total_steps, round_steps(stepping * speed))

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import astuple, dataclass, field, replace
 from functools import partial
+from itertools import pairwise
 
 import numpy as np
 from gymnasium import spaces
@@ -78,6 +79,13 @@ class Recording:
     actions: list[object] = field(default_factory=list)
     situations: list[Situation] = field(default_factory=list)
     env: object = None
+    starts: list[int] = field(default_factory=list)
+
+    def list_episodes(self) -> list[list[Situation]]:
+        """List the situations of each episode. A controller that reads the environment finds it as it is now."""
+        situations = [each._replace(env=self.env) for each in self.situations]
+        bounds = pairwise(sorted({0, *self.starts, len(situations)}))
+        return [situations[start:end] for start, end in bounds]
 
 
 class NoisyController(Player):
@@ -94,6 +102,8 @@ class NoisyController(Player):
     def reset(self, row: int | None = None) -> None:
         """See `Player.reset`."""
         self.plain.reset(row)
+        if not row:
+            self.recording.starts.append(len(self.recording.situations))
 
     def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
         """See `Player.choose`."""
@@ -174,8 +184,7 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     first_episode = own[0].length if own else len(steps_played)
     sample = take_sample(controller, described.decoder, steps_played, first_episode, facts.action_seconds)
     if run.finds_gains and not (run.tune or run.exclusive):
-        situations = [each._replace(env=recording.env) for each in recording.situations[:first_episode]]
-        parameters = _list_gains(run, controller, described.decoder, situations, facts)
+        parameters = _list_gains(run, controller, described.decoder, recording.list_episodes(), facts)
     lengths = [episode.length for episode in own if not (episode.error or episode.cut)]
     lockstep = max(lengths, default=len(recording.actions)) if len(set(lengths)) < 2 else 0
     base = replace(base, returns=tuple(list_returns(own)), sample=astuple(sample), parameters=parameters)
@@ -189,7 +198,7 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
 
 
 def _list_gains(
-    run: Run, controller: Controller, decoder: Actions, situations: list[Situation], facts: Facts
+    run: Run, controller: Controller, decoder: Actions, episodes: list[list[Situation]], facts: Facts
 ) -> tuple[str, ...]:
     """Return `Residual.parameters`. A whole configuration keeps its own, and a search that nobody asked for may fail.
 
@@ -200,7 +209,7 @@ def _list_gains(
         return run.residual.parameters
     gains = []
     with suppress(*USER_ERRORS):
-        gains = find_gains(controller, decoder, situations, facts.action_seconds)
+        gains = find_gains(controller, decoder, episodes, facts.action_seconds)
     if not (gains or run.residual.races_gains):
         raise ConfigError(
             f"tune: no number of {name_controller(controller)} is clearly a gain that changes its actions; name the "

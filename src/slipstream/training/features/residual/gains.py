@@ -9,7 +9,6 @@ import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
 import numpy as np
@@ -28,7 +27,7 @@ from slipstream.rollout import Array
 from slipstream.training.features.residual.tuning import make_parameter
 
 MAX_GAINS = 40  # numbers in all; a search for more would not get anywhere in its part of a budget
-MIN_STEPS, MAX_STEPS = 4, 300  # of one replay
+MIN_STEPS, MAX_STEPS = 4, 300  # of one replay of the episodes
 REPLAYS_SECONDS = 2.0  # of all replays, as far as the least steps allow
 LARGE_CHANGE, SMALL_CHANGE = 1.35, 1.002  # factors of a value, for the size of its effect and for its form
 EQUAL_CHANGES, MAX_OTHER_CHANGES = 0.02, 0.02  # the tolerance of a limit's effect, and the fraction that may differ
@@ -36,23 +35,41 @@ STEP_FACTORS = 0.2, 2.0
 ROUND_DIGITS = 2  # a value with no more may equal one of the simulator's by chance
 
 
+class _Replays:
+    """The first steps of some episodes, each of which has a new controller."""
+
+    def __init__(self, controller: Any, decoder: Actions, episodes: Sequence[Sequence[Situation]], steps: int) -> None:
+        self.has_choices = bool(decoder.head.choices)
+        self.each = []
+        for situations in episodes:
+            if own := situations[:steps]:
+                self.each.append(ControllerReplay(controller, decoder, own))
+                steps -= len(own)
+
+    def replay(self, parameter: Parameter | None = None, factor: float = 1.0) -> Array:
+        """Return all actions as rows, with one value times a factor; raises ConfigError if the controller fails."""
+        values = {parameter.name: _scale_value(parameter, factor)} if parameter else {}
+        constants = list(values) if parameter and parameter.is_class_constant else []
+        return np.vstack([each.replay(parameters=values, constants=constants) for each in self.each])
+
+
 def find_gains(
-    controller: Any, decoder: Actions, situations: Sequence[Situation], action_seconds: float
+    controller: Any, decoder: Actions, episodes: Sequence[Sequence[Situation]], action_seconds: float
 ) -> list[Parameter]:
-    """Return the gains that move the actions in the first `situations` of an episode, in the controller's order.
+    """Return the gains that move the actions in the recorded `episodes`.
 
     The search gets smaller steps in the more sensitive ones.
 
     Raises:
         ConfigError: the controller fails with its own values.
     """
-    candidates = _list_candidates(controller, decoder, situations[0])
+    candidates = _list_candidates(controller, decoder, episodes[0][0])
     if not candidates:
         return []
     affordable = REPLAYS_SECONDS / max(action_seconds, 1e-9) / (2 * len(candidates) + 2)
-    replays = ControllerReplay(controller, decoder, situations[: int(np.clip(affordable, MIN_STEPS, MAX_STEPS))])
+    replays = _Replays(controller, decoder, episodes, int(np.clip(affordable, MIN_STEPS, MAX_STEPS)))
     usual = replays.replay()
-    final = list_stored_numbers(replays.function)
+    final = list_stored_numbers(replays.each[0].function)
     if not np.array_equal(usual, replays.replay()):  # any number would seem to have an effect
         return []
     effects = {}
@@ -119,13 +136,11 @@ def _scale_value(parameter: Parameter, factor: float) -> object:
     return parameter.shape_value(factor * np.array(parameter.start))
 
 
-def _measure_effect(replays: ControllerReplay, usual: Array, parameter: Parameter) -> float:
+def _measure_effect(replays: _Replays, usual: Array, parameter: Parameter) -> float:
     """Return the mean change of the most affected action, in its standard deviations; 0 if it acts as a limit."""
-    replay = partial(replays.replay, constants=[parameter.name] * parameter.is_class_constant)
-    is_real = not replays.decoder.head.choices
-    if is_real and acts_as_limit(usual, replay(parameters={parameter.name: _scale_value(parameter, SMALL_CHANGE)})):
+    if not replays.has_choices and acts_as_limit(usual, replays.replay(parameter, SMALL_CHANGE)):
         return 0.0
-    changed = replay(parameters={parameter.name: _scale_value(parameter, LARGE_CHANGE)})
+    changed = replays.replay(parameter, LARGE_CHANGE)
     scales = np.maximum(usual.std(0), changed.std(0)) + 1e-3 * np.abs(usual).max(0) + np.finfo(float).tiny
     return float((np.abs(changed - usual).mean(0) / scales).max())
 

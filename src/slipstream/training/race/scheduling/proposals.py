@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 USUAL_TRIALS = 8  # of a bracket, unless more can run at the same time
 CONTINUED_FRACTION = 0.25  # of those; their head start would keep new trials out of the later rounds
+LATEST_DEFAULT = 0.7  # of a bracket, by which the default must have had its first time slice
 SEED_STRIDE = 1_000  # so that budgets with neighbouring seeds share none
 
 
@@ -51,8 +52,6 @@ class Proposer:
 
         for trial in self._list_continued_trials(most):
             admit(trial)
-        for trial in self._make_default_trial(bracket):
-            admit(trial)
         for trial in self._make_trials(bracket):
             if len(bracket.numbers) >= most:
                 return
@@ -69,6 +68,8 @@ class Proposer:
                 seconds = 0.0  # a trial that is short of time needs the other cores
             if self._fits(bracket, trial, seconds):
                 admit(trial)
+                if default := self._make_default_trial(bracket, loads[0]):
+                    admit(default)
             elif is_candidate:
                 self.skipped.append(trial.name)
         if not bracket.numbers and (only := self._make_only_trial(bracket)):
@@ -164,12 +165,18 @@ class Proposer:
             bracket.waiting.append(trial.number)
         return trial
 
-    def _make_default_trial(self, bracket: Bracket) -> Iterator[TrialRecord]:
-        """What a run without a time budget would train is admitted first, if it can be ranked within the bracket."""
-        defaults = [each for each in self.setting.candidates if not each.options and not self.setting.fixed_steps]
-        for trial in self._make_trials(bracket, defaults) if defaults else ():
-            if self.timetable.size_first_slice(bracket, trial) <= self.timetable.get_length(bracket) / 2:
-                yield trial
+    def _make_default_trial(self, bracket: Bracket, delay: float) -> TrialRecord | None:
+        """What a run without a time budget would train follows the first trial, even beyond the first round."""
+        defaults = [each for each in self.setting.candidates if not each.options]
+        if self.setting.fixed_steps or not defaults:
+            return None
+        trial = next(self._make_trials(bracket, defaults), None)
+        seconds = LATEST_DEFAULT * self.timetable.get_length(bracket) - delay
+        return trial if trial and self.timetable.size_first_slice(bracket, trial) <= seconds else None
+
+    def is_default(self, trial: TrialRecord) -> bool:
+        """Tell whether a trial has the options of a run without a time budget."""
+        return not _drop(trial.options, "total_steps")
 
     def _make_only_trial(self, bracket: Bracket) -> TrialRecord | None:
         first = self.choose_only_candidate(self.timetable.get_length(bracket))

@@ -256,7 +256,7 @@ class Scheduler:
         end = bracket.begin + self.timetable.size_first_round(bracket)
         for trial in ledger.get_trials(bracket.waiting) if ledger.best else []:
             is_late = now + self.timetable.size_first_slice(bracket, trial) / 2 > end
-            if is_late and self._is_free(trial) and not trial.allotted:
+            if is_late and self._is_free(trial) and not (trial.allotted or self.proposer.is_default(trial)):
                 bracket.waiting.remove(trial.number)
                 bracket.numbers.remove(trial.number)
 
