@@ -299,6 +299,7 @@ PARSED = (
     "keep-workers",
     "one-per-process",
     "has-one-seed",
+    "residual.races-gains",
 )
 
 

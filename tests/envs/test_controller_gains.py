@@ -19,24 +19,25 @@ from slipstream.envs.residual.parameters import Parameter
 from slipstream.training.features.residual.gains import MAX_GAINS, find_gains
 
 GAINS = (
-    "kp Kp KP K_p k_i kd2 Kp_level Ki_mass_flow speedKp pid.Kd gain outer_gain gains.roll gains.0 feedforward kff K "
+    "kp Kp KP K_p k_i kd2 Kp_level Ki_mass_flow speedKp pid.Kd gain outer_gain gains.roll feedforward kff K "
     "k1 k_bank_comp kx proportional"
 )
 OTHERS = (
     "dt Ts sample_time alpha_max max_gain kp_max gain_limit limits.kp safety.kp stall_gain model.gain plant.K mass "
     "gravity k_spring sensor_gain heater_gain solar_gain kt ke kg setpoint tau alpha threshold u_min process_gain i td "
-    "gains.dt gains.mass gains.max_output kelvin kind"
+    "gains.dt gains.mass gains.max_output kelvin kind gains.T gains.fs gains.accel gains.rate gains.J "
+    "gain_breakpoints k_fric k_emf k_s Kv Ks kf gear_gain amp_gain kI_zone ki_band kp_switch"
 )
 
 
 @pytest.mark.parametrize("name", GAINS.split())
 def test_the_name_of_a_gain(name: str) -> None:
-    assert select_gain_names([name]) == [name]
+    assert select_gain_names({name: 1.0}) == [name]
 
 
 @pytest.mark.parametrize("name", OTHERS.split())
 def test_another_name(name: str) -> None:
-    assert not select_gain_names([name])
+    assert not select_gain_names({name: 1.0})
 
 
 @pytest.mark.parametrize(
@@ -44,6 +45,8 @@ def test_another_name(name: str) -> None:
     [
         ("Kc Ti Td Ts", "Kc Ti Td"),
         ("Kp Kc tau", "Kc"),  # that Kp is the plant's
+        ("Kp tau_p theta", ""),
+        ("Kp Ki tau", "Kp Ki"),
         ("P I D", "P I D"),
         ("P I mass", ""),
         ("k m", ""),
@@ -52,7 +55,7 @@ def test_another_name(name: str) -> None:
     ],
 )
 def test_a_name_depends_on_its_neighbours(names: str, gains: str) -> None:
-    assert select_gain_names(names.split()) == gains.split()
+    assert select_gain_names(dict.fromkeys(names.split(), 1.0)) == gains.split()
 
 
 def find(controller: Any, env: object = None, actions: spaces.Space | None = None) -> dict[str, Parameter]:
@@ -89,7 +92,16 @@ def add_bias(obs: np.ndarray, kp: float = 1.0, kff: float = 9.81) -> float:
     return kff + kp * obs[0]
 
 
-@pytest.mark.parametrize("controller", [clip_at_k, add_bias])
+class Slewed:
+    def __init__(self) -> None:
+        self.kp, self.gain, self.pid_gains, self.last = 1.0, 1.5, [0.1, 1.2], 0.0
+
+    def __call__(self, obs: np.ndarray) -> float:
+        self.last += np.clip(self.kp * obs[0] - self.last, -self.gain, self.gain)
+        return self.last + self.pid_gains[0] * obs[1] + obs[0] * np.clip(obs[1], -self.pid_gains[1], self.pid_gains[1])
+
+
+@pytest.mark.parametrize("controller", [clip_at_k, add_bias, Slewed])
 def test_a_number_that_acts_as_a_limit_or_a_bias_stays_whatever_its_name(controller: Any) -> None:
     assert list(find(controller)) == ["kp"]
 
@@ -152,6 +164,17 @@ def test_arrays_are_found_and_sensitive_gains_get_small_steps() -> None:
     assert gains["gains"].step_factor < 1 < gains["K"].step_factor
 
 
+def test_a_matrix_of_gains_is_found_beside_a_mass_and_behind_a_limit() -> None:
+    class Regulator:
+        def __init__(self) -> None:
+            self.K, self.m = np.array([[2.0, 1.0]]), 3.0
+
+        def __call__(self, obs: np.ndarray) -> np.ndarray:
+            return np.clip(self.m * self.K @ obs, -5, 5)
+
+    assert list(find(Regulator)) == ["K"]
+
+
 def test_a_discrete_controller_has_gains_too() -> None:
     def switch(obs: np.ndarray, kd: float = 0.5, threshold: float = 0.1) -> int:
         return int(obs[0] + kd * obs[1] > threshold)
@@ -162,9 +185,9 @@ def test_a_discrete_controller_has_gains_too() -> None:
 def test_of_many_gains_the_strongest_are_kept() -> None:
     class Many:
         def __init__(self) -> None:
-            self.gains = {f"loop{number}": 1e-3 * number for number in range(1, 61)}
+            self.gains = {f"loop_{number}": 1e-3 * number for number in range(1, 61)}
 
         def __call__(self, obs: np.ndarray) -> float:
             return sum(self.gains.values()) * float(obs[0])
 
-    assert list(find(Many)) == [f"gains.loop{number}" for number in range(61 - MAX_GAINS, 61)]
+    assert list(find(Many)) == [f"gains.loop_{number}" for number in range(61 - MAX_GAINS, 61)]

@@ -148,11 +148,10 @@ def export(
         file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", suffix)
         return _export_unverified(run, format, policy, file)
     from slipstream.exporting import formats
-    from slipstream.policies.exported_network import choose_network
     from slipstream.policies.standalone import explain_lack_of_module
 
     kind = formats.check(format)
-    policy = choose_network(policy)
+    policy = policy.choose_network()
     if reason := explain_lack_of_module(policy):
         raise ConfigError(f"{Path(run)}: {reason}")
     file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", kind.suffix)

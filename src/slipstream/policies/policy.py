@@ -55,6 +55,7 @@ from slipstream.policies.action_distribution import (
 from slipstream.policies.corrected import CorrectedEpisode, find_base
 from slipstream.policies.finite import require_finite
 from slipstream.policies.resizing import ResizedPolicies
+from slipstream.policies.zero_correction import ADVICE, BEST_NETWORK, NO_CORRECTION, make_zero_correction
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
 from slipstream.store.delivery import TUNED_VALUES, read_delivery, read_verdict
@@ -244,6 +245,23 @@ class Policy:
         adopt(module, self._flat.weights)
         return module
 
+    def choose_network(self) -> Policy:
+        """Return the policy that an export of a network holds, which is this one unless an unasked tuning has won.
+
+        A program may then apply the network to the controller as it came, so it must be no worse than that.
+        """
+        if not (self.usage.follows_tuned and self.run.residual.races_gains) or self.description.outer.decoder.parts:
+            return self
+        if self.usage.network_beats_base:
+            made = copy.deepcopy(self)
+            made.usage = replace(self.usage, follows_tuned=False)
+        else:
+            made = Policy(*make_zero_correction(self.run, self.objects, self.description, self.snapshot()))
+            made.usage = replace(self.usage, follows_tuned=False, samples=False)
+            made.file = self.file
+        warnings.warn(f"{BEST_NETWORK if self.usage.network_beats_base else NO_CORRECTION}; {ADVICE}", stacklevel=3)
+        return made
+
     def as_module(self, output: str = "action") -> Any:
         """Return a frozen torch module from a batch of the environment's observations to one differentiable output.
 
@@ -255,11 +273,10 @@ class Policy:
         Raises:
             ConfigError: the policy has no such output, is multi-agent, or has only the export format `policy`.
         """
-        from slipstream.policies.exported_network import choose_network
         from slipstream.policies.module import PolicyModule
         from slipstream.policies.standalone import explain_lack_of_module
 
-        policy = choose_network(self)
+        policy = self.choose_network()
         if reason := explain_lack_of_module(policy):
             raise ArgumentError(f"as_module: {reason}")
         if self.description.team is not None:

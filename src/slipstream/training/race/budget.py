@@ -354,7 +354,7 @@ class TimeBudget:
         cores = self.plan.machine.cores
         trial = self._get_first_trial(DEFAULT if ledger.trials else self._choose_only_candidate())
         trial.last = True
-        if len(self._list_candidates()) > 1 and not trial.done:
+        if len(self._list_candidates()) > 1 and not (trial.done or "algorithm" in self.plan.request.fixed):
             state.view.say(f"the time is too short for a race, so {trial.name} trains alone; --algo chooses another")
         least = 0.0
         while not (trial.done or state.is_stopping):

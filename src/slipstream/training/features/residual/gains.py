@@ -1,6 +1,6 @@
 """Finds the gains of a controller, by their names and by how they change its actions on recorded observations.
 
-A limit, a time step or a physical constant must never be among them, so a number stays as it is in any doubt.
+A limit, a time step or a physical constant must not be among them, so a number stays as it is in any doubt.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from slipstream.envs.controller_replay import ControllerReplay
 from slipstream.envs.controllers import ControlledEpisode, Situation, is_factory
 from slipstream.envs.core.instances import unwrap_environment
 from slipstream.envs.core.spaces import Actions
-from slipstream.envs.gain_names import select_gain_names
+from slipstream.envs.gain_names import is_pid_gain, select_gain_names
 from slipstream.envs.residual.parameters import Parameter
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
@@ -30,6 +30,7 @@ MAX_GAINS = 40  # numbers in all; a search for more would not get anywhere in it
 MIN_STEPS, MAX_STEPS = 4, 300  # of one replay of the episodes
 REPLAYS_SECONDS = 2.0  # of all replays, as far as the least steps allow
 LARGE_CHANGE, SMALL_CHANGE = 1.35, 1.002  # factors of a value, for the size of its effect and for its form
+HUGE_CHANGES, MOSTLY = (1e3, 1e5), 0.9
 EQUAL_CHANGES, MAX_OTHER_CHANGES = 0.02, 0.02  # the tolerance of a limit's effect, and the fraction that may differ
 STEP_FACTORS = 0.2, 2.0
 ROUND_DIGITS = 2  # a value with no more may equal one of the simulator's by chance
@@ -46,7 +47,7 @@ class _Replays:
                 self.each.append(ControllerReplay(controller, decoder, own))
                 steps -= len(own)
 
-    def replay(self, parameter: Parameter | None = None, factor: float = 1.0) -> Array:
+    def replay(self, parameter: Parameter | None = None, factor: float | Array = 1.0) -> Array:
         """Return all actions as rows, with one value times a factor; raises ConfigError if the controller fails."""
         values = {parameter.name: _scale_value(parameter, factor)} if parameter else {}
         constants = list(values) if parameter and parameter.is_class_constant else []
@@ -66,7 +67,7 @@ def find_gains(
     candidates = _list_candidates(controller, decoder, episodes[0][0])
     if not candidates:
         return []
-    affordable = REPLAYS_SECONDS / max(action_seconds, 1e-9) / (2 * len(candidates) + 2)
+    affordable = REPLAYS_SECONDS / max(action_seconds, 1e-9) / (2 + sum(map(_count_replays, candidates)))
     replays = _Replays(controller, decoder, episodes, int(np.clip(affordable, MIN_STEPS, MAX_STEPS)))
     usual = replays.replay()
     final = list_stored_numbers(replays.each[0].function)
@@ -96,7 +97,8 @@ def _list_candidates(controller: Any, decoder: Actions, situation: Situation) ->
     candidates = []
     derived: set[str] = set()  # the attributes that follow from a tuned argument
     for name in sorted(select_gain_names(values), key=lambda name: name not in arguments):
-        if name in derived or not np.any(values[name]) or _is_of_simulator(name, values[name], of_simulator):
+        is_usable = name not in derived and 0 < np.count_nonzero(values[name]) <= MAX_GAINS
+        if not is_usable or _is_of_simulator(name, values[name], of_simulator):
             continue
         parameter = make_parameter(name, Found(values[name], is_float=True), None)
         probe = _scale_value(parameter, SMALL_CHANGE)
@@ -132,20 +134,47 @@ def _is_of_simulator(name: str, value: Any, numbers: list[tuple[str, Any]]) -> b
     return any(np.array_equal(value, other) and (last == key or not is_round) for key, other in numbers)
 
 
-def _scale_value(parameter: Parameter, factor: float) -> object:
+def _scale_value(parameter: Parameter, factor: float | Array) -> object:
     return parameter.shape_value(factor * np.array(parameter.start))
 
 
 def _measure_effect(replays: _Replays, usual: Array, parameter: Parameter) -> float:
     """Return the mean change of the most affected action, in its standard deviations; 0 if it acts as a limit."""
-    if not replays.has_choices and acts_as_limit(usual, replays.replay(parameter, SMALL_CHANGE)):
+    if not replays.has_choices and _has_limit(replays, usual, parameter):
         return 0.0
     changed = replays.replay(parameter, LARGE_CHANGE)
     scales = np.maximum(usual.std(0), changed.std(0)) + 1e-3 * np.abs(usual).max(0) + np.finfo(float).tiny
     return float((np.abs(changed - usual).mean(0) / scales).max())
 
 
-def acts_as_limit(usual: Array, changed: Array) -> bool:
+def _is_doubtful(parameter: Parameter) -> bool:
+    return bool(parameter.shape) or not is_pid_gain(parameter.name)
+
+
+def _count_replays(parameter: Parameter) -> int:
+    return 1 + int(np.count_nonzero(parameter.start)) * (3 if _is_doubtful(parameter) else 1)
+
+
+def _has_limit(replays: _Replays, usual: Array, parameter: Parameter) -> bool:
+    """Tell whether any of its elements acts as a limit."""
+    for is_changed in np.eye(len(parameter.start), dtype=bool)[np.flatnonzero(parameter.start)]:
+        if _moves_by_one_amount(usual, replays.replay(parameter, np.where(is_changed, SMALL_CHANGE, 1))):
+            return True
+        if _is_doubtful(parameter):
+            large, larger = (replays.replay(parameter, np.where(is_changed, each, 1)) for each in HUGE_CHANGES)
+            if _stops_to_matter(usual, large, larger):
+                return True
+    return False
+
+
+def _stops_to_matter(usual: Array, large: Array, larger: Array) -> bool:
+    """Tell whether a huge value has lifted a limit. A huge gain would drive the actions to their extremes instead."""
+    is_changed = large != usual
+    is_extreme = (large == large.min(0)) | (large == large.max(0))
+    return bool(is_changed.any() and np.array_equal(large, larger) and is_extreme[is_changed].mean() < MOSTLY)
+
+
+def _moves_by_one_amount(usual: Array, changed: Array) -> bool:
     """Tell whether each action has moved by one amount wherever it has moved, as with a limit, a bias or a set point.
 
     A gain multiplies a signal, so its effect varies with that.

@@ -141,6 +141,10 @@ class Hooks(Feature):
         base = facts.base if facts else None
         if base and run.observation_errors:
             lines.append(f"the networks also see {base.error_names} (error_features)")
+        elif base and run.error_features and not run.only_tunes:
+            lines.append("note: error_features adds none, as the controller's episodes show no control error")
+        if facts and any(facts.offset) and run.residual.form in ("output", "input"):
+            lines.append("note: a correction sees float32, which rounds a large feature; subtract a constant from that")
         if run.residual.form == "output":
             lines.append(
                 f"note: the correction follows {name_controller(run.base)}, so it can override an interlock there, "
