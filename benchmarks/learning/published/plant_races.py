@@ -80,16 +80,17 @@ def main() -> None:
     columns |= {f"{each} alone": (measure_family, seconds // 2, each) for each in arguments.alone}
     print(about()["machine"])
     print(f"\n| plant | {' | '.join(columns)} | delivered by the race |\n{'| --- ' * (2 + len(columns))}|")
-    medians = []
+    medians, wins = [], []
     for name in arguments.only:
         runs = [
             [measurements.map(measure, [name], seed, *further)[0] for seed in arguments.seeds]
             for measure, *further in columns.values()
         ]
         medians.append(median(run["gain"] for run in runs[0]))
+        wins += [run["delivered"] != "the controller" for run in runs[0]]
         cells = [" · ".join(f"{run['gain']:.2f}" for run in column) for column in runs]
         print(f"| {name} | {' | '.join(cells)} | {' · '.join(run['delivered'] for run in runs[0])} |", flush=True)
-    print(f"\nthe race: median {median(medians):.2f}; lowest {min(medians):.2f}")
+    print(f"\nthe race: {sum(wins)} wins in {len(wins)} runs; median {median(medians):.2f}; lowest {min(medians):.2f}")
 
 
 if __name__ == "__main__":

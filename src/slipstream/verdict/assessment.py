@@ -139,6 +139,8 @@ class Assessment:
         )
         further = {}
         for other in beaten[first in beaten :]:
+            if other == TUNED and record.labels.races_gains:  # it is none of the user's players
+                continue
             own = replace(judge, theirs=record.plays[other], yardstick=Yardstick(), compares_returns=True)
             further[other] = tuple(map(own.decide, record.stresses))
         return replace(findings, stresses=tuple(map(judge.decide, record.stresses)), further_stresses=further)
