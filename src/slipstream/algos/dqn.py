@@ -177,8 +177,8 @@ def loss(
     with torch.no_grad():
         of_branches = [_evaluate_best_action(chooser[:, b], later[:, b], mask[:, b], members) for b in branches]
         y = reward + torch.where(discount == 0, 0, discount * torch.stack(of_branches).mean(0))
-    chosen = batch.action.reshape(len(q), -1) + torch.tensor([b.start for b in branches], device=q.device)
-    q = q[torch.arange(len(q), device=q.device)[:, None], chosen]
+    rows, taken = torch.arange(len(q), device=q.device), batch.action.reshape(len(q), -1)
+    q = torch.stack([q[rows, b.start + taken[:, index]] for index, b in enumerate(branches)], 1)
     predicted, y = q.detach(), y.unsqueeze(1).expand_as(q)
     if hyper.quantiles:
         part, error = heads.quantile_loss(q, y, hyper.huber), heads.distance(predicted, y)

@@ -7,19 +7,21 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import cache, cached_property, partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.envs.core.error_features import ErrorFeatures
 from slipstream.envs.core.sequences import Padded
 from slipstream.errors import ConfigError, format_one_line
 from slipstream.nets.distributions import Head
 from slipstream.nets.images import Parts, find_small_image_layout, is_large_image
 from slipstream.nets.kernels import library
 from slipstream.rollout import Array
+
+if TYPE_CHECKING:
+    from slipstream.envs.core.error_features import ErrorFeatures
 
 TEXT_FEATURES = 64  # numbers that a text becomes
 Space = spaces.Space[Any]
@@ -105,6 +107,8 @@ class Observations:
     @cached_property
     def error_features(self) -> ErrorFeatures:
         """Those of `errors`."""
+        from slipstream.envs.core.error_features import ErrorFeatures  # a loop of one's own has none
+
         return ErrorFeatures(self.errors)
 
     @cached_property
