@@ -34,6 +34,8 @@ EIGHT_WORKERS = {
     "a3c": "--algo a3c",
     "a2c": "--algo a2c",
     "ppo": "--algo ppo",
+    "a3c-replay": "--algo a3c --algo.replays 1",
+    "a2c-replay": "--algo a2c --algo.replays 1",
     "a3c-lstm": "--algo a3c --net.core lstm",
     "a3c-stale": "--algo a3c --algo.no-fresh-gradients",
 }

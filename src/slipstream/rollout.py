@@ -144,6 +144,8 @@ class Rollout:
     costs: Array | None = field(default=None, kw_only=True)
     # [T, B], of each step in the loss, where some environments have contributed more steps than others
     weight: Array | None = field(default=None, kw_only=True)
+    # [B], each trajectory's priority for a replay buffer of rollouts, which the loss sets
+    error: Array | None = field(default=None, kw_only=True)
     # `obs` on the learner's device, if it has been uploaded
     uploaded_obs: Tensor | None = field(default=None, kw_only=True)
     stack: int = 1  # frames in an observation, each of which is stored once
@@ -167,6 +169,10 @@ class Rollout:
         """The steps `[T, B]` in which the agent waited for its turn; None if there are none."""
         waiting: Array = ~(self.valid | self.starts[1:])
         return waiting if waiting.any() else None
+
+    def set_errors(self, error: Array) -> None:
+        """Store each trajectory's priority from the TD errors `[T, B]`."""
+        self.error = compute_priorities(error, self.valid).astype(np.float32)
 
     def frames(self) -> Array:
         """Row of `obs` of each frame of each observation, `[T+1, B, stack]`: none is of an episode before."""
@@ -396,6 +402,13 @@ class Batch:
 PRIORITY_ETA = 0.9  # priority = eta * max |TD error| + (1 - eta) * mean |TD error| (R2D2, sec. 2.3)
 
 
+def compute_priorities(error: Array, valid: Array) -> Array:
+    """Compute the priorities `[N]` of sequences from their TD errors `[L, N]`."""
+    size = np.where(valid, np.abs(error), 0)
+    mean = size.sum(0) / np.maximum(valid.sum(0), 1)
+    return np.asarray(PRIORITY_ETA * size.max(0) + (1 - PRIORITY_ETA) * mean)
+
+
 @dataclass
 class Sequences:
     """`N` sequences for a learner, of `L` steps each after `burn_in` others; as `Batch`, step by step.
@@ -457,9 +470,7 @@ class Sequences:
 
     def set_errors(self, error: Array) -> None:
         """Store each sequence's priority from the TD errors `[L * N]`: 0.9 x their maximum + 0.1 x their mean."""
-        size = np.where(self.valid, np.abs(error.reshape(self.valid.shape)), 0)
-        mean = size.sum(0) / np.maximum(self.valid.sum(0), 1)
-        self.error[:] = PRIORITY_ETA * size.max(0) + (1 - PRIORITY_ETA) * mean
+        self.error[:] = compute_priorities(error.reshape(self.valid.shape), self.valid)
 
 
 Drawn = Batch | Sequences

@@ -117,8 +117,9 @@ def test_every_term_equals_the_double_loop(head, core, masks, normalize):
         assert math.isfinite(terms["explained_variance"])
 
 
+@pytest.mark.parametrize("off_policy", [{"fresh_gradients": True}, {"replays": 1}])
 @pytest.mark.parametrize(("head", "core", "masks"), CASES)
-def test_fresh_gradients_weigh_a_step_by_its_clipped_importance_ratio(head, core, masks):
+def test_an_older_policys_step_is_weighed_by_its_clipped_importance_ratio(head, core, masks, off_policy):
     policy, gradient, r = made(head, core, masks)
     with torch.no_grad():
         (params, _), _ = policy(*map(torch.from_numpy, (r.obs, r.state, r.starts)))
@@ -127,7 +128,7 @@ def test_fresh_gradients_weigh_a_step_by_its_clipped_importance_ratio(head, core
 
     def differentiate(lam, ratio=None):
         r.log_prob = own - np.float32(math.log(ratio or 0.1))
-        hyper = Hyperparameters(gae_lambda=lam, entropy=0, fresh_gradients=ratio is not None)
+        hyper = Hyperparameters(gae_lambda=lam, entropy=0, **(off_policy if ratio else {}))
         return gradient_of(policy, gradient, r, hyper)[0]
 
     for ratio in (1, 3):

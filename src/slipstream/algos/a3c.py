@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 DEFAULTS_OF = "a3c"
 BONUS = TURNS = True  # see `advantages`
 HAS_POLICY_LAG = requires("run.has_policy_lag", "no other worker changes the weights during a rollout")
+HAS_REPLAYS = requires("run.algo.replays", "algo.replays is 0")
 SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-4, 1e-2),
     "rollout_steps": [8, 16, 32, 64],
@@ -76,15 +77,27 @@ class Hyperparameters:
     """Standardize the advantages."""
     hindsight: int = option(0, NOT_NEGATIVE)
     """Number of HER-relabelled copies that are added to each rollout."""
-    fresh_gradients: bool = option(False, acts_if=(HAS_POLICY_LAG,), kw_only=True)
+    fresh_gradients: bool = option(False, acts_if=(HAS_POLICY_LAG,), recent=True, kw_only=True)
     """A worker pulls the newest weights again before it computes a rollout's gradient, and V-trace corrects for the
     older policy that has acted. That removes most of the staleness."""
+    replays: int = option(0, NOT_NEGATIVE, recent=True, kw_only=True)
+    """Gradients that a worker computes from its stored rollouts after each fresh one, at the newest weights and
+    corrected by V-trace. Trajectories are sampled by TD error and by age."""
+    replay_rollouts: int = option(8, AT_LEAST_ONE, acts_if=(HAS_REPLAYS,), recent=True, kw_only=True)
+    """The latest rollouts that each worker stores for `replays`."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_declared_ranges(self, "algo.")
         if self.hindsight and self.normalize_advantages:
             raise ConfigError("algo.normalize_advantages: True is incompatible with algo.hindsight")
+        if self.hindsight and self.replays:
+            raise ConfigError(f"algo.replays: {self.replays} is incompatible with algo.hindsight; use 0")
+
+    @property
+    def is_off_policy(self) -> bool:
+        """Whether a gradient may be computed with other weights than those that have acted."""
+        return self.fresh_gradients or self.replays > 0
 
     def corrected(self) -> impala.Hyperparameters:
         """The targets for off-policy rollouts: V-trace, which equals the on-policy targets without policy lag."""
@@ -104,7 +117,7 @@ def loss(
 
     Args:
         hyper: hyperparameters.
-        policy: the network, holding the weights that have acted, or with `fresh_gradients` the newest.
+        policy: the network, holding the weights that have acted, or newer ones if it `is_off_policy`.
         rollout: `[T, B, ...]`.
         steps: global environment steps, for the entropy schedule.
         horizon: steps at which schedules end.
@@ -120,7 +133,7 @@ def loss(
     log_prob, entropy = log_prob_and_entropy(policy.head, params[:T], r.action, r.mask)
     networks = policy.networks(r.host.obs)
     advantage, target = r.scan(lambda values, own: advantages(hyper, r.host, values, networks, own), value, log_prob)
-    weight = r.valid / max(1, r.samples)
+    weight = r.valid / max(1, r.samples) * (1 if r.weight is None else r.weight)
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
 
     policy_loss = -(log_prob * advantage * weight).sum()
@@ -149,8 +162,11 @@ def advantages(
     which is GAE where the two policies agree.
     """
     r = rollout
-    if log_prob is not None and hyper.fresh_gradients and r.log_prob is not None:
-        advantage = vtrace(r, predicted, log_prob, hyper.gamma, hyper.gae_lambda).change
+    if log_prob is not None and hyper.is_off_policy and r.log_prob is not None:
+        trace = vtrace(r, predicted, log_prob, hyper.gamma, hyper.gae_lambda)
+        advantage = trace.change
+        if hyper.replays:
+            r.set_errors(trace.delta)
     else:
         advantage = gae(
             r.reward,

@@ -135,7 +135,14 @@ def keeps_behaviour(run: Run) -> bool:
     """Whether rollouts hold the probabilities of the actions taken: they are learned from by another policy."""
     if run.has_replay:
         return False
-    return run.processes.has_learner or run.learns_with_newer_weights or needs_raw_observations(run)
+    if run.processes.has_learner or run.learns_with_newer_weights:
+        return True
+    return replays_rollouts(run) or needs_raw_observations(run)
+
+
+def replays_rollouts(run: Run) -> bool:
+    """Whether each worker also learns from its stored rollouts."""
+    return bool(vars(run.algo).get("replays")) and not run.processes.has_learner
 
 
 def normalizes_late(run: Run) -> bool:

@@ -25,6 +25,7 @@ class Role(IntEnum):
     CLONING = 7
     DEVICE = 8
     SEARCH = 9
+    REPLAYS = 10
 
 
 def derive_seeds(run: Run, role: Role, *more: int) -> np.random.SeedSequence:

@@ -74,13 +74,17 @@ def test_policy_gradients(name: str, seed: int) -> None:
     head, options = HEADS[seed % 4], {}
     ours, module, gradient = policies(head, seed, "lstm" if seed % 3 == 0 else "none")
     rollout = random_rollout(np.random.default_rng(seed), head, module.state_size)
-    if name == "impala" and seed % 2:
+    if seed % 2:
         rollout.weight = np.abs(floats(np.random.default_rng(seed), *rollout.reward.shape))
     if name == "a3c":
         options = {"hindsight": 1} if seed == 1 else {"normalize_advantages": seed > 5}
         options["fresh_gradients"] = seed % 3 != 1
+        options["replays"] = int(seed > 6)
     hyper = find_algorithm(name).Hyperparameters(entropy=0.1, entropy_schedule="linear", **options)
-    check(name, hyper, (ours, rollout), (module, rollout), gradient)
+    twin = copy.copy(rollout)
+    check(name, hyper, (ours, rollout), (module, twin), gradient)
+    if options.get("replays"):
+        np.testing.assert_allclose(rollout.error, twin.error, rtol=1e-4)
 
 
 @pytest.mark.parametrize("seed", range(16))

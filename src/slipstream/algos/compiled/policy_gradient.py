@@ -66,9 +66,12 @@ def differentiate_a3c(hyper: A3C, net: CompiledPolicy, rollout: Rollout, steps: 
     if hyper.hindsight:
         return differentiate_impala(hyper.corrected(), net, rollout, steps, horizon)
     outputs = RolloutPass(net, rollout)
-    log_prob = outputs.log_prob if hyper.fresh_gradients and rollout.log_prob is not None else None
+    log_prob = outputs.log_prob if hyper.is_off_policy and rollout.log_prob is not None else None
     settings = hyper.gamma, hyper.gae_lambda, 1.0, 1.0
-    advantage = vtrace(net.library, rollout, outputs.value, log_prob, settings)[0].change
+    trace, _ = vtrace(net.library, rollout, outputs.value, log_prob, settings)
+    if hyper.replays:
+        rollout.set_errors(trace.delta)
+    advantage = trace.change
     target = advantage + outputs.value[:-1]
     if rollout.bonus is not None:
         advantage += rollout.bonus

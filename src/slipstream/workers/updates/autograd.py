@@ -12,6 +12,7 @@ import numpy as np
 import torch
 
 from slipstream.algos._tensor_loss import TensorLoss
+from slipstream.assembly.pipeline import replays_rollouts
 from slipstream.config.contracts import Algorithm
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
@@ -86,7 +87,7 @@ class Backward:
         self.autograd = run.autograd or not plain or run.split.threads > 1  # for an auxiliary loss
         # The NumPy derivatives have no importance weights.
         corrected = run.learns_with_newer_weights or run.processes.topology is Topology.INDEPENDENT
-        if plain and self.algorithm.differentiate is not None and not corrected:
+        if plain and self.algorithm.differentiate is not None and not (corrected or replays_rollouts(run)):
             from slipstream.compat import by_hand
 
             self.derivatives = [by_hand.make_derivatives(run, own, log) for own in self.each]

@@ -13,7 +13,7 @@ from slipstream.assembly.environment import Described
 from slipstream.assembly.features import GradientHook, list_features
 from slipstream.assembly.flat_network import Compiled, TorchFree
 from slipstream.assembly.network import can_shard
-from slipstream.assembly.pipeline import make_rollout_transforms
+from slipstream.assembly.pipeline import make_rollout_transforms, replays_rollouts
 from slipstream.assembly.policy_copy import PolicyCopy
 from slipstream.assembly.updates import make_compressor
 from slipstream.assembly.worker_context import WorkerContext, get_arrays
@@ -31,6 +31,7 @@ from slipstream.workers.updates.directions import DirectionFinder, is_lock_conte
 from slipstream.workers.updates.epochs import Epochs
 from slipstream.workers.updates.interface import Differentiator, UpdateSettings
 from slipstream.workers.updates.kernels import CompiledBackward
+from slipstream.workers.updates.replays import Replays
 from slipstream.workers.updates.shards import ShardedBackward
 
 if TYPE_CHECKING:
@@ -67,6 +68,7 @@ class Gradients:
     """Computes successive contributions from the experience that it is given.
 
     Where the algorithm has minibatches, several are made of one rollout, each with the weights pulled for it.
+    Replays of stored rollouts follow a fresh rollout in the same way.
     Synchronous workers exchange the sums by which they standardize advantages before the first, and those of the KL
     divergence after each, if that can stop the epochs.
     """
@@ -90,6 +92,7 @@ class Gradients:
 
         self.experience: Rollout | Drawn | None = None  # the rollout or batch that is learned from
         self.epochs = Epochs()
+        self.replays = Replays(context) if replays_rollouts(run) else None
         self.auxiliary: dict[str, Array] = {}  # data of the auxiliary loss
         self.steps = 0  # environment steps that are counted when the experience is done with
         self.loss = 0.0  # of the last gradient, for the record
@@ -100,7 +103,9 @@ class Gradients:
 
     @property
     def left(self) -> int:
-        """The minibatches that are still to be learned from."""
+        """The minibatches or replays that are still to be learned from."""
+        if self.replays is not None:
+            return self.replays.left
         return self.epochs.left
 
     @property
@@ -214,6 +219,9 @@ class Gradients:
         if not self.apply_shared_statistics():
             self.epochs.stop()
             return replace(self.make_empty_contribution(Stage.COLLECT), samples=self.steps, sums=self.last_kl)
+        if self.replays is not None and self.replays.left:
+            self.experience = self.replays.sample()
+            self.auxiliary = {}
         rows = self.rows
         self.last_kl = NO_SUMS
         if finite:
@@ -222,6 +230,8 @@ class Gradients:
         if self.directions is not None and finite and rows:
             direction = self.directions.find_direction(self.policy.gradient)
         self.epochs.advance()
+        if self.replays is not None:
+            self.replays.advance(cast(Rollout, self.experience), finite)
         self.context.spans.add(Counter.T_GRADIENT, begun, snapshot.version)
 
         contribution = self.make_empty_contribution(Stage.COLLECT, mark=mark)
@@ -241,7 +251,7 @@ class Gradients:
 
     def _state_what_follows(self, contribution: Contribution) -> None:
         """The last contribution of a batch counts its steps; the others tell synchronous workers the next stage."""
-        if not self.epochs.left:
+        if not self.left:
             contribution.samples = self.steps
             contribution.sums = self.last_kl
             self.kl = None
@@ -331,6 +341,10 @@ class Gradients:
             values["samples"] = self.steps
             arrays |= _add_prefix("data.", self.epochs.data)
             arrays |= _add_prefix("new.", self.auxiliary)
+        if self.replays is not None:
+            values["replays"] = self.replays.left
+            values["samples"] = self.steps
+            arrays |= _add_prefix("replay.", self.replays.buffer.save())
         if self.compressor is not None:
             values["compress"] = self.settings.compress
             values["compressor"], kept = self.compressor.save()
@@ -344,6 +358,9 @@ class Gradients:
         self.epochs = Epochs()
         if values.get("left"):
             self._restore_epochs(_select_prefix("data.", arrays), values["left"])
+        if self.replays is not None:
+            self.replays.buffer.restore(_select_prefix("replay.", arrays))
+            self.replays.left = 0 if self.replays.buffer.is_empty else values["replays"]
         if self.compressor is None or "compressor" not in values:
             return
         try:
