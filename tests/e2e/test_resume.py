@@ -105,7 +105,7 @@ def test_without_a_lock_it_continues(tmp_path: Path) -> None:
     run = resume(tmp_path / "r", total_steps=3 * STEPS)
     assert run.error is None
     assert run.state["steps"] >= 3 * STEPS
-    assert max(points(tmp_path / "r")["asynchrony/staleness"]) > STEPS
+    assert max(points(tmp_path / "r")["weights/v.weight"]) > STEPS
 
 
 @pytest.mark.trains

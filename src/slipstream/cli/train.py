@@ -36,26 +36,29 @@ The spaces, the algorithm, the network and whatever else the weights were traine
 
 def train_command(arguments: list[str], launcher: Launcher | None) -> int:
     """Run `slipstream train`, and return the exit code."""
+    from slipstream.training.answer.conclusion import postpone_ending
     from slipstream.training.train import train
 
     asked = parse_train_arguments(arguments)
     parsed, show = asked.parsed, "json" if asked.parsed.json else asked.parsed.show
-    result = train(
-        asked.env,
-        preset=asked.preset,
-        run=parsed.run,
-        show=show,
-        launcher=launcher,
-        notify=parsed.notify,
-        resume=parsed.resume,
-        **asked.settings,
-    )
-    return print_result(result, parsed.json, show != "none", is_interactive(show))
+    with postpone_ending():
+        result = train(
+            asked.env,
+            preset=asked.preset,
+            run=parsed.run,
+            show=show,
+            launcher=launcher,
+            notify=parsed.notify,
+            resume=parsed.resume,
+            **asked.settings,
+        )
+    return print_result(result, parsed.json, is_interactive(show))
 
 
 def resume_command(arguments: list[str], launcher: Launcher | None) -> int:
     """Run `slipstream resume`, and return the exit code."""
     from slipstream.tools.report.run_files import is_run, suggest_run
+    from slipstream.training.answer.conclusion import postpone_ending
     from slipstream.training.train import resume
 
     if {"-h", "--help"} & set(arguments) and arguments[0].startswith("-"):
@@ -72,11 +75,12 @@ def resume_command(arguments: list[str], launcher: Launcher | None) -> int:
     parsed = parse(old, [old.env, *arguments[1:]], "slipstream resume RUN")
     changed = {"env": env, "config": parsed.config, **select_options(arguments, parsed)}
     show = "json" if parsed.json else parsed.show
-    result = resume(directory, show=show, launcher=launcher, notify=parsed.notify, **changed)
-    return print_result(result, parsed.json, show != "none", is_interactive(show))
+    with postpone_ending():
+        result = resume(directory, show=show, launcher=launcher, notify=parsed.notify, **changed)
+    return print_result(result, parsed.json, is_interactive(show))
 
 
-def print_result(result: Any, as_json: bool, verdict_shown: bool = True, in_terminal: bool = False) -> int:
+def print_result(result: Any, as_json: bool, in_terminal: bool = False) -> int:
     """Print the end of a run, and return the exit code."""
     from slipstream.training.answer.conclusion import format_ending
 
@@ -87,8 +91,6 @@ def print_result(result: Any, as_json: bool, verdict_shown: bool = True, in_term
         return code
     if in_terminal and "verdict" in s:  # training has printed the ending
         return code
-    if not verdict_shown and result.verdict is not None:
-        print(result.verdict)
     if "policy_steps" in s:
         _print_budget_figures(s)
     else:
@@ -133,11 +135,7 @@ def _print_run_figures(s: Json) -> None:
     if s.get("search"):
         print(f"the workers waited for episodes {100 * s['wait_share']:.0f} % of the time")
     elif "policy_lag_mean" in s:
-        print(
-            f"policy lag: mean {s['policy_lag_mean']:.2f}, at most {s['policy_lag_max']} updates; "
-            f"{format_count(s['rollouts_dropped'], 'rollout')} dropped; "
-            f"learner idle {100 * s['phases']['learner_idle'] / s['seconds']:.0f} % of the time"
-        )
+        print(f"{_describe_lag(s)}; learner idle {100 * s['phases']['learner_idle'] / s['seconds']:.0f} % of the time")
         if "inference_batch_mean" in s:
             print(
                 f"inference server: {s['inference_batch_mean']:.1f} observations a forward pass; "
@@ -148,3 +146,13 @@ def _print_run_figures(s: Json) -> None:
             f"staleness: mean {s['staleness_mean']:.2f}, 99 % within {s['staleness_p99']:.0f}; waiting "
             f"{100 * s['wait_share']:.1f} % of the workers' time{torn}"
         )
+    if whole := s.get("bytes_up_uncompressed"):
+        sent = s["bytes_up"]
+        print(f"compression: {sent / 1e6:.3g} MB of gradients were sent, {100 * sent / whole:.1f} % of their size")
+
+
+def _describe_lag(s: Json) -> str:
+    if "replay_size" in s:
+        return f"replay buffer: a sample was {s['policy_lag_mean']:,.0f} updates old on average, which is by design"
+    dropped = format_count(s["rollouts_dropped"], "rollout")
+    return f"policy lag: mean {s['policy_lag_mean']:.2f}, at most {s['policy_lag_max']} updates; {dropped} dropped"

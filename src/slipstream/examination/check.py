@@ -126,8 +126,6 @@ class EnvCheck:
         for name, origin in self.sources.items():
             if origin["source"] not in (OptionSource.DEFAULT, OptionSource.CONFIGURATION):
                 heading = "{source}: {reason}".format(**origin)
-                if origin.get("decision"):
-                    heading += f" [{origin['decision']}]"
                 groups.setdefault(heading, []).append(f"  {name} {abbreviate_value(values[name])}")
         return [line for heading, options in sorted(groups.items()) for line in (heading, *options)]
 

@@ -90,6 +90,7 @@ EACH = {  # one for each anchor, each agent, each number that environments say o
     "metric_": "metrics/",
     "info_": "environment/",
 }
+RESULTS = ("episode/", "evaluation/", "matches/", "pool/", "metrics/")  # a value of 0 is a finding here
 
 
 def select_scalars(metrics: Json) -> dict[str, float]:
@@ -117,6 +118,8 @@ class Events:
         # the names sort in the order of the parts of a run
         path = room / f"events.out.tfevents.{time.time():017.6f}.{socket.gethostname()}.{os.getpid()}"
         self.file = Appender(path)
+        self.drawn: set[str] = set()  # tags that have had a value other than 0
+        self.zero_steps: dict[str, tuple[int, int]] = {}  # of the other tags: their first and their last step
         self._add(Event(wall_time=time.time(), file_version="brain.Event:2"))
         if purge_step is not None:
             start = SessionLog(status=SessionLog.START)
@@ -127,17 +130,32 @@ class Events:
 
     def write_scalars(self, metrics: Json) -> None:
         """Write one point of each metric."""
-        step = int(metrics["steps"])
-        summary = self.Summary(
-            value=[self.Summary.Value(tag=tag, simple_value=value) for tag, value in select_scalars(metrics).items()]
-        )
-        self._add(self.Event(wall_time=time.time(), step=step, summary=summary))
+        self._write_points(int(metrics["steps"]), select_scalars(metrics))
+
+    def _write_points(self, step: int, values: dict[str, float]) -> None:
+        """Write scalars. A chart of diagnostics appears with its first value other than 0, and then has its past."""
+        points = {}
+        for tag, value in values.items():
+            if value or tag in self.drawn or tag.startswith(RESULTS):
+                self.drawn.add(tag)
+                for earlier in dict.fromkeys(self.zero_steps.pop(tag, ())):
+                    self._add_points(earlier, {tag: 0.0})
+                points[tag] = value
+            else:
+                first, _ = self.zero_steps.get(tag, (step, step))
+                self.zero_steps[tag] = first, step
+        self._add_points(step, points)
+
+    def _add_points(self, step: int, points: dict[str, float]) -> None:
+        if points:
+            values = [self.Summary.Value(tag=tag, simple_value=value) for tag, value in points.items()]
+            self._add(self.Event(wall_time=time.time(), step=step, summary=self.Summary(value=values)))
 
     def write_histogram(self, tag: str, step: int, values: Array) -> None:
         """Write a histogram of the finite values, and the number of other values as a scalar."""
         flat = np.asarray(values, np.float64).ravel()
         good = flat[np.isfinite(flat)]
-        made = [self.Summary.Value(tag=f"{tag}_not_finite", simple_value=float(len(flat) - len(good)))]
+        self._write_points(step, {f"{tag}_not_finite": float(len(flat) - len(good))})
         if len(good):
             margin = max(0.5, 1e-6 * abs(good[0])) if good.min() == good.max() else 0  # NumPy's 0.5 is lost beside 1e18
             counts, edges = np.histogram(good, bins=30, range=(good.min() - margin, good.max() + margin))
@@ -150,13 +168,13 @@ class Events:
                 bucket_limit=edges[1:].tolist(),
                 bucket=counts.tolist(),
             )
-            made.append(self.Summary.Value(tag=tag, histo=histo))
-        self._add(self.Event(wall_time=time.time(), step=step, summary=self.Summary(value=made)))
+            value = self.Summary.Value(tag=tag, histo=histo)
+            self._add(self.Event(wall_time=time.time(), step=step, summary=self.Summary(value=[value])))
 
     def write_counts(self, tag: str, step: int, histogram: NDArray[np.float64]) -> None:
-        """A histogram given as counts of 0, 1, 2, … (staleness)."""
+        """A histogram given as counts of 0, 1, 2, … (staleness), unless all values are 0."""
         n, bins = histogram.sum(), np.arange(len(histogram))
-        if not n:
+        if not histogram[1:].any():
             return
         top = int(np.flatnonzero(histogram)[-1]) + 1
         histo = self.Histogram(

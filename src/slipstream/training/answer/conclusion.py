@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import shutil
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import replace
 from pathlib import Path
 
@@ -29,6 +31,17 @@ ALLOTMENT_FILE = "allotment.json"
 WRITING = "verdict"  # the title of the time in which it is decided and stored
 ANNOUNCED_SECONDS = 3.0
 HOW_TO_SKIP = "Ctrl-C ends it with the episodes so far, and `--no-verdict` (verdict=False) skips it"
+CALLER_PRINTS_ENDING = ContextVar("caller prints ending", default=False)
+
+
+@contextmanager
+def postpone_ending() -> Iterator[None]:
+    """Keep the verdict out of a log, as the caller ends it with `format_ending` after lines of its own."""
+    token = CALLER_PRINTS_ENDING.set(True)
+    try:
+        yield
+    finally:
+        CALLER_PRINTS_ENDING.reset(token)
 
 
 def count_trained_steps(result: Result) -> int:
@@ -96,7 +109,7 @@ def conclude_run(
             write_file(directory / "summary.json", json.dumps(summary, indent=1).encode())
     if is_interactive(show) or (show == "auto" and is_in_notebook()):
         print(f"\n{format_ending(summary)}", flush=True)
-    elif shown:
+    elif shown and (signals or not CALLER_PRINTS_ENDING.get()):
         if timeline.is_limited and (spent := describe_time(summary.get("time"))):
             print(f"time: {spent}", flush=True)
         print(f"\n{verdict}", flush=True)

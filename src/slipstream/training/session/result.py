@@ -25,6 +25,8 @@ from slipstream.verdict.result import Verdict
 from slipstream.version import describe_version
 from slipstream.watch.episode_metrics import EXTREMES, summarize_extremes
 
+FLOAT_BYTES = 4
+
 
 class StopCause(StrEnum):
     """A reason for which Slipstream itself stops a trial. The value is for the user, and a summary has the name."""
@@ -142,6 +144,9 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
     }
     if isinstance(context.stop_reason, StopCause):
         summary["stop_cause"] = context.stop_reason.name
+    if run.compress != "none":
+        gradients = int(context.store.rows[:, Counter.LEARNED].sum())
+        summary["bytes_up_uncompressed"] = FLOAT_BYTES * context.store.layout.weights * gradients
     if episodes.metrics:
         summary["mean_metrics"] = episodes.metrics.compute_means()
         summary[EXTREMES] = summarize_extremes(episodes.metrics)
