@@ -179,8 +179,9 @@ def desk(tmp_path: Path, old: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.trains
-@pytest.mark.parametrize("page", [p for p in PAGES if commands(p) and not p.endswith(WORKED_EXAMPLES)])
+@pytest.mark.parametrize("page", [p for p in PAGES[1:] if commands(p) and not p.endswith(WORKED_EXAMPLES)])
 def test_commands_run(page: str, desk: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """README's commands run as typed, below."""
     for command in commands(page):
         assert cli.run(short(command, "thread")) == 0, f"{command}\n{capsys.readouterr().err}"
         assert capsys.readouterr().out.strip(), f"{command} said nothing"
@@ -293,21 +294,38 @@ def test_the_tutorial_runs_and_prints_such_lines(
     assert "final temperature" in shown
 
 
+def run_as_typed(command: str, place: Path) -> tuple[str, dict[str, Any]]:
+    """Run a command in a directory with the tutorial's files; return what it printed, and its run's summary."""
+    shutil.copytree(ROOT / "examples/tutorial", place / "examples/tutorial")
+    arguments = [sys.executable, "-m", *shlex.split(command)]
+    done = subprocess.run(arguments, cwd=place, capture_output=True, text=True, timeout=200)
+    assert done.returncode == 0, done.stdout + done.stderr
+    (file,) = place.glob("runs/*/summary.json")
+    return done.stdout, json.loads(file.read_text())
+
+
+@pytest.mark.trains
+def test_the_readmes_own_network_learns_with_eight_workers(tmp_path: Path) -> None:
+    own_network, _ = commands("README.md")
+    printed, summary = run_as_typed(own_network, tmp_path)
+    assert "network ActorCritic: " in printed
+    assert printed.count(" fresh episodes") == 1, printed
+    assert summary["workers"] == 8
+    assert summary["staleness_mean"] > 1
+    assert summary["verdict"]["mean"] > 300, printed
+
+
 @pytest.mark.trains
 @pytest.mark.quiet
 def test_the_main_command_of_the_readme_runs_as_typed(tmp_path: Path) -> None:
     """It is the one test that waits for a whole budget on the real clock."""
-    shutil.copytree(ROOT / "examples/tutorial", tmp_path / "examples/tutorial")
-    command = [sys.executable, "-m", *shlex.split(commands("README.md")[0])]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=200)
-    assert done.returncode == 0, done.stdout + done.stderr
-    (file,) = tmp_path.glob("runs/*/summary.json")
-    summary = json.loads(file.read_text())
+    _, tank = commands("README.md")
+    printed, summary = run_as_typed(tank, tmp_path)
     returns = {name: figures[0] for name, figures in summary["verdict"]["intervals"].items()}
     assert returns["the controller PI"] == pytest.approx(-13.2, abs=3)
-    assert returns["policy"] > returns["the controller PI"], done.stdout
+    assert returns["policy"] > returns["the controller PI"], printed
     assert sum(summary["time"]["taken"].values()) < 60 + 5
-    assert re.search(r"^time +[\d.]+ s of 60 s: examination", done.stdout, re.M)
+    assert re.search(r"^time +[\d.]+ s of 60 s: examination", printed, re.M)
 
 
 def test_the_tank_among_the_examples_is_the_tutorials() -> None:
