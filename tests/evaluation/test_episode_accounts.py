@@ -76,6 +76,38 @@ def test_other_kinds_of_failure_are_counted(env: Any, error: str) -> None:
     assert evaluation.length == 10
 
 
+@pytest.mark.parametrize("copies", [1, 4])
+def test_a_first_reset_that_raises_is_one_failure(copies: int) -> None:
+    seeds: list[int] = []
+
+    class FailsAtFirstSeed(Match):
+        def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+            seeds.append(seed)
+            if seed == seeds[0]:
+                raise ValueError("no steady state")
+            return super().reset(seed=seed)
+
+    evaluation = ss.evaluate(lambda obs: 1, 8, env=FailsAtFirstSeed, copies=copies)
+    assert (evaluation.episodes, evaluation.failures.count) == (7, 1)
+
+
+@pytest.mark.parametrize("copies", [1, 4])
+def test_a_vectorized_environment_whose_reset_raises_is_recreated(copies: int) -> None:
+    class FailsAtFirstReset(gym.vector.SyncVectorEnv):
+        seeds: list[object] = []  # noqa: RUF012
+
+        def reset(self, *, seed: Any = None, options: Any = None) -> Any:
+            self.seeds.append(seed)
+            if seed == self.seeds[0]:
+                raise ValueError("no steady state")
+            return super().reset(seed=seed)
+
+    evaluation = ss.evaluate(lambda obs: 1, 8, env=lambda: FailsAtFirstReset([Match] * 4), copies=copies)
+    assert evaluation.episodes + evaluation.failures.count == 8
+    assert evaluation.failures.count <= 1
+    assert evaluation.length == 10
+
+
 def test_the_seed_of_the_worst_episode_repeats_it() -> None:
     evaluation = ss.evaluate(lambda obs: 1, 30, env=Match)
     assert play_plainly(Match(), evaluation.worst_seed, 1) == evaluation.minimum < evaluation.mean

@@ -15,10 +15,10 @@ import numpy as np
 from slipstream.config.scenario_lists import choose_scenario
 from slipstream.config.values import Json
 from slipstream.envs.core.failures import HEARTBEAT, EnvFailures
-from slipstream.envs.core.native_vector import Native
+from slipstream.envs.core.native_vector import Native, find_native
 from slipstream.envs.families.multi_agent.rows import Agents
-from slipstream.envs.seeding import get_global_generators
-from slipstream.errors import RunFailed, format_one_line
+from slipstream.envs.seeding import get_global_generators, has_own_generators
+from slipstream.errors import RunFailed, SlipstreamError, format_one_line
 from slipstream.evaluation.player import Player
 from slipstream.rollout import Array, Environment, Step
 from slipstream.system.clock import read_clock
@@ -79,11 +79,25 @@ class EpisodeLoop:
         """Reset the batch, and return the episodes whose reset has raised."""
         self.player.reset()
         self._generators = get_global_generators()
-        self.obs, self.mask = self.env.reset()
+        failures = self._reset_batch()
         self.starts = np.ones(len(self.obs), bool)
-        failed = self._close_failed_episodes(())
+        failed = self._close_failed_episodes(failures)
         self._show_state()
         return failed
+
+    def _reset_batch(self) -> Sequence[str]:
+        """Return the failures of a vectorized environment, which recreates itself only in a step."""
+        try:
+            self.obs, self.mask = self.env.reset()
+        except Exception as error:
+            native = find_native(self.env)
+            if native is None or isinstance(error, SlipstreamError):
+                raise
+            step = native.recreate_environments(error)
+            self.obs = step.obs[: self.env.copies]
+            self.mask = None if step.mask is None else step.mask[: self.env.copies]
+            return step.failures
+        return ()
 
     def choose(self) -> Array:
         """Ask the player for the raw actions of all rows."""
@@ -134,7 +148,8 @@ class EpisodeLoop:
         """Close the episodes whose environments have raised. The batch has already begun the next ones."""
         raised: list[tuple[int, int | None, str]] = [*self._raised]
         self._raised.clear()
-        if failures and not raised and self.open:
+        # Any other batch has told of its failure at once, and repeats that of a reset with its next step.
+        if failures and not raised and self.open and not has_own_generators(self.env):
             # A vectorized environment is recreated as a whole, and does not say which of its episodes has raised.
             raised.append((min(self.open), None, format_one_line(failures[0].strip().splitlines()[-1])))
             self._failures.forget()

@@ -131,7 +131,7 @@ class Native:
         except RunFailed:
             raise
         except USER_ERRORS as e:
-            return self._recreate_environments(convert_exit(e))
+            return self.recreate_environments(convert_exit(e))
 
     def _choose_actions(self, raw: Array) -> Any:
         actions = self.decoder.unpack(self.decoder.decode(raw))
@@ -229,7 +229,7 @@ class Native:
             failures=failures,
         )
 
-    def _recreate_environments(self, error: Exception) -> Step:
+    def recreate_environments(self, error: Exception) -> Step:
         """Recreate all environments; raises after too many failures."""
         if (wrong := error if isinstance(error, ConfigError) else explain_old_api(error)) is not None:
             raise wrong from None
@@ -244,7 +244,7 @@ class Native:
             self.env = self.build()
             return self._begin_again((f"step {self.steps}, all copies recreated: {trace}",))
         except USER_ERRORS as e:
-            return self._recreate_environments(convert_exit(e))
+            return self.recreate_environments(convert_exit(e))
 
     def close(self) -> None:
         """Close the environment."""

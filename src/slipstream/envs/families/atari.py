@@ -285,7 +285,7 @@ class Atari(Native):
                 return self._build_step()
         except Exception as e:
             self.error = e
-        return self._recreate_environments(self.error)
+        return self.recreate_environments(self.error)
 
     def _build_step(self) -> Step:
         frame, reward, terminated, truncated, info = self.env.recv()
