@@ -35,60 +35,57 @@ markdown_extensions: [tables, pymdownx.highlight, pymdownx.superfences, {toc: {p
 nav:
   - index.md
   - getting-started.md
-  - Tutorial: tutorial.md
+  - asynchronous-tutorial.md
+  - tutorial.md
   - terms.md
   - Why it is fast: speed.md
-  - Your own problem:
-      - guides/custom-environments.md
-      - guides/time-budget.md
-      - guides/verdict.md
-      - guides/yardstick.md
-      - guides/controllers.md
-      - guides/controller-tuning.md
-      - guides/robustness.md
-      - guides/published-simulator.md
-      - guides/external-simulators.md
-      - guides/environments.md
-      - guides/tables.md
-      - guides/not-learning.md
-      - guides/stable-baselines3.md
-  - Runs and policies:
-      - guides/runs.md
-      - guides/reproducibility.md
-      - guides/logging.md
-      - guides/notebooks.md
-      - guides/callbacks.md
-      - guides/fine-tuning.md
-      - guides/exporting.md
-  - Tuning and debugging:
-      - guides/hyperparameter-tuning.md
-      - guides/comparing.md
-      - guides/profiling.md
-      - guides/debugging.md
-  - More cores and machines:
-      - guides/distributed-training.md
+  - Many actors:
+      - guides/own-network.md
       - guides/update-rules.md
+      - guides/distributed-training.md
+      - guides/replay-buffer.md
       - guides/batched-simulators.md
       - guides/gpus.md
       - guides/ray-cluster.md
       - guides/federated-learning.md
-  - Sparse rewards and off-policy learning:
-      - guides/exploration.md
-      - guides/goal-conditioned.md
-      - guides/hierarchical.md
-      - guides/replay-buffer.md
-  - Agents, games and pixels:
-      - guides/multi-agent.md
+  - Games, agents and pixels:
       - guides/self-play.md
       - guides/matches.md
+      - guides/multi-agent.md
       - guides/traffic.md
       - guides/atari.md
-  - Extending Slipstream:
-      - guides/own-network.md
+  - Your own environment:
+      - guides/custom-environments.md
+      - guides/environments.md
+      - guides/tables.md
+      - guides/external-simulators.md
+      - guides/exploration.md
+      - guides/goal-conditioned.md
+      - guides/not-learning.md
+  - Beating your controller:
+      - guides/controllers.md
+      - guides/controller-tuning.md
+      - guides/time-budget.md
+      - guides/verdict.md
+      - guides/yardstick.md
+      - guides/robustness.md
+  - Runs and policies:
+      - guides/runs.md
+      - guides/reproducibility.md
+      - guides/logging.md
+      - guides/callbacks.md
+      - guides/fine-tuning.md
+      - guides/exporting.md
+  - Tuning and debugging:
+      - guides/comparing.md
+      - guides/hyperparameter-tuning.md
+      - guides/profiling.md
+      - guides/debugging.md
+  - Your own code:
       - guides/custom-networks.md
-      - guides/modify-an-algorithm.md
       - guides/custom-algorithms.md
       - guides/own-training-loop.md
+      - guides/stable-baselines3.md
   - Algorithms:
       - algorithms/index.md
       - algorithms/ppo.md
@@ -110,13 +107,14 @@ nav:
       - Python API: reference/api.md
       - reference/defaults.md
       - reference/decisions.md
-      - reference/race.md
-      - reference/allotment.md
       - reference/fair-test.md
       - reference/statistics.md
       - reference/scenarios.md
       - reference/platforms.md
       - What every policy can do: reference/policies.md
-      - reference/kernels.md
-      - reference/architecture.md
       - results.md
+  - For developers:
+      - reference/architecture.md
+      - reference/kernels.md
+      - reference/race.md
+      - reference/allotment.md

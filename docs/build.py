@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import inspect
 import json
 import math
 import os
@@ -76,13 +77,26 @@ def options_page() -> str:
     return "\n".join([*parts, *(f"| `{alias}` | `{name}` |" for alias, name in ALIASES.items())]) + "\n"
 
 
+def list_public_names() -> list[str]:
+    """Everything in `slipstream.__all__`, the functions first."""
+    return sorted(ss.__all__, key=lambda name: (name[0].isupper(), name))
+
+
 def api_page() -> str:
-    """List everything in `slipstream.__all__` for mkdocstrings, which reads the signatures and docstrings."""
-    parts = [f"{NOTE}\n# Python API\n\nThe fields of `Run` are [the options](options.md).\n"]
-    for name in sorted(ss.__all__, key=lambda name: (name[0].isupper(), name)):
-        without_fields = "    options: {members: false, merge_init_into_class: false}\n" * (name == "Run")
-        parts.append(f"::: slipstream.{name}\n{without_fields}")
-    return "\n".join(parts)
+    """Every public name with the first paragraph of its docstring, which is all that a clone shows."""
+    summaries = {name: inspect.getdoc(getattr(ss, name)).split("\n\n")[0] for name in list_public_names()}
+    return (
+        f"{NOTE}\n# Python API\n\nAfter `import slipstream as ss`, `help(ss.train)` shows the arguments of a name, "
+        "and so does this page on the site of `make docs`. The fields of `Run` are [the options](options.md).\n\n"
+        "| name | purpose |\n| --- | --- |\n"
+        + "".join(f"| `ss.{name}` | {' '.join(summary.split())} |\n" for name, summary in summaries.items())
+    )
+
+
+def api_details() -> str:
+    """The directives for mkdocstrings, which reads the signatures and docstrings."""
+    without_fields = "    options: {members: false, merge_init_into_class: false}\n"
+    return "\n".join(f"::: slipstream.{name}\n{without_fields * (name == 'Run')}" for name in list_public_names())
 
 
 def commands_page() -> str:
@@ -351,10 +365,9 @@ def generated() -> dict[Path, str]:
     pages[page] = replace_generated_part(page, tabulate_support())
     for name, tabulate in (
         ("race", tabulate_race),
-        ("statistics", tabulate_statistics),
+        ("fair-test", tabulate_statistics),
         ("allotment", tabulate_allotment),
-        ("defaults", tabulate_defaults),
-        ("decisions", tabulate_decisions),
+        ("decisions", lambda: f"{tabulate_defaults()}\n{tabulate_decisions()}"),
     ):
         page = DOCS / "reference" / f"{name}.md"
         pages[page] = replace_generated_part(page, tabulate())
@@ -380,9 +393,11 @@ def commands_help() -> str:
 
 
 def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
-    """Point the links to the results at that page, and add each command's help to theirs."""
+    """Point the links to the results at that page, and add the commands' help and the API's details."""
     if page.file.name == "commands":
         markdown += f"\n{commands_help()}"
+    if page.file.name == "api":
+        markdown += f"\n{api_details()}"
     return markdown.replace("../benchmarks/RESULTS.md", "results.md")
 
 

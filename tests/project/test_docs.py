@@ -51,8 +51,8 @@ ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "src" / "slipstream"
 PAGES = ["README.md", *sorted(str(p.relative_to(ROOT)) for p in (ROOT / "docs").rglob("*.md"))]
 # These pages have their own tests.
-WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "modify-an-algorithm.md", "controllers.md", "tutorial.md")
-WORKED_EXAMPLES += ("published-simulator.md", "yardstick.md")  # benchmarks train these, in another environment
+WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "controllers.md", "tutorial.md")
+WORKED_EXAMPLES += ("yardstick.md",)  # a benchmark trains it, in another environment
 STEPS = 1200
 LATER = {
     "choice.json",
@@ -211,9 +211,9 @@ def test_the_algorithms_of_the_worked_examples(
     """They are files of a user's; every name that the page lists is in the contract, and the other way round."""
     page = "docs/guides/custom-algorithms.md"
     monkeypatch.chdir(tmp_path)
-    for block in blocks(page, "python"):
+    for block in blocks(page, "python")[1:]:  # the first block and the first two commands modify PPO
         Path(re.match(r"# (\w+\.py)\n", block)[1]).write_text(block)
-    for command in commands(page):
+    for command in commands(page)[2:]:
         assert cli.run(short(command, "thread")) == 0, f"{command}\n{capsys.readouterr().err}"
         said = capsys.readouterr().out
         assert "replay" not in command or said.startswith("identical: "), said
@@ -228,13 +228,13 @@ def test_the_algorithms_of_the_worked_examples(
 
 @pytest.mark.trains
 def test_the_modified_ppo_minimizes_its_new_term(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    page, file = "docs/guides/modify-an-algorithm.md", tmp_path / "my_ppo.py"
+    page, file = "docs/guides/custom-algorithms.md", tmp_path / "my_ppo.py"
     monkeypatch.chdir(tmp_path)
     exec(blocks(page, "python")[0], {})
     for hunk in blocks(page, "diff")[0].split("@@\n"):
         lines = [line[1:] for line in hunk.splitlines(keepends=True)]
         file.write_text(file.read_text().replace(lines[0], "".join(lines)))
-    for command in commands(page):
+    for command in commands(page)[:2]:
         assert cli.run([*short(command, "thread"), "--workers", "1"]) == 0
 
     def largest(run: str) -> float:
@@ -249,7 +249,7 @@ def test_the_modified_ppo_minimizes_its_new_term(tmp_path: Path, monkeypatch: py
 def test_the_guide_to_controllers_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     page = "docs/guides/controllers.md"
     monkeypatch.chdir(tmp_path)
-    module, (wrapper,) = blocks("docs/tutorial.md", "python")[0], blocks(page, "python")
+    module, (_greenhouse, wrapper) = blocks("docs/tutorial.md", "python")[0], blocks(page, "python")
     Path("tank.py").write_text(module)
     for command in commands(page):  # time budgets have their own tests
         assert cli.run(short(command.replace(" --time-budget 1m", ""), "thread")) == 0, command
@@ -373,6 +373,14 @@ def test_faults_are_found_as_the_page_says(
 def fits(text: str, pattern: str) -> bool:
     """Whether a text is a pattern in which … stands for anything."""
     return re.fullmatch(".*".join(map(re.escape, pattern.split("…"))), text, re.S) is not None
+
+
+def test_the_manual_is_short() -> None:
+    """Words count as for `wc -w`, without the generated pages and parts."""
+    texts = [page.read_text(encoding="utf-8") for page in (ROOT / "docs").rglob("*.md")]
+    written = [text for text in texts if not text.startswith("<!-- Generated")]
+    words = sum(len(re.sub(r"<!-- generated -->.*?<!-- end -->", "", text, flags=re.S).split()) for text in written)
+    assert words < 50_000
 
 
 def test_hyperparameters_that_every_algorithm_needs_are_named() -> None:
@@ -557,7 +565,7 @@ def test_seeds_are_those_of_the_code() -> None:
     from slipstream.config.seeding import Role
 
     rows = table("docs/reference/architecture.md", "Seeds")
-    assert [int(re.match(r"\((\d)", row[1])[1]) for row in rows] == [int(r) for r in Role]
+    assert [int(re.match(r"\((\d+)", row[1])[1]) for row in rows] == [int(r) for r in Role]
 
 
 def test_the_tree_of_the_package_is_true() -> None:

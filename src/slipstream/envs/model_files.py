@@ -13,7 +13,7 @@ ADVICE = {
     ".mo": EXPORT_ADVICE,
     ".slx": EXPORT_ADVICE,
     ".mdl": EXPORT_ADVICE,
-    ".ipynb": "call ss.train in the notebook, as docs/guides/notebooks.md explains",
+    ".ipynb": "call ss.train in the notebook, as docs/guides/logging.md explains",
     ".sumocfg": "name a SUMO scenario as sumo:FILE",
 }
 OTHER_ADVICE = f"wrap a simulator in a Gymnasium environment, or connect it as {GUIDE} explains"
