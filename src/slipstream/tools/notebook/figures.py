@@ -62,7 +62,11 @@ def _choose_charts(run: RunFiles, names: Sequence[str]) -> list[Chart | None]:
 
     if names:
         return [make_chart(name) for name in names]
-    return [make_race_chart(run.budget) or make_chart("return"), *episode.values()][:PANELS]
+    learning = make_race_chart(run.budget, run.is_game)
+    if learning is None and run.is_game:
+        groups = {"": [run]}
+        learning = charts.make_match_charts(groups)[0] or charts.make_line_chart(charts.SELF_PLAY_RETURN, groups)
+    return [learning or make_chart("return"), *episode.values()][:PANELS]
 
 
 def _draw_chart(axes: Axes, chart: Chart) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from slipstream.evaluation.ending import describe_cautions
+from slipstream.tools.report.charts import MATCH_SCORE, name_opponent
 from slipstream.tools.report.markup import (
     DASH,
     e,
@@ -46,6 +47,19 @@ def render_answer(run: RunFiles) -> str:
         return banner + _render_matches(verdict) + render_fold("The whole verdict", whole)
     figures = _render_returns(verdict) + _render_tuning(verdict) + _render_metrics(verdict) + _render_travel(verdict)
     return banner + figures + render_fold("The whole verdict", whole)
+
+
+def list_scores(run: RunFiles) -> dict[str, float]:
+    """Return a game's share of the points against each opponent: in its verdict, or else in its last matches."""
+    if run.verdict is not None and run.verdict.matches:
+        return {each.opponent: each.score for each in run.verdict.matches}
+    last = {column: run.metrics.get_last(column) for column in run.metrics.columns if column.startswith(MATCH_SCORE)}
+    return {name_opponent(name.removeprefix(MATCH_SCORE)): score for name, score in last.items() if score is not None}
+
+
+def describe_scores(run: RunFiles) -> str:
+    """Give those scores as text."""
+    return ", ".join(f"{100 * score:.0f} % against {name}" for name, score in list_scores(run).items()) or DASH
 
 
 def _render_matches(verdict: Verdict) -> str:
@@ -166,6 +180,10 @@ def _list_cells(run: RunFiles) -> list[str]:
     policy = str(run.summary.get("policy") or run.format_option("algorithm"))
     if verdict is None or not verdict.fresh:
         return [run.name, "not tested", DASH, DASH, DASH, policy]
+    if verdict.matches:
+        match = verdict.matches[0]
+        lead = _format_figures(match.lead, match.low, match.high)
+        return [run.name, verdict.outcome, f"a score of {100 * match.score:.0f} %", match.opponent, lead, policy]
     rival = [DASH, DASH]
     for other in _list_rivals(verdict)[:1]:
         rival = [f"{other.name}: {format_number(other.mean)}", _format_figures(other.difference, other.low, other.high)]

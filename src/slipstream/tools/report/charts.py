@@ -26,6 +26,7 @@ PHASE_NAMES = ("stepping and acting", "gradients", "reading weights", "waiting",
 CURVE_POINTS = 300  # per curve; each bucket keeps its minimum and maximum
 BAND_POINTS = 200  # points of a band
 RESAMPLES = 1000
+MATCH_SCORE = "match_score_"  # begins the metric of each opponent
 MAX_WORKERS_SHOWN = 12  # workers whose time is shown one by one, the learner or server among them
 
 
@@ -79,6 +80,13 @@ LEAD = Lines(
     "reward a game",
     {"match_lead": "mean"},
     about="The policy's return minus that of its fixed opponents.",
+)
+SELF_PLAY_RETURN = Lines(
+    "self-play-return",
+    "Return in self-play",
+    "reward a game",
+    {"return": "mean of the last games"},
+    about="Of the games in training. It does not show the policy's strength, which the matches do.",
 )
 SELF_PLAY = (
     Lines("rating", "Rating", "Elo", {"rating": "rating"}, about="By games against past versions; random play has 0."),
@@ -165,7 +173,9 @@ def downsample_curve(x: Array, y: Array, points: int = CURVE_POINTS) -> tuple[Ar
 
 def compute_iqm_band(curves: Sequence[tuple[Array, Array]]) -> tuple[Array, Array, Array, Array]:
     """Grid, IQM over runs, and its 95 % interval (low, high); a run that has ended keeps its last value."""
-    grid = np.linspace(max(x[0] for x, _ in curves), max(x[-1] for x, _ in curves), BAND_POINTS)
+    first = max(x[0] for x, _ in curves)
+    last = max(x[-1] for x, _ in curves)
+    grid = np.linspace(first, last, BAND_POINTS if last > first else 1)
     values = np.array([np.interp(grid, x, y) for x, y in curves])
     return grid, compute_iqm(values), *bootstrap_iqm(values, RESAMPLES)
 
@@ -226,22 +236,25 @@ def _round_values(values: Array) -> list[float | int]:
 
 
 def make_score_chart(groups: Groups) -> Chart | None:
-    """The score of a single run against each anchor in its pool."""
+    """The score against each anchor in the pool."""
     return _chart_scores(groups, "pool_score_", "program-score", "Score against programs")
 
 
 def make_match_charts(groups: Groups) -> list[Chart | None]:
     """The strength against the fixed opponents."""
-    return [_chart_scores(groups, "match_score_", "match-score", "Score in matches"), make_line_chart(LEAD, groups)]
+    return [_chart_scores(groups, MATCH_SCORE, "match-score", "Score in matches"), make_line_chart(LEAD, groups)]
+
+
+def name_opponent(suffix: str) -> str:
+    """Name the opponent of a score, from the end of its metric's name."""
+    return suffix.replace("mcts_", "mcts:")
 
 
 def _chart_scores(groups: Groups, prefix: str, name: str, title: str) -> Chart | None:
-    (first, *more), *others = groups.values()
-    columns = [column for column in first.metrics.columns if column.startswith(prefix)]
-    if more or others or not columns:
-        return None
-    metrics = {column: column.removeprefix(prefix).replace("mcts_", "mcts:") for column in columns}
-    return make_line_chart(Lines(name, title, "share of points", metrics), groups)
+    columns = sorted({column for runs in groups.values() for run in runs for column in run.metrics.columns})
+    metrics = {column: name_opponent(column.removeprefix(prefix)) for column in columns if column.startswith(prefix)}
+    about = f"Against {', '.join(metrics.values())}. A draw is half a point."
+    return make_line_chart(Lines(name, title, "share of points", metrics, about=about), groups)
 
 
 def make_staleness_chart(groups: Groups) -> Chart | None:
@@ -356,7 +369,7 @@ def make_evaluation_chart(groups: Groups) -> Chart | None:
     labels = [f"{a:.4g} to {b:.4g}" for a, b in pairwise(edges)]
     return {
         "name": "evaluation",
-        "title": "Returns in evaluation",
+        "title": "Returns in self-play" if first.evaluation.get("is_self_play") else "Returns in evaluation",
         "kind": "bars",
         "unit": "episodes",
         "x": "return",

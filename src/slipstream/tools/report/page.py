@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from slipstream.config.source_files import hide_folders
 from slipstream.config.values import Json
 from slipstream.tools.report import charts
-from slipstream.tools.report.answer import render_answer, render_verdicts
+from slipstream.tools.report.answer import describe_scores, list_scores, render_answer, render_verdicts
 from slipstream.tools.report.charts import Chart, Groups
 from slipstream.tools.report.episode import plot_episode
 from slipstream.tools.report.family import draw_family_tree
@@ -125,6 +125,7 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
     def make_line_charts(specs: Sequence[charts.Lines]) -> list[Chart | None]:
         return [charts.make_line_chart(spec, by_group) for spec in specs]
 
+    is_game = all(run.is_game for run in runs)
     terms, said_in_info = charts.list_run_specific_charts(runs)
     budget = first.budget if len(runs) == 1 else {}
     answer = render_answer(first) if len(runs) == 1 else render_verdicts(runs)
@@ -134,10 +135,10 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
         margins = read_current_margins(first)
         add_chart_section("stress", "Stress", make_margin_charts(margins), render_stresses(first.verdict, margins))
         add_chart_section("scenarios", "Scenarios", [], _render_scenarios(first))
-        add_chart_section("attempts", "Trials", [make_race_chart(budget)], render_leaderboard(first))
+        add_chart_section("attempts", "Trials", [make_race_chart(budget, is_game)], render_leaderboard(first))
     add_chart_section("matches", "Matches", charts.make_match_charts(by_group))
     learning = "Learning of the best trial" if len(budget.get("attempts", ())) > 1 else "Learning"
-    curves = [frame_returns(chart, runs) for chart in make_line_charts(charts.RETURNS)]
+    curves = [] if is_game else [frame_returns(chart, runs) for chart in make_line_charts(charts.RETURNS)]
     curves += make_line_charts([*charts.LEARNING, *charts.list_metric_charts(runs)])
     add_chart_section("learning", learning, curves, figures if answer else "")
     if len(runs) == 1 and (tree := draw_family_tree(first.directory)):
@@ -151,9 +152,8 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
             add_chart_section("learned-model", "Learned model", make_model_charts(findings, by_group), about)
     add_chart_section("environment", "Means of the environment's info", make_line_charts(said_in_info))
     add_chart_section("evaluation", "Evaluation", [charts.make_evaluation_chart(by_group)], _render_evaluation(runs))
-    add_chart_section(
-        "self-play", "Self-play", [*make_line_charts(charts.SELF_PLAY), charts.make_score_chart(by_group)]
-    )
+    self_play = make_line_charts([*charts.SELF_PLAY, charts.SELF_PLAY_RETURN] if is_game else charts.SELF_PLAY)
+    add_chart_section("self-play", "Self-play", [*self_play, charts.make_score_chart(by_group)])
     if len(runs) == 1 and (video := _render_video(first)):
         add("video", "The policy at play", video)
     if len(runs) == 1:
@@ -309,8 +309,12 @@ def _render_headline_figures(left: RunFiles, budget: Json) -> str:
     episodes = m.get_last("return_episodes")
     solved = f"; solved at step {format_number(s['solved_at'])}" if s.get("solved_at") is not None else ""
     over = f"mean of {format_number(episodes)} episodes{solved}" if episodes else "no episode has ended yet"
+    results = [("Return in training", format_number(m.get_last("return")), over)]
+    if left.is_game:
+        scores = list_scores(left).items()
+        results = [("Score in matches", f"{100 * score:.0f} %", f"against {e(name)}") for name, score in scores]
     shown = [
-        ("Return in training", format_number(m.get_last("return")), over),
+        *results,
         *_list_effort(left, budget),
         ("Waiting", format_percent(m.mean("wait_share")), "of the workers' time"),
         ("Memory", f"{format_number(m.get_max('memory_mib'))} MiB", "at most"),
@@ -353,23 +357,25 @@ def _list_effort(left: RunFiles, budget: Json) -> list[tuple[str, str, str]]:
 
 def _render_runs(runs: list[RunFiles]) -> str:
     rows = []
+    is_game = all(run.is_game for run in runs)
     for r in runs:
         m = r.metrics
+        returns = ["" if r.is_game else format_number(value) for value in (m.get_last("return"), m.get_max("return"))]
         rows.append(
             [
                 r.name,
                 r.format_option("seed"),
                 r.state,
                 format_number(m.get_last("steps")),
-                format_number(m.get_last("return")),
-                format_number(m.get_max("return")),
+                *([describe_scores(r)] if is_game else returns),
                 format_duration(m.get_last("elapsed")),
                 format_number(m.speed),
                 format_percent(m.mean("wait_share")),
                 format_number(m.mean("staleness_mean"), 3),
             ]
         )
-    head = ["run", "seed", "state", "steps", "return", "best", "time", "steps/s", "waiting", "staleness"]
+    results = ["score in matches"] if is_game else ["return", "best"]
+    head = ["run", "seed", "state", "steps", *results, "time", "steps/s", "waiting", "staleness"]
     return render_table(head, rows, "Runs")
 
 
@@ -383,7 +389,7 @@ def _render_evaluation(runs: list[RunFiles]) -> str:
                     r.name,
                     format_number(x.get("steps")),
                     format_number(x.get("episodes")),
-                    format_number(x.get("mean")),
+                    format_number(x.get("mean")) + (" in self-play" if x.get("is_self_play") else ""),
                     format_number(x.get("std")),
                     f"{format_number(x.get('iqm'))} ({ends})",
                     f"{format_number(x.get('minimum'))} to {format_number(x.get('maximum'))}",

@@ -12,7 +12,7 @@ MAX_TRIALS = 7  # the best checkpoint, and the best by their last scores
 FLOOR_SPREADS = 3  # times the distance from the best score to the median, below which scores would flatten the rest
 
 
-def make_race_chart(budget: Json) -> Chart | None:
+def make_race_chart(budget: Json, is_game: bool = False) -> Chart | None:
     """Make the chart from the contents of budget.json; None if no trial was validated."""
     validated = [trial for trial in budget.get("attempts", []) if trial.get("history")]
     if not validated:
@@ -40,6 +40,8 @@ def make_race_chart(budget: Json) -> Chart | None:
     if len(validated) > MAX_TRIALS:
         about += f" These are the best {MAX_TRIALS} of {len(validated)}."
     chart: Chart = {"name": "race", "title": "Validation return", "kind": "lines", "unit": "reward an episode"}
+    if is_game:
+        chart |= {"title": "Lead in validation matches", "unit": "reward a game"}
     if min(scores) < floor:
         about += f" Lower returns are drawn at {format_figure(floor)}."
         chart["floor"] = floor

@@ -38,10 +38,11 @@ def frame_returns(chart: Chart | None, runs: Sequence[RunFiles]) -> Chart | None
 
 
 def _list_comparable_means(run: RunFiles) -> dict[str, float]:
-    """A test on other data, or of longer episodes, has returns of another size than training."""
+    """A match, or a test on other data or of longer episodes, has returns of another size than training."""
     verdict = run.verdict
     if (
         verdict is None
+        or run.is_game
         or verdict.env_kwargs
         or verdict.split in ("validation", "test")
         or verdict.declared_horizon

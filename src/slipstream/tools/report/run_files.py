@@ -21,7 +21,9 @@ from slipstream.config.run import Run
 from slipstream.config.source_files import hide_folder
 from slipstream.config.values import KWARGS, Json, flatten_options, nest_options
 from slipstream.envs.controllers import is_controller
+from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, nearest
+from slipstream.evaluation.matches.games import is_competitive
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import find_trainer
 from slipstream.system.desktop import join_command
@@ -79,6 +81,16 @@ class RunFiles:
         with suppress(LookupError, TypeError, AttributeError):
             return Verdict.from_dict(self.summary["verdict"]) if self.state == "finished" else None
         return None
+
+    @cached_property
+    def is_game(self) -> bool:
+        """Whether its agents compete, so that its returns in training are those of self-play."""
+        if (self.verdict is not None and self.verdict.matches) or self.metrics.has("match_lead"):
+            return True
+        description = None
+        with suppress(OSError, ValueError, LookupError, TypeError, AttributeError, ConfigError):  # damaged files
+            description = read_description(json.loads((self.directory / "parts.json").read_bytes())[-1])
+        return is_competitive(Run(teams=self.format_option("teams")), description)
 
     def _read_policy_traits(self) -> PolicyTraits:
         """Loading a custom algorithm or torso would run its code, so such a policy shows nothing."""
