@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from slipstream.policies.linear_model import LinearModel, linear_model
     from slipstream.policies.loading import load
     from slipstream.policies.policy import Policy
+    from slipstream.tools.compare.call import compare
+    from slipstream.tools.compare.result import ComparisonResult
     from slipstream.tools.federate.client import client_app as client_app
     from slipstream.tools.federate.server import server_app as server_app
     from slipstream.tools.federate.simulation import Federated, federate
@@ -73,6 +75,7 @@ _PLACES = {
     "client_app": "tools.federate.client", "server_app": "tools.federate.server",
     "diff": "tools.replay.diff", "Diff": "tools.replay.diff",
     "record_video": "tools.video.record", "Video": "tools.video.record",
+    "compare": "tools.compare.call", "ComparisonResult": "tools.compare.result",
     "Run": "config.run",
     "ConfigError": "errors", "Interrupted": "errors", "RunFailed": "errors", "SlipstreamError": "errors",
 }  # fmt: skip
@@ -82,6 +85,7 @@ __all__ = [  # not client_app and server_app, which need Flower
     "Agent",
     "AgentEpisode",
     "Comparison",
+    "ComparisonResult",
     "ConfigError",
     "Diff",
     "EnvCheck",
@@ -104,6 +108,7 @@ __all__ = [  # not client_app and server_app, which need Flower
     "Verdict",
     "Video",
     "check_env",
+    "compare",
     "diff",
     "evaluate",
     "export",

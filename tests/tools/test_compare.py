@@ -7,6 +7,8 @@ import dataclasses
 import io
 import json
 import re
+import shutil
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -14,22 +16,17 @@ import numpy as np
 import pytest
 
 from slipstream.cli import main as cli
-from slipstream.cli.compare import parse
-from slipstream.cli.train_options import train_options
+from slipstream.cli.compare import parse, parse_training
 from slipstream.errors import ConfigError
-from slipstream.tools.compare import grid as compare
-from slipstream.tools.compare import report
+from slipstream.tools.compare import answer, figure, report, sheets, tables
 from slipstream.tools.compare import statistics as compare_statistics
-from slipstream.tools.compare.grid import (
-    CompareOptions,
-    build_grid,
-    choose_directory,
-    plan_jobs,
-    read_finished_run,
-    read_stored_options,
-    split_entries,
-)
+from slipstream.tools.compare.command import plan_cell
+from slipstream.tools.compare.curves import list_learning_charts
+from slipstream.tools.compare.final_test import FinalTest
+from slipstream.tools.compare.grid import build_grid, describe_grid, plan_jobs, split_entries
 from slipstream.tools.compare.one_run import collect
+from slipstream.tools.compare.options import CompareOptions, choose_directory, format_command, read_stored_options
+from slipstream.tools.compare.result import publish_result
 from slipstream.tools.compare.statistics import (
     GridResult,
     Measured,
@@ -38,6 +35,7 @@ from slipstream.tools.compare.statistics import (
     summarize_cell,
     summarize_runs,
 )
+from slipstream.tools.compare.storage import read_finished_run
 from slipstream.tools.compare.target import choose_common_target
 from slipstream.tools.report.charts import PHASES
 
@@ -108,7 +106,7 @@ def test_the_grid_of_the_manual() -> None:
     ],
 )
 def test_the_grid_in_words(algos: str, updates: str, said: str) -> None:
-    assert compare.describe_grid(build_grid(algos, updates, "none")) == said
+    assert describe_grid(build_grid(algos, updates, "none")) == said
 
 
 def test_a_search_is_compared_under_its_only_rule() -> None:
@@ -177,6 +175,7 @@ def test_invalid_requests_of_the_grid(arguments: tuple[str, ...], said: str) -> 
         ([], "which environment"),
         (["--out", "nowhere"], "nowhere holds no comparison"),
         (["CartPole-v1", "--out", "full"], "full is not empty and holds no comparison"),
+        (["CartPole-v1", "--episodes", "0"], "episodes: 0 is not a whole number of at least 1"),
         (["CartPole-v1", "--out", "full/file"], "cannot make full/file"),
     ],
 )
@@ -186,6 +185,7 @@ def test_invalid_requests_before_anything_starts(
     monkeypatch.chdir(tmp_path)
     Path("full").mkdir()
     Path("full/file").touch()
+    Path("full/plan.json").write_text('{"options": {"of": "the user"}}')
     monkeypatch.setattr(
         "slipstream.training.trials.fresh_process.execute", lambda *_: pytest.fail("something was started")
     )
@@ -221,14 +221,15 @@ def test_the_plan_goes_seed_by_seed(tmp_path: Path) -> None:
     jobs = plan_jobs(options, tmp_path)
     assert [(j.cell.label, j.seed) for j in jobs] == [("ppo", 0), ("a3c lock", 0), ("ppo", 1), ("a3c lock", 1)]
     assert jobs[1].directory == tmp_path / "a3c-lock-seed0"
-    run = compare.check(jobs[1], lambda a: train_options(a)[0])
+    run = plan_cell(jobs[1], parse_training).run
     assert (run.algorithm, run.update, run.workers, run.target_return, run.algo.gamma) == ("a3c", "lock", 2, -5.0, 0.9)
-    assert compare.format_command(options).endswith("--seeds 2 --target -5.0 --workers 2 -- --algo.gamma 0.9")
+    assert format_command(options).endswith("--seeds 2 --target -5.0 --workers 2 -- --algo.gamma 0.9")
 
 
 def test_the_same_options_lead_to_the_same_place(tmp_path: Path) -> None:
     a = parse(["CartPole-v1", "--seeds", "3"])
     assert choose_directory(a) == choose_directory(parse(["CartPole-v1", "--seeds", "5", "--json"]))
+    assert choose_directory(a) == choose_directory(parse(["CartPole-v1", "--episodes", "7"]))
     assert choose_directory(a) != choose_directory(parse(["CartPole-v1", "--seeds", "3", "--target", "9"]))
     assert choose_directory(parse(["my.package:A/B-v0"])).name.startswith("compare-A-B-v0-")
     saved = dataclasses.asdict(dataclasses.replace(a, out="elsewhere"))
@@ -471,6 +472,8 @@ def comparison(tmp_path: Path) -> GridResult:
         plant(tmp_path, "a3c hogwild", 1, solved=None, reads_overlapped_share=0.04),
         plant(tmp_path, "a3c hogwild", 2, code=1, error="slipstream: worker 0 | <ended>"),
     ]
+    for index, mean in enumerate([100.0, 101.0, 102.0, 50.0, 60.0]):
+        runs[index] = dataclasses.replace(runs[index], test=FinalTest({str(n): mean + n - 5 for n in range(11)}, 11))
     return GridResult(
         env="CartPole-v1",
         target=95.0,
@@ -484,7 +487,7 @@ def comparison(tmp_path: Path) -> GridResult:
 
 
 def test_the_table(comparison: GridResult) -> None:
-    found = dict(report.build_tables(comparison))
+    found = {table.title: table.rows for table in tables.build_training_tables(comparison)}
     head, a2c, hogwild = found["Environment steps to target"]
     assert head == ["", "reached", "failed", "median", "IQM", "95 % interval", "seeds 0, 1, 2"]
     assert a2c == ["a2c", "3/3", "0", "2,000", "2,000", "1,000 to 3,000", "1,000 · 2,000 · 3,000"]
@@ -493,20 +496,19 @@ def test_the_table(comparison: GridResult) -> None:
     assert hogwild[-1] == "3,000 · > 4,000 · > 4,000 (failed)"
     assert "Wall seconds to target" in found
     assert "Updates to target" in found
-    assert found["Return and speed"][1] == [
+    assert found["Return and speed in training"][1] == [
         "a2c",
         "91.0; 91.0 (90.0 to 92.0)",
         "75; 75 (75 to 75)",
         "500; 500 (500 to 500)",
     ]
-    (moved,) = [rows for title, rows in found.items() if title.startswith("Bytes moved")]
-    assert moved[1] == ["a2c", "1.5", "1.0", "0.5", "0.0", "0.03", "0.02", "0.01", "0.00"]
-    head, a2c, hogwild = found["Machine and consistency"]
+    assert found["Communication"][1] == ["a2c", "1.5", "1.0", "0.5", "0.0", "0.03", "0.02", "0.01", "0.00"]
+    head, a2c, hogwild = found["Memory, machine and staleness"]
     assert dict(zip(head, a2c, strict=True))["CPU %"] == "75"
     assert dict(zip(head, a2c, strict=True))["torn reads at most %"] == "-"
     assert dict(zip(head, hogwild, strict=True))["torn reads at most %"] == "3.00 [2 of 3 runs]"
     assert found["Failures"][1:] == [["a3c hogwild, seed 2", "slipstream: worker 0 | <ended>"]]
-    assert any("written: " in t for t in report.format_text(comparison))
+    assert "GPU %" not in head
 
 
 def learned(returns: list[float], episodes: int = 100, failure: str | None = None) -> Measured:
@@ -538,13 +540,13 @@ def test_a_comparison_without_a_target_finds_one() -> None:
 
 def test_without_a_target_there_is_nothing_to_reach(comparison: GridResult) -> None:
     c = dataclasses.replace(comparison, target=None)
-    assert not any("to target" in title for title, _ in report.build_tables(c))
+    assert not any("to target" in table.title for table in tables.build_training_tables(c))
     assert summarize_cell(c, "a2c")["steps_to_target"] is None
     assert csv_rows(c)[0]["steps_to_target_median"] == ""
 
 
 def csv_rows(c: GridResult) -> list[dict[str, str]]:
-    return list(csv.DictReader(io.StringIO(report.format_csv(c))))
+    return list(csv.DictReader(io.StringIO(sheets.format_csv(sheets.list_summary_rows(c)))))
 
 
 def test_the_csv_has_every_figure_of_every_seed(comparison: GridResult) -> None:
@@ -557,24 +559,22 @@ def test_the_csv_has_every_figure_of_every_seed(comparison: GridResult) -> None:
     assert hogwild["steps_to_target_seeds"] == "3000 >4000 >4000"
     assert hogwild["torn_share_seeds"] == "0.02 0.04 -"
     assert hogwild["torn_share_n"] == "2"
-    for figure in compare_statistics.FIGURES:
-        assert {f"{figure}_{f}" for f in ("median", "iqm", "low", "high", "n", "seeds")} <= set(a2c)
+    for name in compare_statistics.FIGURES:
+        assert {f"{name}_{f}" for f in ("median", "iqm", "low", "high", "n", "seeds")} <= set(a2c)
 
 
 @pytest.mark.heavy
 def test_the_files(comparison: GridResult, tmp_path: Path) -> None:
-    report.write(comparison, tmp_path)
+    assert "written: " in str(publish_result(comparison))
     markdown, page = ((tmp_path / f"comparison.{e}").read_text() for e in ("md", "html"))
-    assert markdown.startswith("# CartPole-v1, to a mean return of 95: 2 configurations, 3 seeds each\n")
+    assert markdown.startswith("# CartPole-v1: 2 configurations, 3 seeds each\n\n**No winner: a2c is")
     found = dataclasses.replace(comparison, target=0.81, target_given=False)
-    assert "from the start of training." in report.list_caveats(found)[-1]
-    assert "start of its workers included." in report.list_caveats(comparison)[-1]
-    assert (
-        report.format_title(found)
-        == "CartPole-v1, to a mean return of 0.81 (90 % of the way to the best): 2 configurations, 3 seeds each"
-    )
+    assert "from the start of training." in answer.list_conditions(found)[-1]
+    assert "start of its workers included." in answer.list_conditions(comparison)[-1]
+    assert "a mean return of 95 in training." in markdown
+    assert "a mean return of 0.81 in training (90 % of the way to the best)." in report.format_markdown(found)
     assert "| a3c hogwild | 1/3 | 1 | > 4,000 |" in markdown
-    assert r"worker 0 \| <ended>" in markdown
+    assert r"worker 0 \| \<ended>" in markdown
     assert page.count("<figure data-chart") == 4
     for text in (
         "a3c hogwild",
@@ -596,13 +596,13 @@ def test_the_files(comparison: GridResult, tmp_path: Path) -> None:
 
 
 def test_different_machines_are_reported(comparison: GridResult) -> None:
-    assert not any("NOT" in n for n in report.list_caveats(comparison))
+    assert not any("NOT" in n for n in answer.list_warnings(comparison))
     two = dataclasses.replace(comparison, machines=[MACHINE, {**MACHINE, "cores": 4}])
-    assert any("NOT all made with the same machine" in n for n in report.list_caveats(two))
+    assert any("NOT all made with the same machine" in n for n in answer.list_warnings(two))
 
 
 def test_curves_are_interquartile_means_with_a_band(comparison: GridResult) -> None:
-    curve, _, target = report.list_charts(comparison)[0]["series"]
+    curve, _, target = list_learning_charts(comparison)[0]["series"]
     grid, middle = np.array(curve["x"]), curve["y"]
     assert (grid[0], grid[-1]) == (1000, 4000)
     assert (middle[0], middle[-1]) == (400, 80)
@@ -611,6 +611,180 @@ def test_curves_are_interquartile_means_with_a_band(comparison: GridResult) -> N
     assert target["y"] == [95, 95]
     one = comparison.select_runs("a2c")[:1]
     alone = dataclasses.replace(comparison, cells=["a2c"], runs=one)
-    assert "low" not in report.list_charts(alone)[1]["series"][0]
+    assert "low" not in list_learning_charts(alone)[1]["series"][0]
     empty = [dataclasses.replace(one[0], curve={"steps": [], "wall": [], "return": []})]
-    assert "lines" not in [chart["kind"] for chart in report.list_charts(dataclasses.replace(alone, runs=empty))]
+    assert not list_learning_charts(dataclasses.replace(alone, runs=empty))
+
+
+def test_a_target_that_no_run_has_reached_is_left_out(comparison: GridResult) -> None:
+    c = dataclasses.replace(comparison, runs=[dataclasses.replace(run, reached=False) for run in comparison.runs])
+    for text in ("\n".join(report.format_text(c)), report.format_markdown(c), report.render_page(c)):
+        assert "to target" not in text
+    assert [series["name"] for series in list_learning_charts(c)[0]["series"]] == c.cells
+    assert "steps_to_target" not in sheets.list_run_rows(c)[0]
+
+
+def test_the_answer_comes_first(comparison: GridResult) -> None:
+    runs = [*comparison.runs[:5], dataclasses.replace(comparison.runs[4], seed=2)]
+    c = dataclasses.replace(comparison, runs=runs)
+    lines = report.format_text(c)
+    assert lines[0] == "a2c is better than a3c hogwild."
+    assert "the same 11 fresh episodes" in lines[1]
+    assert re.fullmatch(r"a3c hogwild +3 +4,000 +56.7 \(.*\) +-44.3 \(-[\d.]+ to -[\d.]+\) +worse", lines[5])
+    page = report.render_page(c)
+    order = [lines[0], "Return by steps", "Return by time", "Communication", "Memory, machine", "steps to target"]
+    assert sorted(order, key=page.index) == order
+
+
+def test_the_table_has_one_row_for_each_run(comparison: GridResult) -> None:
+    rows = list(csv.DictReader(io.StringIO(sheets.format_csv(sheets.list_run_rows(comparison)))))
+    assert [(row["configuration"], row["seed"]) for row in rows] == [(r.cell, str(r.seed)) for r in comparison.runs]
+    assert [row["final_return"] for row in rows] == ["100.0", "101.0", "102.0", "50.0", "60.0", ""]
+    assert [row["steps_to_target"] for row in rows] == ["1000.0", "2000.0", "3000.0", "3000.0", "", ""]
+    assert {row["steps"] for row in rows} == {"4000"}
+    assert "<ended>" in rows[-1]["failure"]
+    points = [row for row in sheets.list_curve_rows(comparison) if (row["configuration"], row["seed"]) == ("a2c", 1)]
+    assert [(row["steps"], row["seconds"], row["value"]) for row in points] == [
+        (1000, 2, 400),
+        (2000, 4, 91),
+        (4000, 8, 80),
+    ]
+
+
+def rename_first_cell(c: GridResult, name: str) -> GridResult:
+    runs = [dataclasses.replace(run, cell=name) if run.cell == c.cells[0] else run for run in c.runs]
+    return dataclasses.replace(c, cells=[name, *c.cells[1:]], runs=runs)
+
+
+def test_a_name_stays_text(comparison: GridResult) -> None:
+    c = rename_first_cell(comparison, "=1+1 <img src=x> *a*")
+    for rows in (sheets.list_run_rows(c), sheets.list_curve_rows(c), sheets.list_summary_rows(c)):
+        assert sheets.format_csv(rows).splitlines()[1].startswith("'=1+1 <img")
+    assert sheets.list_run_rows(c)[0]["configuration"] == c.cells[0]
+    assert "<img" not in report.render_page(c)
+    assert r"=1+1 \<img src=x> \*a\*" in report.format_markdown(c)
+
+
+@pytest.mark.heavy
+def test_the_figure_draws_the_curves_and_the_final_tests(comparison: GridResult) -> None:
+    c = rename_first_cell(comparison, r"$\nonsense$")
+    by_steps, by_time, final = figure.draw_figure(c).axes
+    for axes, title, label, ends in (
+        (by_steps, "Return by steps", "environment steps", (1000, 4000)),
+        (by_time, "Return by time", "seconds of training", (2, 8)),
+    ):
+        assert (axes.get_title("left"), axes.get_xlabel(), axes.get_ylabel()) == (title, label, "mean return")
+        assert axes.lines[0].get_xydata()[[0, -1]].tolist() == [[ends[0], 400], [ends[1], 80]]
+    assert [label.get_text() for label in final.get_yticklabels()] == c.cells
+    assert list(final.lines[0].get_xdata()) == [100, 101, 102]
+    mean, ends, _ = final.containers[0]
+    assert list(mean.get_xdata()) == [101]
+    assert [end.get_xdata()[0] for end in ends] == pytest.approx([c.ranking[0].low, c.ranking[0].high])
+    files = figure.render_figure_files(c)
+    assert rb">$\nonsense$<" in files["svg"]
+    assert (files["pdf"][:4], files["png"][1:4]) == (b"%PDF", b"PNG")
+
+
+def test_without_its_extra_a_comparison_ends_whole(comparison: GridResult, monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in ("matplotlib", "pandas"):
+        monkeypatch.setitem(sys.modules, module, None)
+    result = publish_result(comparison)
+    assert str(result).count("pip install") == 1
+    assert str(result).endswith("the figure needs matplotlib: pip install 'slipstream-rl[compare]'")
+    assert {path.suffix for path in result.files.values() if path.exists()} == {".html", ".md", ".csv", ".json"}
+    for method in (result.plot, result.to_frame):
+        with pytest.raises(ConfigError, match=r"pip install 'slipstream-rl\[compare\]'"):
+            method()
+
+
+def test_a_file_of_the_user_is_kept(comparison: GridResult, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "matplotlib", None)
+    (tmp_path / "runs.csv").write_text("mine")
+    for _ in range(2):
+        result = publish_result(comparison)
+        assert (tmp_path / "runs.csv").read_text() == "mine"
+        assert "runs.csv is left as it is" in str(result)
+        assert "curves.csv" in result.files
+
+
+def test_options_that_differ(comparison: GridResult) -> None:
+    def give_options(run: Measured) -> Measured:
+        own = {"update": "sync", "algo.clip": "0.2"} if run.cell == "a2c" else {"update": "hogwild"}
+        return dataclasses.replace(run, options={"seed": str(run.seed), "scale": str(run.seed), "copies": "8"} | own)
+
+    c = dataclasses.replace(comparison, runs=list(map(give_options, comparison.runs)))
+    assert tables.build_option_table(c).rows[1:] == [["update", "sync", "hogwild"], ["algo.clip", "0.2", "-"]]
+
+
+def test_warnings_of_runs_are_shown_once_for_each_configuration(comparison: GridResult, tmp_path: Path) -> None:
+    runs = []
+    for seed in range(2):
+        directory = Path(comparison.runs[seed].directory)
+        entries = [("warning", f"the entropy has collapsed at step {seed}"), ("info", "fine"), ("note", "by the way")]
+        (directory / "log.jsonl").write_text("".join(f'{{"level": "{a}", "message": "{b}"}}\n' for a, b in entries))
+        record = {"cell": "a2c", "seed": seed, "code": 0, "wall": 1, "cpu_seconds": 1, "gpu": None}
+        runs.append(collect(directory, record | {"peak_memory_mib": 1, "machine": {"cores": 1}}))
+    c = dataclasses.replace(comparison, cells=["a2c"], runs=runs)
+    wanted = "a2c, seeds 0, 1: the entropy has collapsed at step 0"
+    assert answer.list_warnings(c) == [wanted]
+    for text in ("\n".join(report.format_text(c)), report.format_markdown(c), report.render_page(c)):
+        assert wanted in text
+
+
+def test_unequal_conditions_are_warned_of(comparison: GridResult) -> None:
+    def change_hogwild(**changes: Any) -> str:
+        runs = [dataclasses.replace(run, options={"env_kwargs": "{}"}) for run in comparison.runs[:5]]
+        runs[3:] = [dataclasses.replace(run, **changes) for run in runs[3:]]
+        return " ".join(answer.list_warnings(dataclasses.replace(comparison, runs=runs, target_given=False)))
+
+    assert change_hogwild() == ""
+    assert "different numbers of steps: a2c 4,000, a3c hogwild 8,000" in change_hogwild(total_steps=8000)
+    assert "training has differed in env_kwargs" in change_hogwild(options={"env_kwargs": '{"bonus": 1}'})
+    assert "failed in 2 of 3 scenarios" in change_hogwild(test=FinalTest({"0": 1.0}, 3, failed=2))
+    assert change_hogwild(test=FinalTest({"0": 1.0}, 3, is_one_episode=True)) == ""  # a stuck policy, not the task
+
+
+# -- stored comparisons ----------------------------------------------------------------------------
+
+
+@pytest.mark.heavy
+def test_a_comparison_of_an_earlier_release_gets_its_answer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The plan and the record are as release 0.9 has written them."""
+    options = {"env": "CartPole-v1", "algos": "impala", "updates": "lock,hogwild,server", "compress": "none"}
+    options |= {"explore": "", "seeds": 2, "target": None, "total_steps": None, "workers": None, "train": ""}
+    (tmp_path / "plan.json").write_text(json.dumps({"options": options | {"out": None, "json": False}}))
+    (tmp_path / "comparison.csv").write_text("old")
+    stored = Path(__file__).parents[1] / "data/runs-0.9/cartpole-muon"
+    shutil.copytree(stored, tmp_path / "impala-seed0")
+    arguments = ["train", "CartPole-v1", "--json", "--seed", "0", "--algorithm", "impala", "--update", "lock"]
+    outcome = {"code": 0, "error": None, "wall": 3.0, "cpu_seconds": 4.0, "peak_memory_mib": 99.0, "gpu": None}
+    record = {"cell": "impala", "seed": 0, "arguments": arguments, "machine": MACHINE, "date": "2026-12-01 12:00:00"}
+    (tmp_path / "impala-seed0/compare.json").write_text(json.dumps(record | outcome))
+    started = []
+
+    def execute(arguments: list[str], should_stop: object) -> dict[str, Any]:
+        started.append(arguments[4])
+        return outcome | {"code": -9}
+
+    monkeypatch.setattr("slipstream.training.trials.fresh_process.execute", execute)
+    assert cli.run(["compare", "--out", str(tmp_path), "--episodes", "10", "--json"]) == 0
+    result = json.loads(capsys.readouterr().out)
+    assert started == ["1"]
+    assert len(result["runs"][0]["test"]["values"]) == 10
+    assert (result["ranking"][0]["name"], result["ranking"][0]["seeds"]) == ("impala", 1)
+    assert (tmp_path / "comparison.csv").read_text().startswith("cell,runs,reached,failed,")
+
+
+def test_a_run_that_train_rejects_leaves_no_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def execute(arguments: list[str], should_stop: object) -> dict[str, Any]:
+        Path(arguments[-1]).mkdir()
+        return {"code": 2, "error": "slipstream: net.torso: it does not fit"}
+
+    monkeypatch.setattr("slipstream.training.trials.fresh_process.execute", execute)
+    assert cli.run(["compare", "CartPole-v1", "--algos", "ppo", "--out", str(tmp_path)]) == 2
+    assert capsys.readouterr().err == "slipstream: ppo: net.torso: it does not fit\n"
+    assert not list(tmp_path.glob("*-seed*"))

@@ -83,8 +83,9 @@ def test_a_killed_comparison_continues_with_what_is_missing(tmp_path: Path) -> N
     done = command("compare", *GRID, "--total-steps", 12_000, "--out", out)  # all is done: only the report
     assert done.code == 0, done.err
     assert done.out.count("(finished before)") == 2
-    assert "> " in done.out
-    assert "(failed)" in done.out
+    assert "Only a3c lock has a final test" in done.out
+    assert "a3c hogwild, seed 0: the run has failed: killed by signal 9" in done.out
+    assert "steps to target" not in done.out  # no run has reached it
     assert finished(out) == after
 
 
@@ -113,7 +114,7 @@ def test_a_stopped_comparison_leaves_nothing_behind(number: int, group: bool, co
 
 @pytest.mark.heavy
 def test_a_run_that_is_rejected_ends_the_comparison(tmp_path: Path) -> None:
-    """What `train` finds only when it makes the environment; the directory is free for another attempt."""
+    """What shows only when the environment is made; the directory is free for another attempt."""
     more = ("--workers", 1, "--total-steps", 5000, "--", "--env-kwargs", "{nonsense: 1}")
     done = command("compare", "CartPole-v1", "--algos", "a3c", "--out", tmp_path / "c", *more)
     assert done.code == 2, done

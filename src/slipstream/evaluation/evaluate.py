@@ -219,11 +219,7 @@ def evaluate(
             own, figures = traffic_baselines.play_with_baselines(ours, schedule)
             played = {OURS: own} | ({} if theirs is None else _play_opponent(theirs, schedule))
         else:
-            try:
-                played = _play_both(ours, theirs, schedule)
-            except ControllerChanged as change:
-                schedule = replace(schedule, control=change.control)
-                played = _play_both(ours, theirs, schedule)
+            played, schedule = _play_mending_leaks(ours, theirs, schedule)
         if copies is None and schedule.control.is_vectorized and do_copies_repeat(played[OURS]):
             # One environment gets further in its data than many do.
             schedule = replace(schedule, scenarios=replace(schedule.scenarios, streams=1))
@@ -376,6 +372,16 @@ def _play_both(ours: PlayerSetup, theirs: PlayerSetup | None, schedule: Schedule
     return _play(ours, schedule) | _play_opponent(theirs, schedule)
 
 
+def _play_mending_leaks(
+    ours: PlayerSetup, theirs: PlayerSetup | None, schedule: Schedule
+) -> tuple[dict[str, list[PlayedEpisode]], Schedule]:
+    try:
+        return _play_both(ours, theirs, schedule), schedule
+    except ControllerChanged as change:
+        schedule = replace(schedule, control=change.control)
+        return _play_both(ours, theirs, schedule), schedule
+
+
 def _play_opponent(theirs: PlayerSetup, schedule: Schedule) -> dict[str, list[PlayedEpisode]]:
     return _play(theirs, _leave_out_files(schedule))
 
@@ -485,6 +491,27 @@ def compare_with_training(evaluation: Evaluation, run: Run, env: Description, re
     ):
         return None
     return explain_evaluation_gap(evaluation.returns, returns, evaluation.loops)
+
+
+def play_shared_episodes(policy: Policy, episodes: int | None, seed: int) -> tuple[list[PlayedEpisode], str]:
+    """Play the test data so that the episodes of several policies pair by key or unit; raises as `evaluate`.
+
+    Returns:
+        The episodes, and the control experiment's objection to them.
+    """
+    run = replace(policy.run, env_kwargs=policy.run.env_kwargs | policy.run.evaluate_env_kwargs)
+    side = _enter_policy(policy, select_split(run, "test"), policy.objects, None)
+    episodes = yardstick.count_episodes(side.run, side.objects, episodes, is_given=False)
+    horizon = run.evaluate_time_limit or MAX_EPISODE_STEPS
+    schedule = _plan_episodes(side, episodes, None, horizon, Details(), Scenarios(seed))
+    schedule = replace(schedule, paired=True, width=-(-schedule.episodes // ROUNDS))
+    announce_steps(side.run, side.objects, "compare", f"the actions of {schedule.episodes} episodes")
+    with use_one_thread(needs_torch=not policy.compiled), _keep_global_generators():
+        schedule = replace(schedule, control=_run_controls(side, None, schedule))
+        played, schedule = _play_mending_leaks(side, None, schedule)
+    require_completed(played[OURS], side.name)
+    units = number_units(list_scenarios(side.run, side.objects))
+    return record_episodes(keep_independent(played, [OURS])[OURS], units), schedule.control.objection
 
 
 def measure(policy: Policy, options: Run, episodes: int, copies: int | None = None) -> Evaluation:

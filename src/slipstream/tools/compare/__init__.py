@@ -1,1 +1,1 @@
-"""`slipstream compare`: algorithms and update rules against each other."""
+"""`slipstream compare` and `ss.compare`: configurations against each other, over several seeds."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import platform
 import re
 from contextlib import suppress
@@ -11,14 +12,24 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.files import read_config
 from slipstream.config.machine import count_usable_cores
-from slipstream.config.values import Json
+from slipstream.config.source_files import hide_folder, hide_folders
+from slipstream.config.values import Json, flatten_options
+from slipstream.errors import ConfigError, format_count, format_one_line
 from slipstream.tools.compare.statistics import MOVED, Measured
-from slipstream.tools.report.charts import PHASES
+from slipstream.tools.report.charts import MATCH_SCORE, PHASES, name_opponent
 from slipstream.version import __version__
-from slipstream.watch.reader import read_json, read_metrics
+from slipstream.watch.reader import Metrics, read_json, read_metrics
+from slipstream.watch.warnings import Warnings
 
-CURVE = {**{k: k for k in ("steps", "wall", "updates", "return")}, "episodes": "return_episodes"}  # keys in metrics
+CURVE = {  # the names in the metrics
+    "steps": "steps",
+    "wall": "elapsed",
+    "updates": "updates",
+    "return": "return",
+    "episodes": "return_episodes",
+}
 
 
 def describe_machine() -> Json:
@@ -34,7 +45,20 @@ def describe_machine() -> Json:
     return {"cpu": cpu, "cores": count_usable_cores(), "system": platform.platform(), "versions": versions}
 
 
-def collect(directory: Path, record: Json) -> Measured:
+def read_usage(directory: Path) -> Json:
+    """Read what a run has measured of its own processes, in the terms of `fresh_process.execute`."""
+    metrics = Metrics(directory / "metrics.jsonl")
+    intervals = np.diff(metrics["elapsed"], prepend=0.0)
+    is_known = np.isfinite(metrics["cores_busy"])
+    return {
+        "wall": float(intervals[is_known].sum()),
+        "cpu_seconds": float(intervals[is_known] @ metrics["cores_busy"][is_known]),
+        "peak_memory_mib": read_json(directory / "summary.json").get("peak_memory_mib", metrics.get_max("memory_mib")),
+        "gpu": metrics.mean("gpu_busy_share"),
+    }
+
+
+def collect(directory: Path, record: Json, is_game: bool = False) -> Measured:
     """The figures of a run from its directory and its record; what the run did not write is None."""
     summary, lines = read_json(directory / "summary.json"), read_metrics(directory)
     last: Json = lines[-1] if lines else {}
@@ -48,7 +72,9 @@ def collect(directory: Path, record: Json) -> Measured:
         seen = [{"steps": 0, "updates": 0}, *lines]
         updates = np.interp(solved, [m["steps"] for m in seen], [m["updates"] for m in seen])
         steps, seconds = solved, summary["seconds_to_solved"]
-    known = [m for m in lines if m.get("return") is not None]
+    metrics = Metrics(directory / "metrics.jsonl")
+    timed = [line | {"elapsed": elapsed} for line, elapsed in zip(lines, metrics["elapsed"], strict=False)]
+    known = [] if is_game else [m for m in timed if m.get("return") is not None]  # self-play's says nothing of strength
     return Measured(
         cell=record["cell"],
         seed=record["seed"],
@@ -62,7 +88,50 @@ def collect(directory: Path, record: Json) -> Measured:
         curve={name: [float(m[k]) for m in known] for name, k in CURVE.items()},
         phases=_sum_phase_seconds(summary, lines),
         staleness_histogram=[int(n) for n in summary.get("staleness_histogram", [])],
+        total_steps=float(totals["steps"] or 0),
+        total_seconds=float(totals["seconds"] or 0),
+        scores=_read_scores(metrics),
+        options=_read_options(directory),
+        warnings=_list_warnings(directory, summary),
     )
+
+
+def _read_scores(metrics: Metrics) -> dict[str, dict[str, list[float]]]:
+    scores = {}
+    for column in metrics.columns:
+        if column.startswith(MATCH_SCORE):
+            is_known = np.isfinite(metrics[column])
+            names = {"steps": "steps", "wall": "elapsed", "score": column}
+            curve = {key: metrics[name][is_known].tolist() for key, name in names.items()}
+            scores[name_opponent(column.removeprefix(MATCH_SCORE))] = curve
+    return scores
+
+
+def _read_options(directory: Path) -> dict[str, str]:
+    try:
+        options = flatten_options(read_config(directory / "config.yaml"))
+    except ConfigError:  # the run has failed before it wrote them
+        return {}
+    return {
+        name: hide_folder(value) if isinstance(value, str) else json.dumps(value, default=str)
+        for name, value in options.items()
+    }
+
+
+def _list_warnings(directory: Path, summary: Json) -> list[str]:
+    """A run of a comparison has no terminal, so nobody has seen these yet."""
+    logged = Warnings(directory / "log.jsonl")
+    logged.position = 0
+    texts = [each.text.removeprefix("warning: ") for each in logged.poll() if not each.is_note]
+    if restarts := summary.get("restarts"):
+        texts.append(f"{format_count(restarts, 'worker')} had to be replaced")
+    if len(summary.get("attempts", ())) > 1 or (directory / "population.json").exists():
+        texts.append(
+            "it has trained several policies, and its curves and costs to a target are those of the best alone"
+        )
+    if summary.get("verdict", {}).get("feasible") is False:
+        texts.append("it is not shown to meet its constraints, which the ranking does not consider")
+    return [format_one_line(hide_folders(text), 400) for text in texts]
 
 
 def _describe_failure(record: Json, summary: Json) -> str | None:
@@ -87,7 +156,7 @@ def _collect_figures(summary: Json, totals: Json, known: list[dict[str, Any]], r
         **{f"bytes{k}_per_update": _compute_ratio(b, totals["updates"]) for k, b in moved.items()},
         **{f"gb{k}_per_hour": _compute_ratio(b, totals["seconds"], 3600 / 1e9) for k, b in moved.items()},
         "peak_memory_mib": record["peak_memory_mib"] or None,
-        "cpu": record["cpu_seconds"] / record["wall"] / record["machine"]["cores"],
+        "cpu": _compute_ratio(record["cpu_seconds"], record["wall"] * record["machine"]["cores"]),
         "gpu": record["gpu"],
         "staleness_mean": summary.get("staleness_mean"),
         "staleness_p99": summary.get("staleness_p99"),
@@ -104,10 +173,10 @@ def _compute_ratio(a: float | None, b: float | None, scale: float = 1.0) -> floa
 def _sum_phase_seconds(summary: Json, lines: list[Json]) -> dict[str, float]:
     """Seconds of each phase, all workers together; a run that failed has their shares in its metrics."""
     if "phases" in summary:
-        return {k: float(summary["phases"][k]) for k in PHASES}
+        return {k: float(summary["phases"].get(k, 0.0)) for k in PHASES}
     out, before = dict.fromkeys(PHASES, 0.0), 0.0
     for m in lines:
         for k in PHASES:
-            out[k] += m[f"{k}_share"] * (m["wall"] - before) * len(m["worker_steps_per_second"])
+            out[k] += (m.get(f"{k}_share") or 0.0) * (m["wall"] - before) * len(m.get("worker_steps_per_second", ()))
         before = m["wall"]
     return out

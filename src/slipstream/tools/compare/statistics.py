@@ -1,4 +1,4 @@
-"""The measurements of a comparison, and their statistics over seeds.
+"""The measurements of a comparison, and the statistics of its training over seeds; ranking.py has the final tests.
 
 Statistics are those of Agarwal et al. 2021 (arXiv 2108.13264, "Deep RL at the edge of the statistical precipice"):
 the interquartile mean and its stratified-bootstrap 95 % interval. The strata are the tasks; a comparison has one
@@ -9,13 +9,16 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.values import Json
+from slipstream.tools.compare.final_test import FinalTest
+from slipstream.tools.compare.ranking import Standing, rank_configurations
 from slipstream.watch.iqm import bootstrap_iqm, compute_iqm
 
 Array = NDArray[np.float64]
@@ -49,7 +52,12 @@ class Measured:
         steps, seconds, updates: to the target; of a run that did not reach it, what it used.
         figures: numbers by the keys of FIGURES; None where unknown.
         curve: `steps`, `wall` (seconds of training), `updates`, `return` and the `episodes` it is the mean of.
+            A game has no return.
         phases: seconds of each phase, all workers together.
+        total_steps, total_seconds: of its whole training.
+        scores: in a game, the `steps`, the `wall` and the `score` of its matches in training, by the opponent.
+        options: all of them, as it was trained; `given`: the keywords of a call in Python.
+        test: None if the run or its test has failed.
     """
 
     cell: str
@@ -64,6 +72,13 @@ class Measured:
     curve: dict[str, list[float]]
     phases: dict[str, float]
     staleness_histogram: list[int]
+    total_steps: float = 0.0
+    total_seconds: float = 0.0
+    scores: dict[str, dict[str, list[float]]] = field(default_factory=dict)
+    options: dict[str, str] = field(default_factory=dict)
+    given: dict[str, str] = field(default_factory=dict)
+    warnings: list[str] = field(default_factory=list)
+    test: FinalTest | None = None
 
 
 @dataclass(frozen=True)
@@ -84,15 +99,27 @@ class GridResult:
     runs: list[Measured]
     machines: list[Json]
     target_given: bool = True
+    is_game: bool = False
+
+    @cached_property
+    def ranking(self) -> list[Standing]:
+        """The configurations by their final tests, the best first."""
+        return rank_configurations({cell: [run.test for run in self.select_runs(cell)] for cell in self.cells})
+
+    @property
+    def has_reached_target(self) -> bool:
+        """Whether any run has; otherwise all figures to the target would be lower bounds."""
+        return self.target is not None and any(run.reached for run in self.runs)
 
     def select_runs(self, cell: str) -> list[Measured]:
         """The runs of a cell, failed ones included."""
         return [r for r in self.runs if r.cell == cell]
 
     def to_dict(self) -> Json:
-        """Plain values: every run, and the statistics of every cell."""
+        """Plain values: the ranking, every run, and the statistics of every cell."""
         cells = {c: {k: s and dataclasses.asdict(s) for k, s in summarize_cell(self, c).items()} for c in self.cells}
-        return {**dataclasses.asdict(self), "statistics": cells}
+        ranking = [dataclasses.asdict(standing) for standing in self.ranking]
+        return {"ranking": ranking, **dataclasses.asdict(self), "statistics": cells}
 
 
 @dataclass(frozen=True)

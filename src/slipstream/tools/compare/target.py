@@ -11,6 +11,12 @@ import numpy as np
 from slipstream.tools.compare.statistics import Measured
 
 TARGET_FRACTION = 0.9  # of the way from the first mean return to the best
+OF_THE_TASK = ("env_kwargs", "scenarios")
+
+
+def list_task_differences(runs: Sequence[Measured]) -> list[str]:
+    """List the options by which the runs' returns in training are of different tasks."""
+    return [name for name in OF_THE_TASK if len({run.options.get(name) for run in runs if run.options}) > 1]
 
 
 def choose_common_target(runs: Sequence[Measured]) -> tuple[float | None, list[Measured]]:

@@ -59,6 +59,18 @@ def estimate_margin(values: Sequence[float], tail: float = TAIL) -> float:
     return find_student_quantile(degrees, tail) * float(np.std(values, ddof=1)) / math.sqrt(len(values))
 
 
+def estimate_joint_margin(samples: Sequence[Array], tail: float = TAIL) -> float:
+    """Return the margin of an estimate whose error is the sum of those of these samples' means (Welch 1947)."""
+    if min(map(len, samples)) < 2:
+        return math.inf
+    variances = np.array([np.var(sample, ddof=1) / len(sample) for sample in samples])
+    if not variances.any():
+        return 0.0
+    fractions = variances / variances.sum()
+    degrees = 1 / sum(fraction**2 / (len(sample) - 1) for fraction, sample in zip(fractions, samples, strict=True))
+    return find_student_quantile(math.floor(degrees + ROUNDING), tail) * math.sqrt(variances.sum())
+
+
 @lru_cache(maxsize=1024)
 def find_student_quantile(degrees: int, tail: float) -> float:
     """Find the t with P(T > t) = tail. With t = sqrt(degrees) / tan(x), the density of x is sin(x)^(degrees - 1)."""

@@ -1,0 +1,141 @@
+"""The final test of a run: fresh episodes, or matches, that are the same for all runs of a comparison."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import math
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from statistics import fmean
+
+from slipstream.config.machine import use_one_thread
+from slipstream.config.run import UserObjects
+from slipstream.errors import Interrupted, format_one_line
+from slipstream.evaluation.evaluate import play_shared_episodes
+from slipstream.evaluation.matches.opponents import list_users_player
+from slipstream.evaluation.matches.players import store_policy
+from slipstream.evaluation.matches.schedule import MatchSchedule
+from slipstream.evaluation.matches.strength import RANKING_PAIRS, require_matches
+from slipstream.policies.loading import load
+from slipstream.policies.policy import Policy, announce_steps
+from slipstream.store.checkpoint import write_file
+from slipstream.tools.compare.checks import Planned
+from slipstream.verdict.episode import PlayedEpisode, list_completed
+from slipstream.verdict.statistics.estimate import estimate_player
+from slipstream.verdict.statistics.matches import summarize_match
+from slipstream.watch.reader import read_json
+
+FILE = "final_test.json"
+TEST_SEED = 2**31 + 160  # far from the seeds of runs, whose own evaluations may have chosen their policies
+
+
+@dataclass(frozen=True)
+class FinalTest:
+    """What the delivered policy of a run has achieved.
+
+    Attributes:
+        values: by independent scenario, its mean return; in a game, the mean lead over the opponents.
+        played: the episodes or the pairs of games, with the `failed` ones, in which the environment has raised.
+        cut: the episodes that were truncated at the step limit.
+        is_one_episode: all episodes had the same observations and the same return.
+        scores: in a game, the share of the points against each opponent.
+        metrics: the mean of each of the user's.
+        objection: why these episodes cannot decide between policies.
+    """
+
+    values: dict[str, float]
+    played: int
+    failed: int = 0
+    first_error: str = ""
+    cut: int = 0
+    is_one_episode: bool = False
+    scores: dict[str, float] = field(default_factory=dict)
+    metrics: dict[str, float] = field(default_factory=dict)
+    objection: str = ""
+
+    @property
+    def mean(self) -> float:
+        """The mean over the scenarios."""
+        return fmean(self.values.values())
+
+
+@dataclass(frozen=True)
+class _StoredRun:
+    """A directory with its Python objects, which `load` takes as it takes the result of `train`."""
+
+    directory: Path
+    given: UserObjects
+
+    def __fspath__(self) -> str:
+        return str(self.directory)
+
+
+def take_final_test(directory: Path, planned: Planned, episodes: int | None) -> FinalTest | str:
+    """Play the test, or read it if it is stored. Return the reason if it cannot be played."""
+    stored = read_json(directory / FILE)
+    if stored and stored.get("episodes") == episodes:
+        with suppress(KeyError, TypeError):  # a damaged file
+            return FinalTest(**stored["test"])
+    try:
+        policy = load(_StoredRun(directory, planned.objects))
+        test = _play_matches(policy, episodes) if planned.is_game else _play_episodes(policy, episodes)
+    except Interrupted:
+        raise
+    except Exception as error:  # of the user's environment or network; the other runs still count
+        return format_one_line(f"{type(error).__name__}: {error}")
+    write_file(directory / FILE, json.dumps({"episodes": episodes, "test": dataclasses.asdict(test)}).encode())
+    return test
+
+
+def _play_episodes(policy: Policy, count: int | None) -> FinalTest:
+    played, objection = play_shared_episodes(policy, count, TEST_SEED)
+    estimate = estimate_player(played)
+    completed = list_completed(estimate.episodes)
+    by_scenario = defaultdict(list)
+    for episode in completed:
+        by_scenario[str(episode.key if episode.unit is None else episode.unit)].append(episode.total)
+    return FinalTest(
+        values={scenario: fmean(returns) for scenario, returns in by_scenario.items()},
+        played=estimate.failures.total,
+        failed=estimate.failures.count,
+        first_error=estimate.first_error,
+        cut=sum(episode.cut for episode in completed),
+        is_one_episode=estimate.is_one_episode,
+        metrics=_average_metrics(completed),
+        objection=objection,
+    )
+
+
+def _average_metrics(episodes: Sequence[PlayedEpisode]) -> dict[str, float]:
+    by_name = defaultdict(list)
+    for episode in episodes:
+        for name, value in episode.metrics.items():
+            if value is not None and math.isfinite(value):
+                by_name[name].append(value)
+    return {name: fmean(values) for name, values in by_name.items()}
+
+
+def _play_matches(policy: Policy, games: int | None) -> FinalTest:
+    """The anchors of a pool are no opponents here, as one configuration may have trained against them."""
+    run = replace(policy.run, env_kwargs=policy.run.env_kwargs | policy.run.evaluate_env_kwargs)
+    pairs = RANKING_PAIRS if games is None else math.ceil(games / 2)
+    opponents = list_users_player(run, policy.objects)
+    ours = store_policy(policy, policy.deterministic)
+    # Only a validation gives every opponent all pairs.
+    schedule = MatchSchedule(run, policy.objects, ours, opponents, TEST_SEED, pairs, is_validation=True)
+    announce_steps(run, policy.objects, "compare", "the moves of matches, which include random ones")
+    with use_one_thread(needs_torch=not policy.compiled):
+        matches = require_matches(schedule.play_here())
+    scenarios = zip(*(match.pairs for match in matches.values()), strict=False)
+    failures = [failure for match in matches.values() for failure in match.failures]
+    return FinalTest(
+        values={str(index): fmean(pair.lead for pair in scenario) for index, scenario in enumerate(scenarios)},
+        played=pairs * len(matches),
+        failed=len(failures),
+        first_error=next(iter(failures), ""),
+        scores={player.name: summarize_match(match, player.name).score for player, match in matches.items()},
+    )
