@@ -57,33 +57,43 @@ PARTS: dict[str, tuple[float, dict[str, Any]]] = {  # the budget as a multiple o
 
 
 class Stressed(gym.Wrapper):
-    """It shares no code with the package's wrapper."""
+    """It shares no code with the package's wrapper. Discrete actions can only be delayed."""
 
-    def __init__(self, name: str, **sizes: float) -> None:
-        super().__init__(Plant(name))
-        self.centre, self.deviations = measure_scales(name)
+    def __init__(self, env: gym.Env, centre: np.ndarray, deviations: Any, **sizes: float) -> None:
+        super().__init__(env)
+        self.centre = centre
+        self.deviations = deviations
         self.sizes = {"delay": 0, "lag": 0.0, "gain": 1.0, "offset": 0.0, "noise": 0.0} | sizes
 
-    def measure(self, obs: np.ndarray) -> np.ndarray:
-        return obs + np.float32(self.sizes["noise"] * self.deviations * self.np_random.normal(size=obs.shape))
+    def add_noise(self, obs: Any, deviations: Any) -> Any:
+        if isinstance(obs, dict):
+            return {key: self.add_noise(entry, deviations[key]) for key, entry in obs.items()}
+        return obs + np.float32(self.sizes["noise"] * deviations * self.generator.normal(size=obs.shape))
 
     def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
         obs, info = self.env.reset(seed=seed)
+        self.generator = np.random.default_rng(seed)
         self.queue: deque[np.ndarray] | None = None
-        return self.measure(obs), info
+        return self.add_noise(obs, self.deviations), info
 
-    def step(self, action: np.ndarray) -> Any:
+    def move_actuator(self, action: np.ndarray) -> np.ndarray:
         sizes = self.sizes
         space = self.action_space
-        if self.queue is None:
-            self.queue = deque([action] * int(sizes["delay"]))
-            self.position = action
-        self.queue.append(action)
-        self.position = sizes["lag"] * self.position + (1 - sizes["lag"]) * self.queue.popleft()
+        self.position = sizes["lag"] * self.position + (1 - sizes["lag"]) * action
         executed = self.centre + sizes["gain"] * (self.position - self.centre)
         executed = executed + sizes["offset"] * (space.high - space.low)
-        obs, *rest = self.env.step(np.clip(executed, space.low, space.high))
-        return self.measure(obs), *rest
+        return np.clip(executed, space.low, space.high)
+
+    def step(self, action: np.ndarray) -> Any:
+        if self.queue is None:
+            self.queue = deque([action] * int(self.sizes["delay"]))
+            self.position = action
+        self.queue.append(action)
+        executed = self.queue.popleft()
+        if isinstance(self.action_space, gym.spaces.Box):
+            executed = self.move_actuator(executed)
+        obs, *rest = self.env.step(executed)
+        return self.add_noise(obs, self.deviations), *rest
 
 
 @functools.cache
@@ -98,7 +108,8 @@ def play_stresses(name: str, player: Any) -> dict[str, list[float]]:
     """Return the returns under each stress, and the travel on the unchanged plant."""
     figures = {}
     for kind, size in STRESSES:
-        episodes = play_episodes(Stressed(name, **{kind: size}), player, AUTHORS_SEEDS)
+        stressed = Stressed(Plant(name), *measure_scales(name), **{kind: size})
+        episodes = play_episodes(stressed, player, AUTHORS_SEEDS)
         figures[f"{kind} {size:g}"] = [each.total for each in episodes]
     unchanged = play_episodes(Plant(name), player, AUTHORS_SEEDS)
     return figures | {"travel": [float(np.abs(np.diff(each.actions, axis=0)).sum()) for each in unchanged]}
