@@ -16,6 +16,7 @@ pyspiel = pytest.importorskip("pyspiel", reason="extra openspiel")
 from games import DeclaredRace, Race  # noqa: E402
 
 import slipstream as ss  # noqa: E402
+from benchmarks.learning.own_games import ThreeInARow, win_or_block  # noqa: E402
 from slipstream.tools.arena import human  # noqa: E402
 from slipstream.tools.arena.tournament import arena  # noqa: E402
 
@@ -77,6 +78,19 @@ def test_a_pool_arena_play_and_watch(game: type, tmp_path: Path) -> None:
     assert "count 7" in said.getvalue()
     video = ss.record_video(run, 1, out=tmp_path / "game.gif")
     assert 4 <= video.frames <= 8
+
+
+@pytest.mark.slow
+def test_dqn_for_three_players_from_its_openings_to_the_export(tmp_path: Path) -> None:
+    run = ss.train(ThreeInARow, algorithm="dqn", total_steps=20_000, against=win_or_block, run=tmp_path / "r", **QUICK)
+    assert {each.opponent: each.outcome for each in run.verdict.matches}["random"] == "better"
+    run = ss.resume(run, total_steps=22_000, verdict=False, show="none")
+    assert "episodes" not in "".join(line for line in (tmp_path / "r/log.jsonl").open() if '"warning"' in line)
+    assert ss.replay(run).identical
+    options = ss.load(run).run
+    assert (options.net.torso, options.random_opening > 4) == ("board", True)
+    for kind in ("numpy", "c"):
+        assert ss.export(run, kind).observations >= 1_000  # on which it is verified
 
 
 @pytest.mark.slow

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from contextlib import closing
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -14,6 +15,9 @@ pytest.importorskip("pettingzoo", reason="extra pettingzoo")
 from games import DeclaredRace, Race
 from pettingzoo.utils.conversions import turn_based_aec_to_parallel
 
+from slipstream.assembly.environment import make_environment
+from slipstream.config.files import run_from_dict
+from slipstream.config.run import UserObjects
 from slipstream.envs import registry
 from slipstream.envs.description import Description, describe
 from slipstream.envs.families.board_games.rows import Boards
@@ -106,11 +110,39 @@ def test_a_declared_game_flips_the_value_only_where_the_mover_changes() -> None:
     assert set(results) == {1}
 
 
+def open_races(training: bool = True, **options: Any) -> Any:
+    run = run_from_dict({"env": "games:Race", "env_kwargs": {"players": 3}, "random_opening": 2, **options}).as_new()
+    return make_environment(run, UserObjects(), 32, np.random.SeedSequence(0), training)
+
+
+def count_moves(env: Turns) -> list[int]:
+    env.reset()
+    return [game.env.moves for game in env.envs]
+
+
+def test_only_training_against_the_policy_itself_has_openings() -> None:
+    trained = open_races()
+    trained.rival = SimpleNamespace(seat=np.repeat([0, -1], 16), begin=lambda copy: None)
+    trained._answer = lambda guarded: None
+    moves = count_moves(trained)
+    assert (set(moves[:16]), set(moves[16:])) == ({0}, {0, 1, 2})
+    assert not trained.ages.any()
+    assert not trained.totals.any()
+    assert not any(count_moves(open_races(training=False)))
+    assert not any(count_moves(open_races(openings_in_turns=False)))  # as in a stored run
+
+
+def test_an_opening_that_ends_the_game_is_dropped() -> None:
+    assert not any(count_moves(open_races(random_opening=100_000)))
+
+
+@pytest.mark.parametrize("opening", [0, 3])
 @pytest.mark.parametrize("env", [Race, DeclaredRace, "openspiel:leduc_poker"])
-def test_restored_games_continue_bit_for_bit(env: Any) -> None:
+def test_restored_games_continue_bit_for_bit(env: Any, opening: int) -> None:
     if isinstance(env, str):
         pytest.importorskip("pyspiel")
     one, other = rows(env, 5), rows(env, 5)
+    one.opening = other.opening = opening
     last = played(one, 13)[-1][2]
     other.reset()
     other.restore(*one.save())

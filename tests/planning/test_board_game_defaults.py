@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,8 @@ from slipstream.planning.defaults import derive
 from slipstream.training.features.self_play.hooks import Hooks
 
 BOARD = Facts("categorical", features=168, images=True, two_players=True, has_board=True, length=21.0)
+THREE = replace(BOARD, images=False, two_players=False, turns=True, agents=3, teams="per-agent")
+HANDS = Facts("categorical", agents=2, teams="per-agent", length=10.0)
 
 
 @pytest.mark.parametrize("shape", [(4, 6, 7), (6, 7, 2), (8, 8, 3), (21, 8, 8), (5, 19, 19), (4, 4, 4)])
@@ -45,6 +48,47 @@ def test_stating_a_default_changes_nothing() -> None:
     plain = derive("ppo", BOARD, {}).options
     for asked in ({"algo.optimizer": "muon"}, {"net.core": "none"}, {"net.torso": "board"}):
         assert derive("ppo", BOARD, asked).options | asked == plain | asked
+
+
+def test_dqn_has_the_board_defaults_for_three_players_with_smaller_steps() -> None:
+    two, three = (derive("dqn", facts, {"total_steps": 80_000}).options for facts in (BOARD, THREE))
+    changed = {option: three[option] for option in two if three[option] != two[option]}
+    assert changed == {"algo.learning_rate": 1e-3, "replay.samples_per_insert": 8, "algo.double": True}
+    assert (three["random_opening"], three["net.torso"], three["algo.tau"]) == (10, "board", 1)
+
+
+def test_dqn_with_trained_weights_keeps_its_general_defaults_for_three_players() -> None:
+    options = derive("dqn", THREE, {"init": "runs/earlier"}).options
+    assert (options["random_opening"], options["algo.tau"], options["replay.batch"]) == (10, 0.02, 128)
+
+
+@pytest.mark.parametrize(
+    ("facts", "asked"),
+    [
+        (THREE, {"teams": "one"}),
+        (replace(THREE, mixed_strategies=True), {}),
+        (replace(THREE, agents=1, teams=""), {}),
+        (HANDS, {}),
+    ],
+)
+def test_only_opponents_in_turns_without_hidden_information_get_them(facts: Facts, asked: dict[str, Any]) -> None:
+    assert not {"random_opening", "algo.optimizer"} & derive("dqn", facts, asked).options.keys()
+
+
+@pytest.mark.parametrize(
+    ("facts", "asked", "has_magnet"),
+    [
+        (HANDS, {}, True),
+        (replace(HANDS, teams=""), {"teams": "per-kind"}, True),
+        (replace(HANDS, teams=""), {}, False),
+        (replace(HANDS, teams="one"), {}, False),
+        (HANDS, {"teams": "one"}, False),
+        (HANDS, {"mixed_moves": False}, False),
+        (THREE, {}, False),
+    ],
+)
+def test_opponents_that_act_at_once_get_a_magnet(facts: Facts, asked: dict[str, Any], has_magnet: bool) -> None:
+    assert ("algo.magnet" in derive("ppo", facts, asked).options) == has_magnet
 
 
 def test_stated_layers_get_an_mlp() -> None:

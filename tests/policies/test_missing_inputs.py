@@ -81,6 +81,19 @@ def test_a_policy_that_needs_masks_says_so_wherever_it_acts(
     assert "argument mask" in list_warnings(lambda: ss.load(run).as_module()(EMPTY[None]))[0]
 
 
+def test_a_player_of_a_game_names_its_missing_mask(tmp_path: Path) -> None:
+    run = ss.train(pytest.importorskip("games").Race, run=tmp_path / "game", show="none", **QUICK)
+    count = np.eye(8, dtype=np.float32)[6]
+    with pytest.raises(ss.ConfigError, match=r"the observation of 'a' lacks 'action_mask'.* give action_mask="):
+        ss.load(run).act({"a": {"observation": count}})
+    with pytest.raises(ss.ConfigError, match="a dictionary of masks by agent"):
+        ss.load(run).act({"a": count}, action_mask=np.array([1, 0, 0]))
+    (text,) = list_warnings(lambda: ss.load(run).act({"a": count}, action_mask={"a": None}))
+    assert text.startswith("act: give action_mask=")
+    assert "action_masks=False" not in text  # a game refuses that option
+    assert ss.load(run).act({"a": count}, action_mask={"a": np.array([1, 0, 0])}) == {"a": 1}
+
+
 def test_without_masks_a_policy_ignores_them_everywhere_and_a_controller_keeps_them(tmp_path: Path) -> None:
     def take_last(obs: object, action_mask: np.ndarray) -> int:
         return int(np.flatnonzero(action_mask)[-1])

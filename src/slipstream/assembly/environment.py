@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeGuard
 
 import numpy as np
 from gymnasium import spaces
@@ -162,7 +162,7 @@ def make_environment(
     made: Environment = objects.opened or registry.make(asked)
     if meter is not None and isinstance(made, Copies):
         made.meter = meter
-    if training and run.random_opening and hasattr(made, "opening"):
+    if training and run.random_opening and takes_openings(made, run):
         made.opening = run.random_opening
     if perturber is not None:
         vars(made)["perturber"] = perturber
@@ -177,7 +177,7 @@ def make_environment(
         ):
             name = "policies" if run.policies != "shared" else "agent_id" if run.agent_id else "net.critic"
             value = {"policies": run.policies, "agent_id": run.agent_id}.get(name, run.net.critic)
-            if hasattr(made, "opening"):
+            if isinstance(made, Boards):
                 raise ConfigError(
                     f"{name}: {value} does not suit {run.env}: in a two-player zero-sum game of perfect information, "
                     "both players share one network, which sees the whole position; leave the option out"
@@ -208,6 +208,11 @@ def _describe_plant(env: Environment) -> Description:
     return describe_spaces(
         SimpleNamespace(observation_space=batch.single_observation_space, action_space=batch.single_action_space)
     )
+
+
+def takes_openings(env: Environment, run: Run) -> TypeGuard[Boards | Turns]:
+    """Tell whether `random_opening` acts in an environment."""
+    return isinstance(env, Boards) or (isinstance(env, Turns) and bool(run.openings_in_turns))
 
 
 def _apply_mask_options(run: Run, env: Environment, training: bool) -> None:

@@ -7,6 +7,7 @@ from gymnasium import spaces
 
 from slipstream.assembly import compute_path
 from slipstream.assembly.builder import make_policy_kind
+from slipstream.assembly.environment import takes_openings
 from slipstream.assembly.features import Setup
 from slipstream.assembly.own_network import get_findings
 from slipstream.config.run import Run, UserObjects
@@ -17,6 +18,7 @@ from slipstream.envs.core.native_vector import UNDECLARED_MODE, FirstOfBatch, Na
 from slipstream.envs.core.spaces import is_image, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description
+from slipstream.envs.families.turn_based.rows import Turns
 from slipstream.errors import format_one_line
 from slipstream.nets.kernels.definitions import find_edited_update_path
 from slipstream.nets.kernels.library import Library
@@ -60,11 +62,9 @@ def list_environment_warnings(run: Run, objects: UserObjects, env: Environment) 
 
 def _list_game_warnings(run: Run, env: Environment) -> list[str]:
     warnings = []
-    if run.random_opening and not hasattr(env, "opening"):
-        warnings.append(
-            f"random_opening: {run.random_opening} changes nothing, as the environment is no two-player zero-sum game "
-            "of perfect information"
-        )
+    if run.random_opening and not takes_openings(env, run):
+        why = "openings_in_turns is off" if isinstance(env, Turns) else "the environment is no game in turns"
+        warnings.append(f"random_opening: {run.random_opening} changes nothing, as {why}")
     if run.net.torso == "board" and len(env.shape) == 3 and not has_clear_axes(env.shape):
         planes, height, width = put_planes_first(env.shape)
         warnings.append(

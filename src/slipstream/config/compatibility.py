@@ -36,3 +36,7 @@ class Compatibility:
     """Each actuator has errors of its own, and `numpy.random` has another seed than the episode."""
     revised_batches: bool | None = on_in_new_runs()
     """Each episode of an environment in JAX follows from a seed of its own."""
+    mixed_moves: bool | None = on_in_new_runs(in_policy=True)
+    """Opponents that act at the same time sample their moves, and PPO trains them with a magnet."""
+    openings_in_turns: bool | None = on_in_new_runs()
+    """`random_opening` acts in every game in turns, not only in two-player zero-sum games of perfect information."""

@@ -176,7 +176,7 @@ class Facts:
         action_scale: the size of unbounded actions that the plant responds to.
         differs_in_workers: the same seed and actions give other steps there than in the user's process.
         teams: `Run.teams`; with `has_doubtful_teams` the rewards of random play have not shown them.
-        has_board: a board game's observation suits the torso `board`.
+        has_board: the observation of a game in turns suits the torso `board`.
         stopped: the phases of the examination that a deadline has stopped.
     """
 

@@ -128,7 +128,7 @@ class Run(Compatibility):
     by prioritized fictitious self-play (pfsp)."""
     random_opening: int = option(0, at_least(0), group="environment", kw_only=True)
     """Begin each game of the policy against itself with 0 to this many random moves, which are not learned from
-    (exploring starts). For two-player zero-sum games of perfect information."""
+    (exploring starts). For games in turns."""
     policies: str = option("shared", group="environment", needs=(IS_FLAT,), fixed=True, in_policy=True)
     """Parameter sharing among agents: `shared`, `per-kind`, `per-agent`, or NAME=PATTERN,... over the agents' names."""
     teams: str = option("", group="environment", in_policy=True, kw_only=True)
@@ -598,6 +598,11 @@ class Run(Compatibility):
     def stays_on_device(self) -> bool:
         """Whether one learner keeps the weights on a GPU. The imitation of a clone adjusts gradients on the host."""
         return self.device != "cpu" and self.processes.hub_kinds.count("learner") == 1 and not self.teacher
+
+    @property
+    def mixes_moves(self) -> bool:
+        """Whether its teams compete, and get mixed strategies where they act at the same time."""
+        return bool(self.mixed_moves) and self.teams not in ("", "one")
 
     @property
     def obstacle_to_forgetting(self) -> str:

@@ -51,6 +51,7 @@ from slipstream.examination.reuse import add_reuse, has_cheap_copies
 from slipstream.examination.shared_state import SeededCopy
 from slipstream.examination.step_cost import MIN_TIMED_STEPS
 from slipstream.examination.tables.evidence import AMPLE_STEPS, find_tables, needs_evidence
+from slipstream.nets.images import find_small_image_layout
 from slipstream.nets.torsos.board.sizes import is_board
 from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.costs import Phase
@@ -304,9 +305,15 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         tables=find_tables(d, played.samples, run.net),
         teams=teams,
         has_doubtful_teams=has_doubtful_teams,
-        has_board=d.two_players and d.dtype != np.uint8 and is_board(d.shape),
+        has_board=_has_board(d),
         stopped=tuple(phase.title for phase, is_stopped in stops.items() if is_stopped),
     )
+
+
+def _has_board(env: Description) -> bool:
+    """A multi-agent environment has no small images, so the size of its board is tested here."""
+    is_game = env.two_players or (env.turns and find_small_image_layout(env.shape) is not None)
+    return is_game and env.dtype != np.uint8 and is_board(env.shape)
 
 
 def _list_unmeasured(run: Run, played: RandomPlay, found_hidden_state: bool) -> dict[str, str]:

@@ -43,6 +43,10 @@ LOWEST_OPSET = 13
 NEEDS_CONTROLLER = "the file has none of your code; give the controller to ss.load as base="
 NEEDS_MASK = "Give it the environment's action mask in each step; without that it takes forbidden actions."
 NEEDS_MASK_IN_ACT = "Give `act` the environment's action_mask in each step; without that it takes forbidden actions."
+SAMPLES = (
+    "This policy samples its actions: draw them from the distribution whose parameters the file outputs. Its own "
+    "action is only the most likely one."
+)
 NEEDS_CORRECTION = "these are the values that the correction needs; the verdict is of both together"
 
 
@@ -283,7 +287,8 @@ def _write_verified_files(
 
 def _explain_deployment(policy: Policy, standalone: Standalone) -> str:
     needs_mask = policy.needs_mask and standalone.masks
-    return " ".join(filter(None, [policy.kind.explain_deployment(policy.description), NEEDS_MASK * needs_mask]))
+    of_kind = policy.kind.explain_deployment(policy.description)
+    return " ".join(filter(None, [of_kind, NEEDS_MASK * needs_mask, SAMPLES * (not policy.deterministic)]))
 
 
 def describe(policy: Policy, standalone: Standalone) -> Json:

@@ -418,7 +418,8 @@ def _has_light_network(plan: Plan, facts: Facts) -> bool:
         run.net.torso in ("auto", "mlp") and not run.net.tables and run.net.core == "none" and run.policies == "shared"
     )
     compiled = not plan.access.own_torso and plan.machine.compiles(replace(run, split=Split()))
-    single = not (facts.images or facts.game or run.hierarchy.every)
+    is_self_play = facts.game or run.mixes_moves  # a learner's policy lag would slow it, and make it cycle
+    single = not (facts.images or is_self_play or run.hierarchy.every)
     return plain and compiled and single and weights <= MAX_LIGHT_WEIGHTS
 
 

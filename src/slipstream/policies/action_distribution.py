@@ -11,10 +11,8 @@ from slipstream.nets import distributions
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Array
 
-LACKS_MASK = (
-    "this policy was trained with the environment's action masks, and without one it takes forbidden actions. To act "
-    "without masks, train with action_masks=False"
-)
+NEEDS_MASK = "this policy was trained with the environment's action masks, and without one it takes forbidden actions"
+LACKS_MASK = f"{NEEDS_MASK}. To act without masks, train with action_masks=False"
 
 
 @dataclass(frozen=True)

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
+from gymnasium import spaces
 
 from slipstream.assembly.architecture import is_value_based
 from slipstream.assembly.builder import make_policy_kind
@@ -48,6 +49,7 @@ from slipstream.nets import distributions
 from slipstream.nets.policy_file import PolicyFile, Usage
 from slipstream.policies.action_distribution import (
     LACKS_MASK,
+    NEEDS_MASK,
     ActionDistribution,
     describe_parameters,
     describe_q_values,
@@ -111,7 +113,7 @@ class Policy:
 
     @property
     def deterministic(self) -> bool:
-        """Whether it is deterministic by default: not under hidden information, nor if the verdict is against it."""
+        """Whether it is deterministic by default: not with a mixed strategy, nor if the verdict is against it."""
         return not (self.usage.samples or has_mixed_strategy(self.run, self.description))
 
     @property
@@ -429,6 +431,8 @@ class Policy:
     ) -> tuple[Policy, Array, Array | None, bool]:
         """Return the policy for the observation's tables, and the results of its `_encode_inputs`."""
         with _explain_inputs(call, obs, self.description.observation_space):
+            if self._is_game:
+                self._check_game_masks(obs, action_mask)
             require_finite(obs)
             if self.description.two_players and infos.strip_mask(obs) is not obs:
                 action_mask = cast(Json, obs)[infos.MASK] if action_mask is None else action_mask
@@ -439,16 +443,32 @@ class Policy:
             rows, mask, many = sized._encode_inputs(obs, action_mask, batched)
         has_mask = mask is not None
         if isinstance(self.env, Agents) and not self.description.has_levels:  # it makes masks of its own
-            has_mask = bool(action_mask) or any(
-                isinstance(o, dict) and infos.MASK in o for o in cast(Json, obs).values()
-            )
+            has_argument = any(each is not None for each in cast(Json, action_mask or {}).values())
+            has_mask = has_argument or any(isinstance(o, dict) and infos.MASK in o for o in cast(Json, obs).values())
         self.note_mask(has_mask, f"{call}: give action_mask=", stacklevel=4 + (call == "act"))
         return sized, rows, mask, many
+
+    @property
+    def _is_game(self) -> bool:
+        """Whether it plays with other agents, in turns or at the same time."""
+        return self.description.two_players or (self.description.team is not None and not self.description.has_levels)
+
+    def _check_game_masks(self, obs: object, action_mask: object) -> None:
+        """Name a missing or misplaced mask, which would otherwise show as an observation that does not fit."""
+        team = self.description.team
+        if team is not None and not isinstance(action_mask, dict | None):
+            raise ConfigError(f"action_mask must be a dictionary of masks by agent, of {self.env.names[:8]}")
+        if team is None:
+            _require_mask_entry("the observation", obs, self.env.encoder.space)
+        elif isinstance(obs, dict):
+            for agent, encoder in zip(team.ids, self.env.encoders, strict=True):
+                _require_mask_entry(f"the observation of {agent!r}", obs.get(agent), encoder.space)
 
     def note_mask(self, has_mask: bool, remedy: str, stacklevel: int = 2) -> None:
         """Warn if its first action lacks the mask that it needs. An environment may leave out later ones."""
         if self._may_warn_of_mask and self.needs_mask and not has_mask:
-            warnings.warn(f"{remedy}; {LACKS_MASK}", stacklevel=stacklevel)
+            why = NEEDS_MASK if self._is_game else LACKS_MASK  # a game cannot be trained without its masks
+            warnings.warn(f"{remedy}; {why}", stacklevel=stacklevel)
         self._may_warn_of_mask = False
 
     def _keep_mask(self, mask: Array | None) -> Array | None:
@@ -564,6 +584,12 @@ def _explain_inputs(call: str, obs: object, space: Space) -> Iterator[None]:
         raise ArgumentError(f"{call}: {why}") from None
 
 
+def _require_mask_entry(name: str, obs: object, space: Space) -> None:
+    """`space` is that of PettingZoo's dictionary without the mask."""
+    if isinstance(obs, dict) and obs.keys() == {"observation"} and not isinstance(space, spaces.Dict):
+        raise ConfigError(f"{name} lacks {infos.MASK!r}; add it, or pass its entry 'observation' and give action_mask=")
+
+
 def _is_batched(obs: Any, space: Space) -> bool:
     path, leaf = next(list_leaf_paths(space))
     for key in path:
@@ -588,7 +614,11 @@ def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) ->
 
 def has_mixed_strategy(run: Run, env: description.Description) -> bool:
     """Tell whether a policy samples its moves, as an opponent could exploit deterministic ones."""
-    return env.mixed_strategies and not is_value_based(run)
+    if is_value_based(run):
+        return False
+    is_simultaneous = env.team is not None and not env.turns
+    # The noise of an algorithm with Q-functions only explores.
+    return env.mixed_strategies or (run.mixes_moves and is_simultaneous and not run.traits.critics)
 
 
 def exists_once(run: Run, objects: UserObjects) -> bool:

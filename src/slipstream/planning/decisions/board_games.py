@@ -1,4 +1,4 @@
-"""The decisions of PPO and DQN for two-player zero-sum games of perfect information."""
+"""The decisions of PPO and DQN for board games: PPO's for two players, and DQN's for any number."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ import math
 
 from slipstream.planning.decisions.conditions import (
     BOARD_GAME,
+    GAME,
     OWN_TORSO,
     TABLES,
     get_step_budget,
+    has_opponents,
     when_set,
     when_unstated,
 )
@@ -17,8 +19,17 @@ from slipstream.planning.decisions.record import Case, Decision, Formula, When, 
 BENCHMARK = "learning.strength"
 UNKNOWN_LENGTH = 200  # moves, where no random game has ended
 MAX_OPENING = 30
-HAS_BOARD = When("planes of 5 to 19 cells a side", lambda case: case.facts.has_board and case.facts.images)
+HAS_BOARD = When(
+    "planes of 5 to 19 cells a side", lambda case: case.facts.has_board and (case.facts.images or case.facts.turns)
+)
 STATES_MLP = ~when_unstated("net.hidden", "net.activation")
+
+
+def _takes_board_defaults(case: Case) -> bool:
+    """PPO has decisions of its own for the other games in turns."""
+    facts = case.facts
+    is_open_game = facts.turns and has_opponents(case) and not facts.mixed_strategies
+    return facts.two_players or (is_open_game and case.tuned_as == "dqn")
 
 
 def _when_allowed(option: str, value: str) -> When:
@@ -46,9 +57,12 @@ def _describe_dropped_openings(case: Case) -> str:
     )
 
 
+HAS_BOARD_DEFAULTS = When(
+    "board game (for DQN, any opponents in turns without hidden information)", _takes_board_defaults, "no board game"
+)
 OPENINGS = Decision(
     "random openings",
-    when=(BOARD_GAME, when_unstated("random_opening")),
+    when=(HAS_BOARD_DEFAULTS, when_unstated("random_opening")),
     sets={
         "random_opening": Formula(
             f"min({MAX_OPENING}, moves of a game / 2)", lambda case: min(MAX_OPENING, int(_get_length(case) / 2))
@@ -62,7 +76,7 @@ OPENINGS = Decision(
 LONG_OPENINGS = Decision(
     "long openings",
     when=(
-        BOARD_GAME,
+        GAME,
         When(
             "`random_opening` above twice the moves of a game",
             lambda case: case.get("random_opening", 0) > 2 * _get_length(case),
@@ -142,6 +156,23 @@ FROM_SCRATCH = restrict_decisions(
         algorithms=("dqn",),
     ),
     Decision(
+        "DQN across other players' moves",
+        when=(When("not on the faster path", (~BOARD_GAME).holds),),
+        sets={
+            "algo.learning_rate": 1e-3,
+            "replay.samples_per_insert": Formula(
+                "at most 8", lambda case: min(8.0, case.chosen["replay.samples_per_insert"])
+            ),
+            "algo.double": True,
+            "algo.huber": False,
+            "algo.n_step": 1,
+            "algo.tau": 1.0,
+        },
+        reason="the other players' moves make the targets noisy, and larger or more steps would fit that noise",
+        benchmark="learning.multiplayer",
+        algorithms=("dqn",),
+    ),
+    Decision(
         "uniform replay of moves",
         when=(when_unstated("replay.alpha", "replay.beta"),),
         sets={"replay.kind": "uniform"},
@@ -149,6 +180,6 @@ FROM_SCRATCH = restrict_decisions(
         benchmark=BENCHMARK,
         algorithms=("dqn",),
     ),
-    when=(BOARD_GAME, ~when_set("init"), ~OWN_TORSO, ~TABLES),
+    when=(HAS_BOARD_DEFAULTS, ~when_set("init"), ~OWN_TORSO, ~TABLES),
 )
 BOARD_GAME_DECISIONS = (OPENINGS, LONG_OPENINGS, *FROM_SCRATCH)

@@ -71,6 +71,15 @@ def when_few_steps(most: int) -> When:
     return When(text, lambda case: has_few_steps(case.facts, case.asked, most), f"unless there are {text}")
 
 
+def has_opponents(case: Case) -> bool:
+    """Tell whether several agents form teams that compete."""
+    return case.facts.agents > 1 and case.asked.get("teams", case.facts.teams) not in ("", "one")
+
+
+def _has_simultaneous_moves(case: Case) -> bool:
+    return has_opponents(case) and not case.facts.game and case.asked.get("mixed_moves") is not False
+
+
 def _has_mlp(case: Case) -> bool:
     if case.facts.images or case.own_torso or uses_tables(case.asked):
         return False
@@ -81,6 +90,7 @@ IMAGES = When("images", lambda case: case.facts.images)
 GAME = When("game", lambda case: case.facts.game)
 BOARD_GAME = When("board game", lambda case: case.facts.two_players)
 HIDDEN_INFORMATION = When("hidden information", lambda case: case.facts.mixed_strategies)
+SIMULTANEOUS_MOVES = When("opponents that act at the same time", _has_simultaneous_moves)
 GOALS = When("goals", lambda case: case.facts.goals)
 SPARSE = When("sparse rewards", lambda case: case.facts.sparse is not None, "dense rewards")
 PARTIALLY_OBSERVABLE = When("partially observable", lambda case: case.facts.hidden)

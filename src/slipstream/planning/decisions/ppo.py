@@ -15,6 +15,7 @@ from slipstream.planning.decisions.conditions import (
     IMAGES,
     ONLY_CONTINUOUS,
     ONLY_DISCRETE,
+    SIMULTANEOUS_MOVES,
     SPARSE,
     TABLES,
     choose_batch_size,
@@ -241,6 +242,32 @@ SELF_PLAY = restrict_decisions(
     ),
     when=(GAME,),
 )
+SIMULTANEOUS_SELF_PLAY = restrict_decisions(
+    BOTH,
+    Decision(
+        "magnet of simultaneous moves",
+        when=(),
+        sets={"algo.normalize_over": "rollout", "algo.magnet": 0.2},
+        reason="plain self-play would cycle",
+        benchmark="learning.multiplayer",
+        note="magnetic mirror descent (algo.magnet), as opponents act at the same time; its policy is sampled",
+    ),
+    Decision(
+        "entropy of simultaneous moves",
+        when=(ONLY_DISCRETE,),
+        sets={"algo.entropy": 0.1, "algo.entropy_schedule": "constant"},
+        reason="as it decays to 0, the policy becomes exploitable again",
+        benchmark="learning.multiplayer",
+    ),
+    Decision(
+        "wide clipping",
+        when=(ONLY_DISCRETE, ~IMAGES, ~FINE_TUNING),
+        sets={"algo.clip_range": 0.3, "algo.desired_kl": 0.07},
+        reason="the magnet slows the updates, and a sampled policy must become sure of a dominant move",
+        benchmark="learning.multiplayer",
+    ),
+    when=(SIMULTANEOUS_MOVES,),
+)
 KL_NOTE = Decision(
     "adaptive learning rate",
     when=(~GAME, When("`algo.desired_kl`", lambda case: case.get("algo.desired_kl"))),
@@ -256,6 +283,7 @@ PPO_DECISIONS = (
     BATCH_SIZE,
     *BATCH_DECISIONS,
     *SELF_PLAY,
+    *SIMULTANEOUS_SELF_PLAY,
     *BOARD_GAME_DECISIONS,
     KL_NOTE,
 )

@@ -15,13 +15,16 @@ from gymnasium import spaces
 
 from slipstream.config.values import Json
 from slipstream.envs.core.failures import HEARTBEAT
-from slipstream.envs.core.infos import strip_mask
+from slipstream.envs.core.infos import strip_mask, to_full_mask
 from slipstream.envs.core.sync_vector import replace_failed_environment
 from slipstream.envs.families.board_games.rows import Rival
 from slipstream.envs.families.multi_agent.rows import UNKNOWN, Agents, Episode, InputOptions
 from slipstream.envs.families.turn_based.game import TurnGame, check_move
+from slipstream.envs.random_actions import sample_random_actions
 from slipstream.errors import USER_ERRORS, ConfigError
 from slipstream.rollout import Array, Saved, Step
+
+OPENING_STREAM = 1  # keeps the opening independent of the chance that the game draws from the same seed
 
 
 def count_players(env: object) -> int:
@@ -34,6 +37,7 @@ class Turns(Agents):
 
     Attributes:
         rival: plays all other seats of some games, within the step; set before the first `reset`.
+        opening: a game without a rival begins with 0 to so many random moves; with none if they would end it.
         earned: `[copies, agents]`, the rewards of this step.
         out: bool `[2, copies, agents]`, the players who were terminated, and truncated, in this step.
     """
@@ -51,6 +55,7 @@ class Turns(Agents):
         super().__init__(build, copies, seeds, failures, seen)
         self.masked = self.masked or self.head.choices > 0
         self.rival: Rival | None = None
+        self.opening = 0
         # the first action of each player whose actions are one Discrete space
         self.first_move = [int(d.space.start) if isinstance(d.space, spaces.Discrete) else None for d in self.decoders]
         self.places = [slice(*ends) for ends in pairwise(self.view.offsets.tolist())]
@@ -69,10 +74,28 @@ class Turns(Agents):
         self.envs[c].begin(self.seeds[c])
         if self.envs[c].mover < 0:
             raise ConfigError(f"env: the game is over before player {self.ids[0]!r} or any other has moved")
+        if self.opening and self._get_learning_player(c) < 0:
+            self._play_opening(self.envs[c], self.seeds[c])
         self.obs[c, : self.view.offsets[-1]], self.mask[c] = 0, self.fixed
         self.present[c] = self.waits[c] = self.ended[c] = False
         self.totals[c], self.ages[c], self.success[c] = 0.0, 0, np.nan
         self._show_mover(c)
+
+    def _play_opening(self, game: TurnGame, seed: int) -> None:
+        """The moves follow from the game's seed, so `restore` makes them again."""
+        rng = np.random.default_rng([seed, OPENING_STREAM])
+        for moves in range(rng.integers(self.opening + 1)):
+            game.move(self._sample_move(game, rng, moves))
+            if game.mover < 0:
+                game.begin(seed)
+                return
+
+    def _sample_move(self, game: TurnGame, rng: np.random.Generator, moves: int) -> object:
+        decoder = self.decoders[game.mover]
+        mask = game.observe()[1] if decoder.head.choices else None
+        check_move(game, mask if decoder.head.kind == "categorical" else None, moves)
+        allowed = None if mask is None else to_full_mask(mask, decoder.head, decoder.space)[None]
+        return self._act(game.mover, sample_random_actions(decoder.head, 1, rng, allowed)[0])
 
     def _show_mover(self, c: int) -> None:
         game = self.envs[c]

@@ -33,7 +33,7 @@ class Hooks(Feature):
         if self.run.network and setup.has_state:
             raise ConfigError("self_play: opponents of a pool keep no hidden state, and network has one; use mirror")
         opening = self.run.random_opening
-        if opening and self.run.pool.share == 1 and isinstance(setup.env, Boards):
+        if opening and self.run.pool.share == 1:
             setup.warnings.append(f"random_opening: {opening} is for mirror games, and pool.share 1 leaves none")
 
     def join_actor(self, context: WorkerContext, env: Environment) -> BeforeRollout:
