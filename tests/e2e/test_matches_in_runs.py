@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import re
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,6 @@ from games import DeclaredRace, Duel, Race, add_one, hit, shoot_left
 
 import slipstream as ss
 from slipstream.cli import main as cli
-from slipstream.training.session import match_progress
 from slipstream.watch.reader import read_metrics
 
 pytestmark = pytest.mark.trains
@@ -26,13 +26,19 @@ SURE_HITS = 6  # a duellist that never misses leads random play by 7.5, and self
 
 def test_a_duel_from_its_opponent_to_the_export(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run = ss.train(Duel, total_steps=6_000, against=shoot_left, evaluate_every=2_000, run=tmp_path / "r", show="plain")
-    assert "the agents compete (teams per-agent)" in capsys.readouterr().out
+    shown = capsys.readouterr().out
+    assert "the agents compete (teams per-agent)" in shown
+    assert re.search(r"/s  score \d+ % against shoot_left, \d+ % against random", shown)
+    assert "/s  return" not in shown
     assert (run.verdict.outcome, run.verdict.outcome_reason) == ("won", "the policy beats shoot_left")
     assert ss.judge(run, recorded=True, show="none") == run.verdict
     file = ss.load(run, "best").save(tmp_path / "best.safetensors")
     assert ss.evaluate(file, 40, env=Duel).lead > SURE_HITS
     assert ss.evaluate(file, 200, env=Duel, against=file, deterministic=False).matches[0].score > 0.35
-    level = ss.evaluate(run, 40, against=hit)
+    assert not run.verdict.deterministic
+    assert not ss.load(file).deterministic
+    assert "This policy samples its actions" in Path(ss.export(run, "c").file).read_text()
+    level = ss.evaluate(run, 40, against=hit, deterministic=True)
     assert (level.matches[0].draws, level.against.outcome) == (40, "not distinguishable")
     assert cli.run(["report", str(run.directory)]) == 0
     page = (run.directory / "report.html").read_text()
@@ -106,16 +112,16 @@ def test_an_assumed_team_is_named_in_the_verdict(tmp_path: Path) -> None:
     assert "--teams" in str(verdict)
 
 
-def test_progress_shows_matches_by_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(match_progress, "MIN_INTERVAL_SECONDS", 0.5)
-    monkeypatch.setattr(match_progress, "PLAYING_FRACTION", 1.0)
+def test_a_short_run_has_a_curve_of_matches_by_default(tmp_path: Path) -> None:
+    run = ss.train(Duel, total_steps=24_000, workers=1, run=tmp_path / "r", show="none")
+    first, *_, last = (line for line in read_metrics(run.directory) if "match_lead" in line)
+    assert first["match_lead"] < 2 < SURE_HITS < last["match_lead"]
+    assert (last["steps"], last["match_score_random"]) == (run.steps, 1)
 
-    def stop_after_match(live: Any, episode: object) -> None:
-        if "match_lead" in live.metrics:
-            live.stop()
 
-    run = ss.train(Duel, workers=1, on_episode=stop_after_match, run=tmp_path / "r", show="none")
-    assert any(0 <= line.get("match_score_random", -1) <= 1 for line in read_metrics(run.directory))
+@pytest.mark.parametrize("options", [{"mixed_moves": False}, {"teams": "one"}, {"algorithm": "dqn"}])
+def test_stored_runs_cooperating_agents_and_q_values_do_not_sample(options: dict[str, Any], tmp_path: Path) -> None:
+    assert ss.load(ss.train(Duel, total_steps=0, verdict=False, run=tmp_path / "r", **QUICK, **options)).deterministic
 
 
 def test_a_population_ranks_by_matches(tmp_path: Path) -> None:

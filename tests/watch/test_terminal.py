@@ -5,11 +5,12 @@ from __future__ import annotations
 import io
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
 
-from slipstream.watch.terminal import Live, Plain
+from slipstream.watch.terminal import MATCH_SCORES, Live, Plain
 
 
 def poll(steps: Callable[[int], int], second: int) -> dict[str, Any]:
@@ -57,3 +58,15 @@ def test_the_time_left_is_reported_once_there_is_a_speed(speed: int, left: str) 
     view.show(poll(lambda t: speed * t, 1))
     view.close()
     assert left in stream.getvalue()
+
+
+@pytest.mark.parametrize("make_view", [partial(Plain, total_steps=100), partial(Live, title="", total_steps=100)])
+@pytest.mark.parametrize("scores", [None, {}, {"[bot]": 0.354, "random": 0.9}])
+def test_a_game_shows_its_scores_in_place_of_the_return(make_view: Any, scores: dict[str, float] | None) -> None:
+    stream = io.StringIO()
+    view = make_view(stream)
+    metrics = poll(lambda t: t, 1) | {"return": -0.26, "return_episodes": 50}
+    view.show(metrics if scores is None else metrics | {MATCH_SCORES: scores}, last=True)
+    view.close()
+    assert ("-0.26" in stream.getvalue()) == (scores is None)
+    assert ("35 % against [bot], 90 % against random" in stream.getvalue()) == bool(scores)

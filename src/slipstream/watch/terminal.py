@@ -13,6 +13,7 @@ from slipstream.watch.episode_metrics import select_episode_metrics
 from slipstream.watch.python_advice import translate_advice
 
 BARS = "▁▂▃▄▅▆▇█"
+MATCH_SCORES = "match_scores"  # by opponent; a view shows them in place of the return, which is that of self-play
 MAX_TERMS = 6  # of the loss that fit a line
 SPEED_WINDOW_SECONDS = 5.0  # seconds over which a speed is measured, or more
 
@@ -45,6 +46,20 @@ def format_staleness(m: Json) -> str:
 def format_reward_per_step(m: Json) -> str:
     """Format the mean reward per step, which replaces the return until an episode has ended."""
     return f" (reward {format_figure(m['reward_per_step'])} a step)" if "reward_per_step" in m else ""
+
+
+def format_scores(scores: dict[str, float]) -> str:
+    """Format the fractions of the points in matches, which are given by opponent."""
+    return ", ".join(f"{100 * score:.0f} % against {opponent}" for opponent, score in scores.items())
+
+
+def format_return(m: Json) -> str:
+    """Format the recent return for a line; for a game, its scores once there are any."""
+    if MATCH_SCORES in m:
+        return f"  score {format_scores(m[MATCH_SCORES])}" if m[MATCH_SCORES] else ""
+    if m["return_episodes"]:
+        return f"  return {format_figure(m['return'])} (last {m['return_episodes']})"
+    return f"  return -{format_reward_per_step(m)}"
 
 
 class Speed:
@@ -86,11 +101,7 @@ class Plain:
         if now - self.last < self.every and not last:
             return ""
         self.last = now
-        mean = (
-            f"{format_figure(m['return'])} (last {m['return_episodes']})"
-            if m["return_episodes"]
-            else f"-{format_reward_per_step(m)}"
-        )
+        mean = fit_to_stream(format_return(m), self.stream)
         if m["return_episodes"] and "length" in m:
             mean += f"  length {format_number(m['length'])}"
         for name, value in select_episode_metrics(m).items():
@@ -98,7 +109,7 @@ class Plain:
         if "success_rate" in m:
             mean += f"  success {100 * m['success_rate']:.0f} %"
         return (
-            f"steps {format_number(m['steps'])}/{format_number(self.total)}  {format_number(rate)}/s  return {mean}  "
+            f"steps {format_number(m['steps'])}/{format_number(self.total)}  {format_number(rate)}/s{mean}  "
             f"updates {format_number(m['updates'])}  {format_staleness(m)}  "
             f"wait {100 * m['wait_share']:.1f} %"
         )
@@ -134,21 +145,15 @@ class Live:
         from rich.markup import escape
         from rich.table import Table
 
-        if m["return_episodes"]:
-            self.returns.append(m["return"])
         rate = self.steps.after(m)
         table = Table(show_header=False, box=None, padding=(0, 2), title=self.title, title_justify="left")
         done = min(1.0, m["steps"] / max(1, self.total))
         rows = [
             ("steps", f"{format_number(m['steps'])} of {format_number(self.total)}  ({100 * done:.0f} %)"),
             ("speed", f"{format_number(rate)} steps/s   {format_number(self.updates.after(m))} updates/s"),
-            (
-                "return",
-                f"{format_figure(m['return'])}  {draw_sparkline(list(self.returns))}  mean of "
-                f"{m['return_episodes']} episodes"
-                if m["return_episodes"]
-                else f"no episode has ended yet{format_reward_per_step(m)}",
-            ),
+            ("score", escape(format_scores(m[MATCH_SCORES])) or "no match has been played")
+            if MATCH_SCORES in m
+            else ("return", self._draw_return(m)),
             (
                 ("policy lag", f"mean {m['policy_lag_mean']:.2f}   most {m['policy_lag_max']}")
                 if "policy_lag_mean" in m
@@ -174,6 +179,13 @@ class Live:
         for name, text in rows:
             table.add_row(f"[dim]{name}[/dim]", text)
         self.live.update(table, refresh=True)
+
+    def _draw_return(self, m: Json) -> str:
+        if not m["return_episodes"]:
+            return f"no episode has ended yet{format_reward_per_step(m)}"
+        self.returns.append(m["return"])
+        curve = draw_sparkline(list(self.returns))
+        return f"{format_figure(m['return'])}  {curve}  mean of {m['return_episodes']} episodes"
 
     def say(self, text: str) -> None:
         """Print a line above the table."""

@@ -6,7 +6,6 @@ import json
 import math
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from statistics import fmean
@@ -29,12 +28,26 @@ from slipstream.verdict.statistics.matches import MIN_PAIRS, MatchResult, summar
 MIN_INTERVAL_SECONDS = 10.0
 INTERVAL_FRACTION = 0.2  # of the time so far
 PLAYING_FRACTION = 0.05  # of an interval, on one core
+BUDGET_PARTS = 5  # matches also follow each of these, so that a short run has a curve
+MAX_EXTRA_SECONDS = 2.0  # of such matches; a game that needs more has only those at intervals
+MAX_WAIT_SECONDS = 5.0  # for the matches of a short run's last policy
+SCORE_PREFIX = "match_score_"
 
 
 def list_match_metrics(results: Sequence[MatchResult]) -> Json:
     """Return a line of metrics."""
-    scores = {f"match_score_{each.opponent}": each.score for each in results}
+    scores = {SCORE_PREFIX + each.opponent: each.score for each in results}
     return scores | {"match_lead": fmean(each.lead for each in results)}
+
+
+def has_opponents(context: Context) -> bool:
+    """Tell whether matches measure the run's policy, and not its return."""
+    return is_competitive(context.run, context.parts.description)
+
+
+def read_scores(metrics: Json) -> dict[str, float]:
+    """Return the scores in a line of metrics, by opponent."""
+    return {name.removeprefix(SCORE_PREFIX): score for name, score in metrics.items() if name.startswith(SCORE_PREFIX)}
 
 
 def describe_scores(results: Sequence[MatchResult]) -> str:
@@ -57,35 +70,43 @@ def _may_open_game(run: Run, objects: UserObjects) -> bool:
 
 
 class MatchProgress(Service):
-    """Plays short matches in a process of its own, at growing intervals. They decide nothing."""
+    """Plays short matches in a process of its own, by steps and at growing intervals. They decide nothing."""
 
     def start(self, context: Context) -> None:
         """See `Service.start`."""
         self.context = context
         self.file = (context.directory / "workers" / "matches.json").absolute()
         self.pending: list[Json] = []
-        self.due = math.inf
+        self.is_active = False
+        self.is_playing = False
+        self.due = -math.inf
+        self.points = 0  # of the curve
         self.least_interval = MIN_INTERVAL_SECONDS
-        self.steps = 0  # of the policy that is playing
+        self.steps = context.steps  # of the policy that is playing
         env = context.parts.description
-        if env is not None and is_competitive(context.run, env) and _may_open_game(context.run, context.objects):
+        if env is not None and has_opponents(context) and _may_open_game(context.run, context.objects):
             self.is_deterministic = not has_mixed_strategy(context.run, env)
             self.opponents = list_opponents(context.run, context.objects)
-            if not find_unsendable(context.objects, opponents=self.opponents):
-                self.due = time.monotonic() + MIN_INTERVAL_SECONDS
+            self.is_active = not find_unsendable(context.objects, opponents=self.opponents)
 
     def poll(self) -> None:
         """Start the matches if they are due, and show those that have ended."""
-        context = self.context
-        if time.monotonic() > self.due:
+        if self._collect():
+            self._show_results()
+        if self.is_active and not self.is_playing and (time.monotonic() > self.due or self._has_passed_part()):
             self._begin()
-        while context.supervisor.aside:
-            ended = context.supervisor.aside.pop()
-            if ended.code:
-                context.log("warning", f"no more matches during training: {context.supervisor.explain_failure(ended)}")
-            else:
+
+    def finish(self, final: bool) -> None:
+        """End the curve of a short run with its last policy."""
+        context = self.context
+        if not final or self.points > BUDGET_PARTS or not self._is_cheap() or context.is_out_of_time:
+            return
+        deadline = time.monotonic() + MAX_WAIT_SECONDS
+        self._wait_for_matches(deadline)  # those of an older policy would be stored at the last step
+        if self.is_active and not self.is_playing and not self._must_end(deadline):
+            self._begin()
+            if self._wait_for_matches(deadline):
                 self._show_results()
-                self.due = time.monotonic() + self._get_interval()
 
     def metrics(self) -> list[Json]:
         """See `Service.metrics`."""
@@ -95,23 +116,58 @@ class MatchProgress(Service):
     def _get_interval(self) -> float:
         return max(self.least_interval, INTERVAL_FRACTION * self.context.seconds)
 
+    def _is_cheap(self) -> bool:
+        return PLAYING_FRACTION * self._get_interval() <= MAX_EXTRA_SECONDS
+
+    def _has_passed_part(self) -> bool:
+        part = max(1, self.context.run.total_steps // BUDGET_PARTS)
+        return self.steps // part < self.context.steps // part < BUDGET_PARTS and self._is_cheap()
+
+    def _must_end(self, deadline: float) -> bool:
+        return bool(self.context.signal) or self.context.next_options is not None or time.monotonic() > deadline
+
+    def _wait_for_matches(self, deadline: float) -> bool:
+        """Tell whether there are new results."""
+        while self.is_playing and not self._must_end(deadline):
+            time.sleep(0.01)
+            self.context.supervisor.check_workers(replace=False)
+            if self._collect():
+                return True
+        return False
+
+    def _collect(self) -> bool:
+        """Tell whether the matches have just ended with results."""
+        supervisor = self.context.supervisor
+        if not supervisor.aside:
+            return False
+        ended = supervisor.aside.pop()
+        self.is_playing = False
+        if ended.code:
+            self.is_active = False
+            self.context.log("warning", f"no more matches during training: {supervisor.explain_failure(ended)}")
+        return not ended.code
+
     def _begin(self) -> None:
         context = self.context
         run = context.run
-        self.due = math.inf
         self.steps = context.steps
         policy = StoredPolicy(run, context.objects, context.copy_current_policy(), self.is_deterministic)
         seconds = PLAYING_FRACTION * self._get_interval()
         schedule = MatchSchedule(
             run, context.objects, policy, self.opponents, run.seed, RANKING_PAIRS, seconds, is_validation=True
         )
-        with suppress(OSError):  # a full disk must not end the training
+        try:
             context.supervisor.pool.start(len(context.supervisor.seats), _write_results, schedule, self.file)
+        except OSError:  # a full disk must not end the training
+            self.is_active = False
+        self.is_playing = self.is_active
 
     def _show_results(self) -> None:
         results = [MatchResult(**each) for each in json.loads(self.file.read_bytes())]
         if not results or any(each.played < 2 * MIN_PAIRS for each in results):  # so few games would show only noise
             self.least_interval = 2 * self._get_interval()
         else:
+            self.points += 1
             self.pending.append(list_match_metrics(results))
             self.context.view.say(f"matches at step {self.steps:,}: {describe_scores(results)}")
+        self.due = time.monotonic() + self._get_interval()

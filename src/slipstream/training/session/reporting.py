@@ -10,7 +10,9 @@ from slipstream.config.values import Json
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
 from slipstream.training.session.context import Context
+from slipstream.training.session.match_progress import has_opponents, read_scores
 from slipstream.watch.health import Health
+from slipstream.watch.terminal import MATCH_SCORES
 from slipstream.watch.usage import ResourceUsage
 from slipstream.watch.writer import Writer
 
@@ -28,6 +30,8 @@ class Reporting:
         self.next_memory = self.next_metrics = 0.0
         self.disk_full, self.torn_reads = False, 0
         self.has_told_of_masks = loaded is not None
+        self.is_game = has_opponents(context)
+        self.scores: dict[str, float] = {}  # of the newest matches
 
     def poll(self, last_checkpoint: float) -> None:
         """Measure what is due. Memory is measured more often after a checkpoint, whose time is `time.monotonic`."""
@@ -65,7 +69,10 @@ class Reporting:
         if not self.has_told_of_masks and context.note_masks():
             self.has_told_of_masks = True
             context.say(describe_masks(context.parts.description))
-        shown = {"steps": context.collected_steps} if context.run.waits_or_is_expensive and not last else {}
+        shown: Json = {"steps": context.collected_steps} if context.run.waits_or_is_expensive and not last else {}
+        if self.is_game:
+            self.scores = read_scores(metrics) or self.scores
+            shown[MATCH_SCORES] = self.scores
         context.view.show(metrics | shown, last)
         if self.writer.accepts(metrics):
             self.writer.write(metrics, context.store)
