@@ -250,6 +250,11 @@ def test_the_curves_of_several_runs_are_means_of_their_own_metric(is_game: bool,
             assert sorted(ends) == sorted(list_values(metric, shift)[-1] for metric in shown), title
 
 
+def test_a_curve_that_one_configuration_has_is_named(tmp_path: Path) -> None:
+    drawn = draw_page(write_run(tmp_path / "a", is_game=True), write_run(tmp_path / "b", algorithm="ppo"))
+    assert drawn["Rating"]["about"].endswith("Only a3c has it.")
+
+
 def make_comparison(place: Path, is_game: bool) -> GridResult:
     runs = []
     record = {"code": 0, "wall": 1, "cpu_seconds": 1, "gpu": None, "peak_memory_mib": 1, "machine": {"cores": 1}}

@@ -59,7 +59,7 @@ def rank_configurations(tests: Mapping[str, Tests]) -> list[Standing]:
     for name in order:
         taken = _list_taken(tests[name])
         own = _tabulate(taken, _list_shared_scenarios(taken))
-        margin = estimate_joint_margin([own.mean(1), own.mean(0)]) if own.size else math.inf
+        margin = _add_episode_error(estimate_joint_margin([own.mean(1)]), own.mean(0), TAIL) if own.size else math.inf
         figures = means[name], keep_finite(means[name] - margin), keep_finite(means[name] + margin)
         if name == order[0]:
             ranking.append(Standing(name, len(taken), BEST, *figures))
@@ -107,8 +107,13 @@ def _subtract_best(own: Tests, best: Tests, tail: float) -> tuple[float, float, 
     by_seed = [lower.mean(1), higher.mean(1)]
     # A side whose seeds agree may have been lucky, so the interval also holds if both vary as the wider one does.
     wider = max(by_seed, key=lambda means: means.var(ddof=1) / len(means))
-    margin = max(estimate_joint_margin([*seeds, by_scenario], tail) for seeds in (by_seed, [wider, wider]))
-    return float(by_scenario.mean()), margin, ""
+    of_seeds = max(estimate_joint_margin(by_seed, tail), estimate_joint_margin([wider, wider], tail))
+    return float(by_scenario.mean()), _add_episode_error(of_seeds, by_scenario, tail), ""
+
+
+def _add_episode_error(margin: float, by_scenario: np.ndarray, tail: float) -> float:
+    """Each part keeps its own quantile, so that many episodes do not make up for few seeds."""
+    return math.hypot(margin, estimate_joint_margin([by_scenario], tail))
 
 
 def _count_needed_samples(tail: float) -> int:

@@ -82,8 +82,8 @@ def list_opponents(c: GridResult) -> list[str]:
 def build_ranking_table(c: GridResult) -> Table:
     """Tabulate each configuration's final test, and its difference to the best one."""
     opponents = list_opponents(c)
-    head = ["", "seeds", "steps", *(f"score against {name}" for name in opponents)]
-    rows = [[*head, f"{name_measure(c)} (95 % interval)", f"difference to {c.ranking[0].name}", "outcome"]]
+    head = ["", "seeds", "steps", f"{name_measure(c)} (95 % interval)", f"difference to {c.ranking[0].name}", "outcome"]
+    rows = [head + [f"score against {name}" for name in opponents]]
     for standing in c.ranking:
         runs = c.select_runs(standing.name)
         tests = [run.test for run in runs if run.test]
@@ -92,13 +92,14 @@ def build_ranking_table(c: GridResult) -> Table:
                 standing.name,
                 str(len(runs)) if len(tests) == len(runs) else f"{len(tests)} of {len(runs)}",
                 f"{median(run.total_steps for run in runs):,.0f}",
-                *(_format_score([test.scores[name] for test in tests if name in test.scores]) for name in opponents),
                 _format_estimate(standing.mean, standing.low, standing.high),
                 _format_estimate(standing.difference, standing.difference_low, standing.difference_high),
                 _format_outcome(standing),
+                *(_format_score([test.scores[name] for test in tests if name in test.scores]) for name in opponents),
             ]
         )
-    about = "Intervals cover the seeds and the episodes; those of the differences hold together (Bonferroni)."
+    samples = "games" if c.is_game else "episodes"
+    about = f"Intervals cover the seeds and the {samples}; those of the differences hold together (Bonferroni)."
     return Table(name_measure(c).capitalize(), _drop_empty_columns(rows), about)
 
 
@@ -197,7 +198,7 @@ def build_option_table(c: GridResult) -> Table:
     # A stored option names an object only by its class, so two networks would look alike.
     objects = {name: texts for name, texts in given.items() if any(text.startswith("<") for text in texts)}
     rows = [[name, *texts] for name, texts in (stored | objects).items()]
-    about = "Given, preset and derived ones. A dash marks an option that an algorithm lacks, and / parts the seeds."
+    about = "Given, preset and derived ones. A dash: the algorithm lacks the option. A slash: its seeds differ."
     return Table("Options that differ", [["option", *c.cells], *rows], about)
 
 

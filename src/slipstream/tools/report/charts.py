@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Any
 
@@ -196,6 +196,8 @@ def make_line_chart(spec: Lines, groups: Groups) -> Chart | None:
                 series.append(style | make_curve(known))
     if not series:
         return None
+    if len(series) == 1 < len(groups):  # a single curve gets no legend
+        spec = replace(spec, about=f"{spec.about} Only {series[0]['name']} has it.".strip())
     only = [r for runs in groups.values() for r in runs]
     if spec.faint and len(only) == 1 and only[0].metrics.has(spec.faint):
         faint = make_curve([_read_curve(only[0], spec.against, spec.faint, factor)])

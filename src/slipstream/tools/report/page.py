@@ -311,7 +311,7 @@ def _render_headline_figures(left: RunFiles, budget: Json) -> str:
     over = f"mean of {format_number(episodes)} episodes{solved}" if episodes else "no episode has ended yet"
     results = [("Return in training", format_number(m.get_last("return")), over)]
     if left.is_game:
-        scores = list_scores(left).items()
+        scores = list(list_scores(left).items())[:1]  # the first opponent is the user's own, if there is one
         results = [("Score in matches", f"{100 * score:.0f} %", f"against {e(name)}") for name, score in scores]
     shown = [
         *results,
