@@ -70,3 +70,13 @@ def test_a_game_shows_its_scores_in_place_of_the_return(make_view: Any, scores: 
     view.close()
     assert ("-0.26" in stream.getvalue()) == (scores is None)
     assert ("35 % against [bot], 90 % against random" in stream.getvalue()) == bool(scores)
+
+
+@pytest.mark.parametrize("make_view", [partial(Plain, total_steps=100), partial(Live, title="", total_steps=100)])
+def test_the_age_of_a_replay_buffers_samples_is_not_called_a_lag(make_view: Any) -> None:
+    stream = io.StringIO()
+    view = make_view(stream)
+    view.show(poll(int, 1) | {"replay_size": 5000, "policy_lag_mean": 1855.0, "policy_lag_max": 4000}, last=True)
+    view.close()
+    assert re.search(r"replay buffer +5,000", stream.getvalue())
+    assert "lag" not in stream.getvalue()

@@ -126,10 +126,10 @@ def _print_run_figures(s: Json) -> None:
             f"solved: mean return {format_figure(s['mean_return'])} over {s['episodes_in_mean']} episodes at step "
             f"{s['solved_at']:,}{'' if after is None else f', {after:.1f} s after the start'}"
         )
-    elif s["episodes"]:
-        print(f"mean return of the last {s['episodes_in_mean']} episodes: {format_figure(s['mean_return'])}")
-    else:
+    elif not s["episodes"]:
         print("no episode has ended yet")
+    elif not s.get("verdict", {}).get("matches"):  # the return of self-play says nothing of a player's strength
+        print(f"mean return of the last {s['episodes_in_mean']} episodes: {format_figure(s['mean_return'])}")
     lapped = s.get("reads_overlapped_share")
     torn = "" if lapped is None else f"; at most {100 * lapped:.2f} % of reads were torn (hogwild)"
     if s.get("search"):
@@ -153,6 +153,6 @@ def _print_run_figures(s: Json) -> None:
 
 def _describe_lag(s: Json) -> str:
     if "replay_size" in s:
-        return f"replay buffer: a sample was {s['policy_lag_mean']:,.0f} updates old on average, which is by design"
+        return f"replay buffer: a sample was {s['policy_lag_mean']:,.0f} updates old on average, which is normal"
     dropped = format_count(s["rollouts_dropped"], "rollout")
     return f"policy lag: mean {s['policy_lag_mean']:.2f}, at most {s['policy_lag_max']} updates; {dropped} dropped"

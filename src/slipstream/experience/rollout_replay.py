@@ -85,7 +85,8 @@ class RolloutReplay:
         ages = (self.added - 1 - held // self.columns) % self.capacity
         sampler = Sampler(len(self.priorities), SimpleNamespace(alpha=ALPHA))
         sampler.put(held, np.ones(len(held), bool))
-        sampler.update(held, self.priorities[held] * 0.5 ** (HALF_LIVES * ages / self.capacity))
+        recency = 0.5 ** (HALF_LIVES * ages / self.capacity)
+        sampler.update(held, self.priorities[held] * recency.astype(np.float32))
         cells, _ = sampler.sample(self.columns, rng, BETA)
 
         arrays = {}

@@ -40,7 +40,19 @@ def format_number(n: float) -> str:
 
 def format_staleness(m: Json) -> str:
     """Format the gradient staleness, or the policy lag in a run with a learner."""
+    if "replay_size" in m:  # its lag is the age of the buffer's samples, and says nothing of stale weights
+        return f"replay buffer {format_number(m['replay_size'])}"
     return f"lag {m['policy_lag_mean']:.2f}" if "policy_lag_mean" in m else f"staleness {m['staleness_mean']:.2f}"
+
+
+def describe_staleness(m: Json) -> tuple[str, str]:
+    """Return the title and the text of the live view's row for the same."""
+    if "replay_size" in m:
+        age = format_number(m["policy_lag_mean"])
+        return "replay buffer", f"{format_number(m['replay_size'])} steps   a sample is {age} updates old on average"
+    if "policy_lag_mean" in m:
+        return "policy lag", f"mean {m['policy_lag_mean']:.2f}   most {m['policy_lag_max']}"
+    return "staleness", f"mean {m['staleness_mean']:.2f}   99 %: {m['staleness_p99']:.0f}"
 
 
 def format_reward_per_step(m: Json) -> str:
@@ -154,11 +166,7 @@ class Live:
             ("score", escape(format_scores(m[MATCH_SCORES])) or "no match has been played")
             if MATCH_SCORES in m
             else ("return", self._draw_return(m)),
-            (
-                ("policy lag", f"mean {m['policy_lag_mean']:.2f}   most {m['policy_lag_max']}")
-                if "policy_lag_mean" in m
-                else ("staleness", f"mean {m['staleness_mean']:.2f}   99 %: {m['staleness_p99']:.0f}")
-            ),
+            describe_staleness(m),
             ("waiting", f"{100 * m['wait_share']:.1f} % of the workers' time"),
             (
                 "time left",
