@@ -84,7 +84,7 @@ def test_a_pool_arena_play_and_watch(game: type, tmp_path: Path) -> None:
 def test_dqn_for_three_players_from_its_openings_to_the_export(tmp_path: Path) -> None:
     run = ss.train(ThreeInARow, algorithm="dqn", total_steps=20_000, against=win_or_block, run=tmp_path / "r", **QUICK)
     assert {each.opponent: each.outcome for each in run.verdict.matches}["random"] == "better"
-    run = ss.resume(run, total_steps=22_000, verdict=False, show="none")
+    run = ss.resume(run, total_steps=22_000, show="none")
     assert "episodes" not in "".join(line for line in (tmp_path / "r/log.jsonl").open() if '"warning"' in line)
     assert ss.replay(run).identical
     options = ss.load(run).run

@@ -17,6 +17,7 @@ from games import DeclaredRace, Duel, Race, add_one, hit, shoot_left
 
 import slipstream as ss
 from slipstream.cli import main as cli
+from slipstream.cli.train import print_result
 from slipstream.watch.reader import read_metrics
 
 pytestmark = pytest.mark.trains
@@ -26,10 +27,11 @@ SURE_HITS = 6  # a duellist that never misses leads random play by 7.5, and self
 
 def test_a_duel_from_its_opponent_to_the_export(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run = ss.train(Duel, total_steps=6_000, against=shoot_left, evaluate_every=2_000, run=tmp_path / "r", show="plain")
+    print_result(run, as_json=False)
     shown = capsys.readouterr().out
     assert "the agents compete (teams per-agent)" in shown
     assert re.search(r"/s  score \d+ % against shoot_left, \d+ % against random", shown)
-    assert "/s  return" not in shown
+    assert not re.search("/s  return|mean return", shown)
     assert (run.verdict.outcome, run.verdict.outcome_reason) == ("won", "the policy beats shoot_left")
     assert ss.judge(run, recorded=True, show="none") == run.verdict
     file = ss.load(run, "best").save(tmp_path / "best.safetensors")
