@@ -50,7 +50,6 @@ nav:
       - guides/federated-learning.md
   - Games, agents and pixels:
       - guides/self-play.md
-      - guides/matches.md
       - guides/multi-agent.md
       - guides/traffic.md
       - guides/atari.md
@@ -105,10 +104,8 @@ nav:
       - reference/commands.md
       - reference/options.md
       - Python API: reference/api.md
-      - reference/defaults.md
       - reference/decisions.md
       - reference/fair-test.md
-      - reference/statistics.md
       - reference/scenarios.md
       - reference/platforms.md
       - What every policy can do: reference/policies.md

@@ -59,7 +59,7 @@ class Run(Compatibility):
     env_kwargs: dict[str, Any] = option({}, group="environment")
     """Keyword arguments of the environment's constructor."""
     algorithm: str = option("a3c", fixed=True, in_policy=True)
-    """The algorithm: ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, cmaes, lqr, or a
+    """The algorithm: ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, cmaes, lqr, mbpg, or a
     file of your own."""
     update: str = "lock"
     """The update rule, by which gradients become new weights: lock, sync, server, gossip or hogwild."""
@@ -276,7 +276,7 @@ class Run(Compatibility):
         ),
         kw_only=True,
     )
-    """Your own rule, with which the verdict compares the policy: a controller (`file.py:NAME`, or a function, class or
+    """The player with which the verdict compares the policy: your controller (`file.py:NAME`, or a function, class or
     object in Python), a run or a policy file. In a game it is the opponent of a match, and may also be a program such
     as `mcts:100`. Training does not use it."""
     scenarios: dict[str, Any] = option({}, group="evaluation", needs=IS_RESET_HERE, kw_only=True)
