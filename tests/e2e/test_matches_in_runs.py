@@ -18,7 +18,8 @@ from games import DeclaredRace, Duel, Race, add_one, hit, shoot_left
 import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.cli.train import print_result
-from slipstream.watch.reader import read_metrics
+from slipstream.tools.report.charts import read_axis
+from slipstream.watch.reader import Metrics, read_metrics
 
 pytestmark = pytest.mark.trains
 QUICK = {"workers": 1, "backend": "thread", "show": "none"}
@@ -119,6 +120,9 @@ def test_a_short_run_has_a_curve_of_matches_by_default(tmp_path: Path) -> None:
     first, *_, last = (line for line in read_metrics(run.directory) if "match_lead" in line)
     assert first["match_lead"] < 2 < SURE_HITS < last["match_lead"]
     assert (last["steps"], last["match_score_random"]) == (run.steps, 1)
+    steps = read_axis(Metrics(run.directory / "metrics.jsonl"), "steps", "match_lead")
+    assert first["match_steps"] in steps[: read_metrics(run.directory).index(first) + 1]
+    assert first["match_steps"] < first["steps"] <= last["match_steps"] == run.steps
 
 
 @pytest.mark.parametrize("options", [{"mixed_moves": False}, {"teams": "one"}, {"algorithm": "dqn"}])

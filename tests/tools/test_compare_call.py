@@ -24,7 +24,13 @@ from slipstream.cli import main as cli
 from slipstream.tools.compare.checks import plan_configuration
 from slipstream.tools.compare.configurations import describe_value, list_configurations
 from slipstream.tools.compare.curves import list_learning_charts
-from slipstream.tools.compare.final_test import FinalTest, take_final_test
+from slipstream.tools.compare.final_test import (
+    CHANGED,
+    OTHER_SCENARIOS,
+    FinalTest,
+    measure_direct_lead,
+    take_final_test,
+)
 from slipstream.tools.notebook.figures import plot_run
 from slipstream.tools.report.page import render_content
 from slipstream.tools.report.run_files import read_run
@@ -214,11 +220,10 @@ def test_the_same_call_resumes_and_another_is_refused(
 ) -> None:
     result = own[0]
     monkeypatch.setattr("slipstream.tools.compare.call.train", lambda *_, **__: pytest.fail("a run was started"))
-    monkeypatch.setattr("slipstream.tools.compare.final_test.load", lambda _: pytest.fail("a test was played"))
     monkeypatch.setattr("slipstream.tools.compare.result.render_figure_files", lambda _: {})
     assert compare_own_objects(result.directory, show="none").table == result.table
     assert capsys.readouterr().out == ""
-    with pytest.raises(ss.ConfigError, match=r"was run with other options.*total_steps=4000.*total_steps=5000"):
+    with pytest.raises(ss.ConfigError, match=r"with other options \(total_steps=4000; now total_steps=5000\)"):
         compare_own_objects(result.directory, total_steps=5000)
     assert cli.run(["compare", "--out", str(result.directory)]) == 2
     assert "ss.compare" in capsys.readouterr().err
@@ -228,10 +233,11 @@ def retest(own: tuple[ss.ComparisonResult, str], row: int, env: object, place: P
     """Test a run of the fixture in another environment."""
     policy = ss.load(own[0].table[row]["directory"], env=env)
     policy.run = replace(policy.run, **options)
-    place.mkdir()
+    place.mkdir(exist_ok=True)
+    planned = replace(plan_configuration("x", "CartPole-v1", {}), run=policy.run, objects=policy.objects)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("slipstream.tools.compare.final_test.load", lambda _: policy)
-        return take_final_test(place, plan_configuration("x", "CartPole-v1", {}), None)
+        return take_final_test(place, planned, None)
 
 
 @pytest.mark.trains
@@ -240,6 +246,21 @@ def test_all_runs_play_the_same_episodes(own: tuple[ss.ComparisonResult, str], t
     bonuses = [{key: value // 100 for key, value in test.values.items()} for test in (first, second)]
     assert bonuses[0] == bonuses[1]
     assert len(set(bonuses[0].values())) > 80
+
+
+@pytest.mark.trains
+def test_an_environment_that_has_changed_since_the_first_test_withholds_any_claim(
+    own: tuple[ss.ComparisonResult, str], tmp_path: Path
+) -> None:
+    objections = [retest(own, 1, env, tmp_path).objection for env in (Match, Match, Hilly, Hilly, Match)]
+    assert objections == ["", "", CHANGED, CHANGED, ""]
+
+
+def test_a_run_with_other_test_scenarios_is_not_ranked(tmp_path: Path) -> None:
+    planned = plan_configuration("x", "CartPole-v1", {"scenarios": [{"seed": 1}, {"seed": 2}]})
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("slipstream.tools.compare.final_test.load", lambda _: ss.load(STORED))
+        assert take_final_test(tmp_path, planned, None) == OTHER_SCENARIOS
 
 
 @pytest.mark.trains
@@ -292,6 +313,14 @@ def test_a_game_is_compared_by_matches(game: ss.ComparisonResult) -> None:
     assert (by_steps["title"], by_time["title"]) == ("Score in matches by steps", "Score in matches by time")
     assert by_steps["series"][0]["y"][-1] == pytest.approx(np.mean(scores), 1e-4)
     assert "to target" not in str(game)
+
+
+@pytest.mark.trains
+def test_two_runs_of_a_game_play_each_other(game: ss.ComparisonResult) -> None:
+    planned = plan_configuration("x", Race, {})
+    first, second = ((Path(row["directory"]), planned) for row in game.table)
+    assert measure_direct_lead(first, first, 12) == 0
+    assert measure_direct_lead(first, second, 12) == -measure_direct_lead(second, first, 12)
 
 
 @pytest.mark.trains

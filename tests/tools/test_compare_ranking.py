@@ -120,3 +120,12 @@ def test_a_configuration_without_a_test_comes_last() -> None:
         ("tested", "highest mean", None),
         ("failed", "not tested", None),
     ]
+
+
+@pytest.mark.parametrize(
+    ("lead", "outcome"), [(0.3, "worse"), (0.0, "not distinguishable"), (-0.3, "not distinguishable")]
+)
+def test_a_games_winner_must_also_lead_in_direct_matches(lead: float, outcome: str) -> None:
+    noise = np.random.default_rng(0).normal(size=(2, 5, 40))
+    best = [replace(test, direct_leads={"other": lead}) for test in make_tests(noise[0] + 10)]
+    assert rank_configurations({"best": best, "other": make_tests(noise[1])})[1].outcome == outcome

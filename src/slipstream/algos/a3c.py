@@ -15,7 +15,7 @@ import numpy as np
 from slipstream.algos import former_names, impala, tensor_loss
 from slipstream.config.declarations import check_declared_ranges, option, requires
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
-from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
+from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, Range
 from slipstream.errors import ConfigError
 from slipstream.returns import gae, normalized, vtrace
 from slipstream.rollout import Array, Rollout
@@ -32,6 +32,7 @@ DEFAULTS_OF = "a3c"
 BONUS = TURNS = True  # see `advantages`
 HAS_POLICY_LAG = requires("run.has_policy_lag", "no other worker changes the weights during a rollout")
 HAS_REPLAYS = requires("run.algo.replays", "algo.replays is 0")
+STORED_ROLLOUTS = Range(1, 10_000, "is not between 1 and 10,000")
 SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-4, 1e-2),
     "rollout_steps": [8, 16, 32, 64],
@@ -83,7 +84,7 @@ class Hyperparameters:
     replays: int = option(0, NOT_NEGATIVE, recent=True, kw_only=True)
     """Gradients that a worker computes from its stored rollouts after each fresh one, at the newest weights and
     corrected by V-trace. Trajectories are sampled by TD error and by age."""
-    replay_rollouts: int = option(8, AT_LEAST_ONE, acts_if=(HAS_REPLAYS,), recent=True, kw_only=True)
+    replay_rollouts: int = option(8, STORED_ROLLOUTS, acts_if=(HAS_REPLAYS,), recent=True, kw_only=True)
     """The latest rollouts that each worker stores for `replays`."""
 
     def check(self) -> None:

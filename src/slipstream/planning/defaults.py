@@ -26,7 +26,7 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
     else:
         derived = apply_decisions(learner.decisions, settle_tables(case))
     if learner.trains_network:
-        derived.notes.extend(_list_open_questions(facts, asked, derived.options))
+        derived.notes.extend(_list_open_questions(facts, asked, derived.options, own_torso))
     return derived
 
 
@@ -38,14 +38,17 @@ def is_tuned(algorithm: str) -> bool:
     return own.derive_defaults is not None
 
 
-def _list_open_questions(facts: Facts, asked: Options, derived: Options) -> list[str]:
+def _list_open_questions(facts: Facts, asked: Options, derived: Options, own_torso: bool) -> list[str]:
     """List the tests that were skipped and the findings that were not acted on, unless the user has decided."""
     notes = []
     for fact, option, subject, found in (
         ("hidden", "net.core", "an LSTM", bool(facts.hidden)),
         ("sparse", "explore", "an exploration bonus", facts.sparse is not None and not facts.goals),
     ):
-        if option not in asked and (why := facts.unmeasured.get(fact)):
+        if fact == "hidden" and own_torso and option not in asked | derived:  # that network may be recurrent already
+            if found:
+                notes.append("random play suggests that the policy needs a recurrent state, as that of an LSTM")
+        elif option not in asked and (why := facts.unmeasured.get(fact)):
             notes.append(f"the need for {subject} ({option}) was not tested, as {why}")
         elif found and option not in asked | derived:
             notes.append(f"random play suggests {subject} ({option}), which this configuration does not have")

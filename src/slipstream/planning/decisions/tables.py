@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from slipstream.planning.decisions.conditions import (
     ROW_ACTIONS,
+    SIMULTANEOUS_MOVES,
     TABLES,
     starts_from_weights,
     uses_tables,
@@ -65,6 +66,8 @@ def _describe_first_row_action(case: Case) -> str:
 def _describe_sharing(case: Case) -> str:
     facts = case.facts
     how = "share one network" if facts.policies == "shared" else f"have several networks: policies {facts.policies}"
+    if facts.policies == "shared" and SIMULTANEOUS_MOVES.holds(case) and not case.asked.get("agent_id"):
+        how += ", so opponents that see the same play the same strategy; if their roles differ, give agent_id"
     return f"{facts.agents} agents {how}"
 
 

@@ -125,6 +125,8 @@ def _list_test_conditions(planned: Planned) -> Json:
 
 
 def _explain_difference(option: str, names: tuple[str, str], values: tuple[object, object]) -> str:
+    if option == "against":
+        return f"against: {names[0]!r} and {names[1]!r} have different opponents; give it once, for all configurations"
     first, second = (NOT_GIVEN if value is NOT_GIVEN else abbreviate_value(value) for value in values)
     text = f"{option}: {first} in {names[0]!r} and {second} in {names[1]!r}, but all must take the same test; "
     key = option.partition(".")[2]

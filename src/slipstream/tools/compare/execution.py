@@ -13,9 +13,9 @@ from typing import TypeVar
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, format_count
 from slipstream.tools.compare.checks import Planned
-from slipstream.tools.compare.final_test import take_final_test
+from slipstream.tools.compare.final_test import measure_direct_lead, take_final_test
 from slipstream.tools.compare.one_run import collect, describe_machine
-from slipstream.tools.compare.ranking import count_needed_seeds
+from slipstream.tools.compare.ranking import WORSE, count_needed_seeds, rank_configurations
 from slipstream.tools.compare.statistics import GridResult, Measured
 from slipstream.tools.compare.storage import RECORD, Job, read_finished_run, remove_unfinished_run, write_record
 from slipstream.tools.compare.target import choose_common_target, list_task_differences
@@ -86,6 +86,8 @@ class Execution:
         is_game = self.first.is_game
         self.say(f"testing each run in the same {'matches' if is_game else 'fresh episodes'}")
         tested = [self._test_run(run) for run in runs]
+        if is_game:
+            tested = self._add_direct_leads(tested)
         target = self.given_target
         if target is None:  # a run may have stopped at a target of its own
             tested = [replace(run, reached=False) for run in tested]
@@ -111,6 +113,24 @@ class Execution:
         if isinstance(test, str):
             return replace(run, warnings=[*run.warnings, f"its final test has failed: {test}"])
         return replace(run, test=test)
+
+    def _add_direct_leads(self, runs: list[Measured]) -> list[Measured]:
+        """Let each run of the best configuration play the same seed of those that it would be called better than."""
+        best, *others = rank_configurations({name: [r.test for r in runs if r.cell == name] for name in self.planned})
+        beaten = {each.name for each in others if each.outcome == WORSE}
+        added = []
+        for run in runs:
+            if run.cell != best.name or run.test is None:
+                added.append(run)
+                continue
+            rivals = [other for other in runs if other.cell in beaten and other.seed == run.seed and other.test]
+            leads = {rival.cell: self._measure_direct_lead(run, rival) for rival in rivals}
+            added.append(replace(run, test=replace(run.test, direct_leads=leads)))
+        return added
+
+    def _measure_direct_lead(self, run: Measured, rival: Measured) -> float:
+        own, other = ((Path(each.directory), self.planned[each.cell]) for each in (run, rival))
+        return measure_direct_lead(own, other, self.episodes) or 0.0
 
 
 def _record_training(job: AnyJob, train: Callable[[AnyJob], Json]) -> Json:

@@ -128,5 +128,5 @@ def _draw_final_tests(axes: Axes, c: GridResult) -> None:
     axes.set_yticks(range(len(c.cells)), [textwrap.fill(each.name, LABEL_CHARACTERS) for each in c.ranking])
     axes.set_ylim(len(c.cells) - 0.5, -0.5)
     axes.set_title(name_measure(c).capitalize(), loc="left")
-    axes.set_xlabel("each seed, and the mean with its 95 % interval", size=8)
+    axes.set_xlabel("seeds; mean with its 95 % interval", size=8)
     axes.locator_params("x", nbins=5)

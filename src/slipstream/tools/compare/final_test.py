@@ -12,11 +12,14 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from statistics import fmean
 
+import numpy as np
+
 from slipstream.config.machine import use_one_thread
-from slipstream.config.run import UserObjects
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.scenario_lists import identify_value, list_scenarios
 from slipstream.errors import Interrupted, format_one_line
 from slipstream.evaluation.evaluate import play_shared_episodes
-from slipstream.evaluation.matches.opponents import list_users_player
+from slipstream.evaluation.matches.opponents import MatchOpponents, list_users_player
 from slipstream.evaluation.matches.players import store_policy
 from slipstream.evaluation.matches.schedule import MatchSchedule
 from slipstream.evaluation.matches.strength import RANKING_PAIRS, require_matches
@@ -25,12 +28,17 @@ from slipstream.policies.policy import Policy, announce_steps
 from slipstream.store.checkpoint import write_file
 from slipstream.tools.compare.checks import Planned
 from slipstream.verdict.episode import PlayedEpisode, list_completed
+from slipstream.verdict.record import PlayerId, Role
 from slipstream.verdict.statistics.estimate import estimate_player
+from slipstream.verdict.statistics.intervals import ROUNDING, estimate_joint_margin
 from slipstream.verdict.statistics.matches import summarize_match
 from slipstream.watch.reader import read_json
 
 FILE = "final_test.json"
 TEST_SEED = 2**31 + 160  # far from the seeds of runs, whose own evaluations may have chosen their policies
+CHANGE_TAIL = 1e-5  # so small that noise which no seed fixes is not taken for a change, among many runs
+CHANGED = "the environment has changed since some runs were trained, as their tests give other returns now"
+OTHER_SCENARIOS = "it has other test scenarios than the comparison has now; delete its directory to train it again"
 
 
 @dataclass(frozen=True)
@@ -45,6 +53,7 @@ class FinalTest:
         scores: in a game, the share of the points against each opponent.
         metrics: the mean of each of the user's.
         objection: why these episodes cannot decide between policies.
+        direct_leads: in a game, its lead in a match against the same seed of each configuration that ranks below it.
     """
 
     values: dict[str, float]
@@ -56,6 +65,7 @@ class FinalTest:
     scores: dict[str, float] = field(default_factory=dict)
     metrics: dict[str, float] = field(default_factory=dict)
     objection: str = ""
+    direct_leads: dict[str, float] = field(default_factory=dict)
 
     @property
     def mean(self) -> float:
@@ -75,20 +85,51 @@ class _StoredRun:
 
 
 def take_final_test(directory: Path, planned: Planned, episodes: int | None) -> FinalTest | str:
-    """Play the test, or read it if it is stored. Return the reason if it cannot be played."""
-    stored = read_json(directory / FILE)
-    if stored and stored.get("episodes") == episodes:
-        with suppress(KeyError, TypeError):  # a damaged file
-            return FinalTest(**stored["test"])
+    """Play the test, or return the reason why it cannot be played.
+
+    Every call plays it, as a stored test may be of an environment that has been edited since. The first one is kept
+    to notice that.
+    """
     try:
         policy = load(_StoredRun(directory, planned.objects))
+        if _identify_scenarios(policy.run, policy.objects) != _identify_scenarios(planned.run, planned.objects):
+            return OTHER_SCENARIOS
         test = _play_matches(policy, episodes) if planned.is_game else _play_episodes(policy, episodes)
     except Interrupted:
         raise
     except Exception as error:  # of the user's environment or network; the other runs still count
         return format_one_line(f"{type(error).__name__}: {error}")
+    stored = read_json(directory / FILE)
+    with suppress(KeyError, TypeError):  # there is none yet, or it is damaged
+        if _has_changed(stored["test"]["values"], test.values):
+            return replace(test, objection=CHANGED)
+        return test
     write_file(directory / FILE, json.dumps({"episodes": episodes, "test": dataclasses.asdict(test)}).encode())
     return test
+
+
+def _identify_scenarios(run: Run, objects: UserObjects) -> str:
+    return identify_value([vars(scenario) for scenario in list_scenarios(run, objects, "test")])
+
+
+def _has_changed(before: dict[str, float], now: dict[str, float]) -> bool:
+    changes = np.array([now[scenario] - before[scenario] for scenario in now if scenario in before])
+    if len(changes) < 2:
+        return False
+    rounding = ROUNDING * max(map(abs, now.values()))
+    return bool(abs(changes.mean()) > estimate_joint_margin([changes], CHANGE_TAIL) + rounding)
+
+
+def measure_direct_lead(own: tuple[Path, Planned], other: tuple[Path, Planned], episodes: int | None) -> float | None:
+    """Return the lead of one run's policy in a match against another's, or None if they cannot play each other."""
+    try:
+        policy, opponent = (load(_StoredRun(directory, planned.objects)) for directory, planned in (own, other))
+        opponents: MatchOpponents = {PlayerId(Role.AGAINST, other[1].name): store_policy(opponent)}
+        return _play_opponents(policy, opponents, episodes, has_baselines=False).mean
+    except Interrupted:
+        raise
+    except Exception:  # of the user's game or network; the ranking then withholds its claim
+        return None
 
 
 def _play_episodes(policy: Policy, count: int | None) -> FinalTest:
@@ -121,12 +162,17 @@ def _average_metrics(episodes: Sequence[PlayedEpisode]) -> dict[str, float]:
 
 def _play_matches(policy: Policy, games: int | None) -> FinalTest:
     """The anchors of a pool are no opponents here, as one configuration may have trained against them."""
+    return _play_opponents(policy, list_users_player(policy.run, policy.objects), games, has_baselines=True)
+
+
+def _play_opponents(policy: Policy, opponents: MatchOpponents, games: int | None, has_baselines: bool) -> FinalTest:
     run = replace(policy.run, env_kwargs=policy.run.env_kwargs | policy.run.evaluate_env_kwargs)
     pairs = RANKING_PAIRS if games is None else math.ceil(games / 2)
-    opponents = list_users_player(run, policy.objects)
     ours = store_policy(policy, policy.deterministic)
     # Only a validation gives every opponent all pairs.
-    schedule = MatchSchedule(run, policy.objects, ours, opponents, TEST_SEED, pairs, is_validation=True)
+    schedule = MatchSchedule(
+        run, policy.objects, ours, opponents, TEST_SEED, pairs, is_validation=True, has_baselines=has_baselines
+    )
     announce_steps(run, policy.objects, "compare", "the moves of matches, which include random ones")
     with use_one_thread(needs_torch=not policy.compiled):
         matches = require_matches(schedule.play_here())

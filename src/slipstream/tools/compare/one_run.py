@@ -18,7 +18,7 @@ from slipstream.config.source_files import hide_folder, hide_folders
 from slipstream.config.values import Json, flatten_options
 from slipstream.errors import ConfigError, format_count, format_one_line
 from slipstream.tools.compare.statistics import MOVED, Measured
-from slipstream.tools.report.charts import MATCH_SCORE, PHASES, name_opponent
+from slipstream.tools.report.charts import MATCH_SCORE, PHASES, name_opponent, read_axis
 from slipstream.version import __version__
 from slipstream.watch.reader import Metrics, read_json, read_metrics
 from slipstream.watch.warnings import Warnings
@@ -101,8 +101,9 @@ def _read_scores(metrics: Metrics) -> dict[str, dict[str, list[float]]]:
     for column in metrics.columns:
         if column.startswith(MATCH_SCORE):
             is_known = np.isfinite(metrics[column])
-            names = {"steps": "steps", "wall": "elapsed", "score": column}
-            curve = {key: metrics[name][is_known].tolist() for key, name in names.items()}
+            names = {"steps": "steps", "wall": "elapsed"}
+            curve = {key: read_axis(metrics, name, column)[is_known].tolist() for key, name in names.items()}
+            curve["score"] = metrics[column][is_known].tolist()
             scores[name_opponent(column.removeprefix(MATCH_SCORE))] = curve
     return scores
 

@@ -66,10 +66,19 @@ def rank_configurations(tests: Mapping[str, Tests]) -> list[Standing]:
             continue
         difference, margin, withheld = _subtract_best(tests[name], tests[order[0]], tail)
         is_worse = difference + margin < -ROUNDING * abs(means[name])
+        if is_worse and not _leads_directly(tests[order[0]], name):
+            is_worse = False
+            withheld = "the best one leads only against the fixed opponents, and not in their direct matches"
         ends = keep_finite(difference - margin), keep_finite(difference + margin)
         outcome = WORSE if is_worse else UNDECIDED
         ranking.append(Standing(name, len(taken), outcome, *figures, difference, *ends, withheld))
     return ranking + [Standing(name, 0, UNTESTED) for name in tests if name not in means]
+
+
+def _leads_directly(best: Tests, name: str) -> bool:
+    """Exploiting a fixed opponent can make a player weaker. Before any direct match there is no objection."""
+    leads = [test.direct_leads[name] for test in _list_taken(best) if name in test.direct_leads]
+    return not leads or fmean(leads) > 0
 
 
 def count_needed_seeds(configurations: int) -> int:

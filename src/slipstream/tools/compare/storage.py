@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shlex
 import shutil
 import time
 from collections.abc import Iterator, Sequence
@@ -103,10 +102,27 @@ def read_finished_run(job: Job) -> Json | None:
     """
     record = read_json(job.directory / RECORD)
     if record and record["arguments"] != job.arguments:
-        before = shlex.join(record["arguments"])
-        change = f"{format_one_line(before, 500)}; now {format_one_line(shlex.join(job.arguments), 500)}"
+        before = _list_own_arguments(record["arguments"], job.arguments)
+        change = f"{before}; now {_list_own_arguments(job.arguments, record['arguments'])}"
         raise ConfigError(f"out: {job.directory} was run with other options ({change}); choose another directory")
     return record or None
+
+
+def _list_own_arguments(arguments: list[str], others: list[str]) -> str:
+    """Join the options that the others lack or have with another value."""
+    theirs = _join_flags(others)
+    own = [option for option in _join_flags(arguments) if option not in theirs]
+    return format_one_line(", ".join(own), 500) or "without these"
+
+
+def _join_flags(arguments: list[str]) -> list[str]:
+    options: list[str] = []
+    for argument in arguments:
+        if options and options[-1].startswith("--") and not argument.startswith("--"):
+            options[-1] += f" {argument}"
+        else:
+            options.append(argument)
+    return options
 
 
 def write_record(job: Job, record: Json) -> None:

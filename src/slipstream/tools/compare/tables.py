@@ -198,7 +198,9 @@ def build_option_table(c: GridResult) -> Table:
     # A stored option names an object only by its class, so two networks would look alike.
     objects = {name: texts for name, texts in given.items() if any(text.startswith("<") for text in texts)}
     rows = [[name, *texts] for name, texts in (stored | objects).items()]
-    about = "Given, preset and derived ones. A dash: the algorithm lacks the option. A slash: its seeds differ."
+    about = (
+        "Given, preset and derived ones. A dash: it lacks the option, or was not given it. A slash: its seeds differ."
+    )
     return Table("Options that differ", [["option", *c.cells], *rows], about)
 
 

@@ -17,6 +17,7 @@ from slipstream.tools.report.run_files import RunFiles, read_options_without_imp
 from slipstream.watch.budget import WHAT, budget
 from slipstream.watch.episode_metrics import PREFIX
 from slipstream.watch.iqm import bootstrap_iqm, compute_iqm
+from slipstream.watch.reader import Metrics
 
 Array = NDArray[np.float64]
 Groups = dict[str, list[RunFiles]]
@@ -217,8 +218,18 @@ def make_curve(curves: Sequence[tuple[Array, Array]]) -> Json:
     return dict(zip(("x", "y", "low", "high"), map(_round_values, arrays), strict=False))
 
 
+def read_axis(metrics: Metrics, against: str, metric: str) -> Array:
+    """Return the `steps` or `elapsed` of a metric's lines. A match counts where its policy was copied."""
+    if not metric.startswith("match_") or not metrics.has("match_steps"):
+        return metrics[against]
+    steps = np.where(np.isfinite(metrics["match_steps"]), metrics["match_steps"], metrics["steps"])
+    if against == "steps":
+        return steps
+    return np.asarray(np.interp(steps, np.append(0, metrics["steps"]), np.append(0, metrics[against])))
+
+
 def _read_curve(left: RunFiles, against: str, metric: str, factor: float) -> tuple[Array, Array]:
-    x, y = left.metrics[against] * factor, left.metrics[metric]
+    x, y = read_axis(left.metrics, against, metric) * factor, left.metrics[metric]
     good = np.isfinite(x) & np.isfinite(y)
     return x[good], y[good]
 

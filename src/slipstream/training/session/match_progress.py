@@ -168,6 +168,6 @@ class MatchProgress(Service):
             self.least_interval = 2 * self._get_interval()
         else:
             self.points += 1
-            self.pending.append(list_match_metrics(results))
+            self.pending.append(list_match_metrics(results) | {"match_steps": self.steps})
             self.context.view.say(f"matches at step {self.steps:,}: {describe_scores(results)}")
         self.due = time.monotonic() + self._get_interval()
