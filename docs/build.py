@@ -324,7 +324,7 @@ def list_supported_features(name: str) -> dict[str, bool]:
     is_discrete = not has_critics and algorithm.design_feedback is None and algorithm.Losses is None
     return {
         "discrete": is_discrete,
-        "multi-discrete": is_discrete and not algorithm.by_value,
+        "multi-discrete": is_discrete and (not algorithm.by_value or algorithm.has_q_values_for("multi")),
         "continuous": not algorithm.by_value,
         "images": has_gradients,
         "recurrent": has_gradients and not has_critics,

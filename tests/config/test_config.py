@@ -533,3 +533,8 @@ def test_a_quoted_number_means_the_same() -> None:
         run_from_dict({"workers": "two"})
     with pytest.raises(ConfigError, match=r"total_steps: '2\.5' is not int"):
         run_from_dict({"total_steps": "2.5"})
+
+
+def test_a_choice_without_a_value_is_not_called_none() -> None:
+    with pytest.raises(ConfigError, match=r"algo\.optimizer: has no value; leave it out, or give one of adam, "):
+        run_from_dict({"algo": {"optimizer": None}})

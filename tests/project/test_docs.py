@@ -51,7 +51,7 @@ ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "src" / "slipstream"
 PAGES = ["README.md", *sorted(str(p.relative_to(ROOT)) for p in (ROOT / "docs").rglob("*.md"))]
 # These pages have their own tests.
-WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "controllers.md", "tutorial.md")
+WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "controllers.md", "/tutorial.md")
 WORKED_EXAMPLES += ("yardstick.md",)  # a benchmark trains it, in another environment
 STEPS = 1200
 LATER = {

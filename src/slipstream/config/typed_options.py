@@ -177,6 +177,8 @@ class AlgoOptions(TypedDict, total=False):
     normalize_advantages: bool
     hindsight: int
     fresh_gradients: bool
+    replays: int
+    replay_rollouts: int
     epochs: int
     minibatches: int
     clip_range: float | Callable[[float], float]
@@ -351,6 +353,8 @@ class TrainOptions(TypedDict, total=False):
     autograd: bool | None
     independent_draws: bool | None
     revised_batches: bool | None
+    mixed_moves: bool | None
+    openings_in_turns: bool | None
     keep_workers: bool
     vector_size: int
     has_one_seed: bool

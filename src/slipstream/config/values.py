@@ -94,6 +94,8 @@ def coerce(value: Any, hint: Any, where: str) -> Any:
     if type(value).__module__ == "numpy":  # a scalar, or an array of widths
         value = value.tolist()
     if origin is Literal:
+        if value is None and value not in args:
+            raise ConfigError(f"{where}: has no value; leave it out, or give one of {', '.join(map(str, args))}")
         if value not in args:
             raise unknown(where, str(value), [str(a) for a in args])
         return value

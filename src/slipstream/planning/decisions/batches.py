@@ -81,7 +81,7 @@ def _describe_privileged(case: Case) -> str:
 
 
 LARGE_BATCH = When(f"a batch of at least {MIN_COPIES} copies", lambda case: is_large_batch(case.facts, case.asked))
-ON_DEVICE = When("a learner on a GPU", lambda case: case.asked.get("device", "cpu") != "cpu")
+ON_DEVICE = When("a learner on a GPU", lambda case: case.asked.get("device", "cpu") != "cpu", "on the CPU")
 HAS_PRIVILEGED = When("privileged entries", _list_privileged)
 
 BATCH_SIZE = Decision(
