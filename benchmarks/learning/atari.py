@@ -5,9 +5,10 @@
     python -m benchmarks.learning.atari peer --python PYTHON       # Sample Factory, after PPO with eight workers
     python -m benchmarks.learning.atari speed                      # steps/s with Muon against Adam
     python -m benchmarks.learning.atari unseen                     # both on Breakout and Qbert, after 1 M steps
+    python -m benchmarks.learning.atari breakout --release CHECKOUT  # A3C's preset beside another, after 500,000 steps
     python -m benchmarks.learning.atari five                       # the Atari-5 estimate
 
-A run of Pong takes 8 to 20 minutes on two cores. Runs are kept in --runs; a second call takes the finished ones as they
+A run of Pong takes 3 to 20 minutes on two cores. Runs are kept in --runs; a second call takes the finished ones as they
 are and resumes the others. Atari-5 (Aitchison et al. 2023, arXiv 2210.02019) plays with sticky actions. A game's score
 is the mean of its last 100 training episodes.
 """
@@ -31,17 +32,17 @@ from benchmarks.versus.sample_factory import SIDE
 PONG = "PongNoFrameskip-v4 --no-verdict"
 TO_18 = f"{PONG} --total-steps 2_000_000 --target-return 18"
 EIGHT_WORKERS = {
-    "a3c": "--algo a3c",
-    "a2c": "--algo a2c",
+    "a3c-replay": "--algo a3c",
+    "a2c-replay": "--algo a2c --algo.replays 2 --algo.learning-rate 7e-4 --algo.entropy 0.003",
     "ppo": "--algo ppo",
-    "a3c-replay": "--algo a3c --algo.replays 1",
-    "a2c-replay": "--algo a2c --algo.replays 1",
-    "a3c-lstm": "--algo a3c --net.core lstm",
-    "a3c-stale": "--algo a3c --algo.no-fresh-gradients",
+    "a3c": "--algo a3c --algo.replays 0",
+    "a2c": "--algo a2c",
+    "a3c-lstm": "--algo a3c --algo.replays 0 --net.core lstm",
+    "a3c-stale": "--algo a3c --algo.replays 0 --algo.no-fresh-gradients",
 }
-PICTURED = ("a2c", "ppo", "a3c")  # the others get one seed
+PICTURED = {"a3c-replay": "A3C with replay", "a3c": "A3C", "ppo": "PPO"}  # the others get one seed
 SAME_WORK = {  # Muon's presets; Adam's have smaller batches
-    "a3c": "--algo.rollout-steps 64 --algo.fresh-gradients",
+    "a3c": "--algo.rollout-steps 64 --algo.fresh-gradients --algo.replays 0",
     "ppo": "--algo.rollout-steps 64 --algo.minibatches 2 --algo.decoupled True --net.torso biasfree",
 }
 PICTURE = THIS_CHECKOUT / "docs" / "images" / "pong-workers.png"
@@ -97,7 +98,7 @@ def compare_algorithms(runs: Path, seeds: list[int], names: list[str], minutes: 
             run = runs / f"pong-{name}-{seed}"
             print_row(name, seed, train_eight_workers(name, seed, run, minutes))
             if name in PICTURED:
-                pictured.setdefault(name.upper(), []).append(run)
+                pictured.setdefault(PICTURED[name], []).append(run)
     if len(pictured) == len(PICTURED):
         draw(pictured, 18, None, str(PICTURE))
 
@@ -146,6 +147,15 @@ def play_unseen_games(runs: Path, algorithms: list[str], steps: int, release: Pa
                 print(f"| {game} | {algorithm} | {name} | {figures} |", flush=True)
 
 
+def play_beside_release(runs: Path, steps: int, release: Path) -> None:
+    """Print A3C's score on Breakout with eight workers, by the preset of this checkout and by that of another."""
+    print("| checkout | score | minutes |\n| --- | --- | --- |")
+    for name, checkout in (("this", THIS_CHECKOUT), ("release", release)):
+        arguments = f"BreakoutNoFrameskip-v4 --algo a3c --workers 8 --total-steps {steps} --seed 3 --no-verdict"
+        summary = train_once(arguments, runs / f"breakout-{name}-{steps}", checkout)
+        print(f"| {name} | {summary['mean_return']:,.1f} | {summary['seconds'] / 60:.1f} |", flush=True)
+
+
 def estimate_median(runs: Path, steps: int, games: list[str]) -> None:
     """Print each game's score, and the estimate 10^(sum of w log10(1 + h)) - 1 if all were played."""
     print("| game | random play | score | human-normalized | steps/s |\n| --- | --- | --- | --- | --- |")
@@ -164,10 +174,10 @@ def estimate_median(runs: Path, steps: int, games: list[str]) -> None:
 def main() -> None:
     """Train and print a table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("part", choices=("pong", "workers", "peer", "speed", "unseen", "five"))
+    parser.add_argument("part", choices=("pong", "workers", "peer", "speed", "unseen", "breakout", "five"))
     parser.add_argument("--runs", type=Path, default=Path("runs/atari"))
     parser.add_argument("--seeds", type=int, nargs="+", default=[1, 2, 3], help="of Pong")
-    parser.add_argument("--release", type=Path, default=THIS_CHECKOUT, help="Adam's checkout, with its kernels built")
+    parser.add_argument("--release", type=Path, default=THIS_CHECKOUT, help="another checkout, with its kernels built")
     parser.add_argument("--only", nargs="+", choices=list(EIGHT_WORKERS), help="the algorithms of workers or unseen")
     parser.add_argument("--steps", type=int, help="of each game; default: 1 M for unseen, 2.5 M for five")
     parser.add_argument("--minutes", type=float, default=0.0, help="after which a run of workers is given up")
@@ -184,6 +194,8 @@ def main() -> None:
         race_sample_factory(a.runs, a.seeds[0], a.python, a.factor)
     elif a.part == "speed":
         compare_speeds(a.seeds)
+    elif a.part == "breakout":
+        play_beside_release(a.runs, a.steps or 500_000, a.release)
     elif a.part == "unseen":
         play_unseen_games(a.runs, a.only or ["a3c", "ppo"], a.steps or 1_000_000, a.release)
     else:

@@ -211,3 +211,18 @@ def test_atari_has_muon_only_with_its_own_torso(algorithm):
         assert plan_for("ALE/Pong-v5", {"algorithm": algorithm, "net.torso": torso}).run.algo.optimizer == optimizer
     request = read_request("ALE/Pong-v5", {"algorithm": algorithm})
     assert make_plan(request, UserObjects(torso=dict)).run.algo.optimizer == "adam"
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({}, (2, 7e-4, 0.003)),
+        ({"algo.replays": 1}, (1, 7e-4, 0.003)),
+        ({"algo.replays": 0}, (0, 1e-3, 0.001)),
+        ({"update": "sync"}, (0, 1e-3, 0.001)),
+        ({"algo.optimizer": "rmsprop"}, (0, 4e-4, 0.002)),
+    ],
+)
+def test_on_atari_only_a3c_with_muon_replays_rollouts(options: dict, expected: tuple) -> None:
+    algo = plan_for("ALE/Pong-v5", {"algorithm": "a3c"} | options).run.algo
+    assert (algo.replays, algo.learning_rate, algo.entropy) == expected

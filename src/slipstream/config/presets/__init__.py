@@ -54,7 +54,7 @@ def _is_met(condition: str, given: Mapping[str, Any], preset: Json) -> bool:
     name, _, value = condition.partition("=")
     if name not in given:
         return False
-    return bool(given[name] == value if value else given[name] != flatten_options(preset).get(name))
+    return bool(str(given[name]) == value if value else given[name] != flatten_options(preset).get(name))
 
 
 def list_deciding_options(env: str, algorithm: str, given: Mapping[str, Any]) -> list[str]:

@@ -84,18 +84,24 @@ ALE/*-v5 *NoFrameskip-v4:
       core_size: 256
     algo:
       fresh_gradients: true
+      replays: 2  # with 4, too few gradients are of fresh steps
       rollout_steps: 64
       gamma: 0.99
       gae_lambda: 0.92
       optimizer: muon
-      learning_rate: 1.0e-3
+      learning_rate: 7.0e-4
       learning_rate_schedule: linear
       epsilon: 1.0e-6
       value_coefficient: 0.4
       max_gradient_norm: 5.0
-      entropy: 0.001
+      entropy: 0.003  # as PPO's, which also uses a step three times; with less, play stops improving early
       entropy_schedule: linear
     when:
+      algo.replays=0 update=sync:  # the short rollouts of A2C learn worse with replay
+        algo:
+          replays: 0
+          learning_rate: 1.0e-3
+          entropy: 0.001
       update=sync:  # two workers' rollouts together make an update of the same size
         copies: 8
         algo:
@@ -107,6 +113,7 @@ ALE/*-v5 *NoFrameskip-v4:
         algo:
           optimizer: adam
           fresh_gradients: false
+          replays: 0
           rollout_steps: 16
           gae_lambda: 0.95
           learning_rate: 4.0e-4
