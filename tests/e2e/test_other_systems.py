@@ -62,7 +62,7 @@ def test_a_killed_run_leaves_no_process_and_its_resumption_removes_its_segment(t
 @pytest.mark.trains
 def test_actors_a_learner_and_a_replay_buffer(tmp_path: Path) -> None:
     options = ["--algorithm", "dqn", "--workers", 1, "--replay.learners", 1, "--replay.start", 200, "--json"]
-    done = finish(like_macos(tmp_path, "train", "CartPole-v1", "--run", "r", "--total-steps", 1_000, *options), 180)
+    done = finish(like_macos(tmp_path, "train", "CartPole-v1", "--run", "r", "--total-steps", 5_000, *options), 180)
     assert done.code == 0, done
     assert done.json["updates"] > 0
     assert done.json["peak_memory_mib"] > 100

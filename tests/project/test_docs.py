@@ -271,7 +271,7 @@ def test_the_tutorial_runs_and_prints_such_lines(
     texts_of_commands = [
         (": no problems", "episode return "),
         ("  wait ",),
-        ("Won: the policy beats the controller PI.",),
+        ("Won: the policy beats the controller PI",),
         ("of optimum", "paired episodes"),
         ("open it in a browser",),
         (),  # so few steps need not find better gains

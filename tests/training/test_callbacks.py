@@ -51,11 +51,13 @@ def test_callbacks_receive_every_event(tmp_path: Path) -> None:
         versions.append((run.updates, run.steps))
         if run.steps > 1000 and not saved:
             run.save()
+        if len(versions) > 5 and saved and run.steps > 6000:  # a fast machine makes many steps between two calls
+            run.stop()
 
     result = ss.train(
         "CartPole-v1",
         run=tmp_path / "r",
-        total_steps=6000,
+        total_steps=10**8,
         hooks=Object(),
         on_update=on_update,
         on_checkpoint=lambda run, path: saved.append((path, run.steps)),
@@ -96,7 +98,7 @@ def test_a_callback_changes_options_and_stops(tmp_path: Path) -> None:
             with pytest.raises(ss.ConfigError, match="learning_rate"):
                 run.change(algo={"learnin_rate": 1})
             run.change(algo={"learning_rate": 1e-5})
-        elif run.steps > 4000:
+        elif run.steps > 4000 and run.metrics.get("learning_rate", 1) < 1e-4:
             run.stop("seen enough")
 
     result = ss.train("CartPole-v1", run=tmp_path / "r", total_steps=10**8, on_update=on_update, **QUICK)
@@ -107,6 +109,16 @@ def test_a_callback_changes_options_and_stops(tmp_path: Path) -> None:
     assert rates[0] > 1e-4
     assert rates[-1] == pytest.approx(1e-5, rel=0.1)
     assert ss.replay(tmp_path / "r").identical
+
+
+@pytest.mark.trains
+def test_a_stop_after_a_change_is_the_reason_of_the_end(tmp_path: Path) -> None:
+    callbacks = {
+        "on_update": lambda run: run.change(algo={"learning_rate": 1e-5}),
+        "on_checkpoint": lambda run, _: run.stop("seen enough"),
+    }
+    result = ss.train("CartPole-v1", run=tmp_path / "r", total_steps=10**8, verdict=False, **callbacks, **QUICK)
+    assert result.summary["ended"] == "seen enough"
 
 
 @pytest.mark.trains

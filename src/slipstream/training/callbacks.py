@@ -108,6 +108,8 @@ class Progress:
     def stop(self, why: str = "a callback asked for it") -> None:
         """End the run normally, with a checkpoint and a result."""
         self.ending = self.ending or why
+        if self.context.next_options is not None:  # the segment may have ended already, for a change
+            self.context.stop_reason = self.ending
 
     def save(self) -> None:
         """Write a checkpoint soon."""

@@ -28,6 +28,8 @@ class Reporting:
         first = loaded.state["steps"] + 1 if loaded is not None else None
         self.writer = Writer(context.directory, run.watch, context.parts.pieces, first, context.log)
         self.next_memory = self.next_metrics = 0.0
+        self.first_version = context.store.progress()[0]
+        self.awaits_first_update = True
         self.disk_full, self.torn_reads = False, 0
         self.has_told_of_masks = loaded is not None
         self.is_game = has_opponents(context)
@@ -36,6 +38,9 @@ class Reporting:
     def poll(self, last_checkpoint: float) -> None:
         """Measure what is due. Memory is measured more often after a checkpoint, whose time is `time.monotonic`."""
         now, context = time.monotonic(), self.context
+        if self.awaits_first_update and context.store.progress()[0] > self.first_version:
+            self.awaits_first_update = False
+            self.next_memory = now  # all processes are at work now, and a short run may end before the next turn
         if now >= self.next_memory:
             self.measure_memory()
             took = time.monotonic() - now  # 10 ms for each process that has PyTorch: at most a fiftieth of the time
