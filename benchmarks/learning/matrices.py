@@ -12,7 +12,7 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.examination import probe
+from slipstream.examination import play_facts, probe
 
 MOVES = np.array([(-1, 0), (0, 1), (1, 0), (0, -1), (0, 0)])
 
@@ -283,7 +283,7 @@ def recognize_tables(make: Callable[[], Any], steps: int, seed: int) -> tuple[st
     objects = UserObjects(env=make)
     run, env = probe.open_environment(Run("matrix", algorithm="ppo", total_steps=steps, seed=seed).as_new(), objects)
     with closing(env):
-        tables = probe.collect_facts(run, probe.play(run, objects, env), relabels=False).tables
+        tables = play_facts.collect_facts(run, probe.play(run, objects, env), relabels=False).tables
     return tables.names if tables.is_certain else ()
 
 

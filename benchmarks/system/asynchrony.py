@@ -6,7 +6,7 @@ cores: steps/s on two cores against one, in turns (Linux), beside the rule sync.
 simulators: the whole call on simulators that wait off the CPU, as a fraction of the speed that they have if none is
 ever idle, beside Stable-Baselines3's PPO with SubprocVecEnv (extra bench).
 off_policy: the same under XQC. Both parts leave out the verdict, whose episodes are not counted as steps.
-workers: scores with 1, 2, 8 and 32 workers; 0 is random play and 1 the environment's reference rule.
+workers: scores with 1, 2, 8 and 32 workers; 0 is random play and 1 the environment's controller.
 waits: the same on simulators that wait, with 20,000 steps.
 objectives: the decoupled objective beside the default one.
 race: return against wall time on 16 uneven simulators, beside Stable-Baselines3, as docs/images/simulators.png.
@@ -292,7 +292,7 @@ def race(seeds: int, only: list[str]) -> None:
             mean = np.convolve(returns, np.ones(row.count) / row.count, "valid")
             axes.plot(seconds[row.count - 1 :], mean, f"C{colour}", linewidth=1.2, label=None if seed else name)
         print(f"{name}: {median_and_range([curve[-1][0] for curve in curves], '.0f')} s")
-    axes.axhline(high, color="grey", linestyle="--", linewidth=1, label="reference rule")
+    axes.axhline(high, color="grey", linestyle="--", linewidth=1, label="a hand-written controller")
     axes.axhline(low, color="grey", linestyle=":", linewidth=1, label="random play")
     axes.set(xlabel="wall time, s", ylabel=f"mean return of {row.count} episodes", xlim=0)
     axes.set_title(f"{row.steps:,} steps of a thermostat on {row.count} uneven simulators, {seeds} seeds", size=11)

@@ -17,7 +17,7 @@ from plans import plan_for
 import slipstream as ss
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
-from slipstream.examination import probe
+from slipstream.examination import play_facts, probe
 from slipstream.experience.normalizer import Normalizer
 from slipstream.exploration.counts import Counts
 from slipstream.exploration.state_hash import StateHash
@@ -81,7 +81,7 @@ def facts(env: Any, **options: Any) -> Any:
     run, opened = probe.open_environment(
         run_from_dict({"algorithm": "ppo", "total_steps": 40_000, **options}).as_new(), objects
     )
-    return probe.collect_facts(run, probe.play(run, objects, opened), relabels=False)
+    return play_facts.collect_facts(run, probe.play(run, objects, opened), relabels=False)
 
 
 def configured(env: Any, **options: Any) -> Run:

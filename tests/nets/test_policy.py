@@ -396,6 +396,15 @@ def test_a_torso_that_does_not_fit_is_rejected(torso, said):
     assert said in str(e.value)
 
 
+@pytest.mark.parametrize(
+    ("torso", "said"),
+    [(helpers.Nameless, "^torso: Nameless must return"), (helpers.Batched, "^torso: Batched changes its buffer")],
+)
+def test_a_provided_torso_is_not_called_by_the_name_of_the_presets(torso, said):
+    with pytest.raises(ConfigError, match=said):
+        Policy((4,), CATEGORICAL, Net(torso="biasfree"), torso)
+
+
 def test_head_sizes_are_the_outputs():
     for head in (Head("categorical", (7,)), Head("multi", (2, 3)), Head("gaussian", (1, 1, 1))):
         policy, _, _ = helpers.network(head)

@@ -17,7 +17,7 @@ from slipstream.config.facts import Facts
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.families.board_games import rows as boards
-from slipstream.examination import probe
+from slipstream.examination import play_facts, probe
 from slipstream.nets.torsos.board.sizes import is_board
 from slipstream.planning.defaults import derive
 from slipstream.training.features.self_play.hooks import Hooks
@@ -121,7 +121,7 @@ def test_openings_that_mostly_end_the_game_get_a_note() -> None:
 def examine(game: str, **options: Any) -> Facts:
     pytest.importorskip("pyspiel")
     run, env = probe.open_environment(Run(f"openspiel:{game}", total_steps=10_000, **options), UserObjects())
-    return probe.collect_facts(run, probe.play(run, UserObjects(), env), False)
+    return play_facts.collect_facts(run, probe.play(run, UserObjects(), env), False)
 
 
 @pytest.mark.parametrize("options", [{"init": "runs/earlier"}, {"random_opening": 15}])

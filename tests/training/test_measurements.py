@@ -16,7 +16,7 @@ import slipstream as ss
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.random_actions import sample_random_actions
 from slipstream.envs.remote import Local
-from slipstream.examination import copy_comparison, planning, probe
+from slipstream.examination import copy_comparison, planning, play_facts, probe
 from slipstream.examination.shared_state import SeededCopy, find_shared_state
 from slipstream.examination.step_cost import StepCost
 
@@ -104,7 +104,7 @@ def test_independent_copies_are_compared_with_one_reset_each(shared: str) -> Non
     run, env = probe.open_environment(ss.Run(env="regulator", total_steps=2_000), objects)
     played = probe.play(run, objects, env)
     world["resets"] = 0
-    facts = copy_comparison.compare_copies(run, objects, env, played, probe.collect_facts(run, played, False))
+    facts = copy_comparison.compare_copies(run, objects, env, played, play_facts.collect_facts(run, played, False))
     env.close()
     assert ("share state" in facts.conflict, world["resets"] == 2) == (bool(shared), not shared)
 

@@ -32,7 +32,7 @@ from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.wrappers.delegate import strip_wrappers
 from slipstream.errors import USER_ERRORS, ConfigError, SlipstreamError, abbreviate_value, convert_exit
-from slipstream.examination import probe, random_play, shared_state
+from slipstream.examination import play_facts, probe, random_play, shared_state
 from slipstream.examination.copy_comparison import UNOPENED
 from slipstream.examination.planning import make_request, plan_run
 from slipstream.examination.precision import decide_precision
@@ -276,7 +276,7 @@ def _test_seeding(run: Run, objects: UserObjects, played: RandomPlay) -> Seeding
 
 def _play_longer(env: Any, played: RandomPlay, rng: np.random.Generator) -> RandomPlay:
     """Play more than a small budget allows the run itself, unless the run's own play has taken long enough."""
-    if played.seconds > RANDOM_PLAY_SECONDS and played.steps >= probe.MIN_SPARSE_STEPS:
+    if played.seconds > RANDOM_PLAY_SECONDS and played.steps >= play_facts.MIN_SPARSE_STEPS:
         return played
     if played.description.team is None:
         env.encoder = played.description.encoder
@@ -343,7 +343,7 @@ def _check_random_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
         yield Problem("error", played.raised, "handle every action of the action space, or mask the invalid ones")
     if played.not_finite:
         yield Problem("error", played.not_finite, "return finite numbers; rollouts with NaN are not learned from")
-    if unsaved := probe.explain_unsaved_statistics(played):
+    if unsaved := play_facts.explain_unsaved_statistics(played):
         yield Problem("warning", *unsaved.split("; "))
     for text in filter(None, (feature.describe_out_of_bounds() for feature in played.features)):
         yield Problem("warning", text, "widen the observation space, or clip the observation")

@@ -14,7 +14,6 @@ from pathlib import Path
 from weakref import WeakKeyDictionary
 
 import numpy as np
-from gymnasium import spaces
 
 from slipstream.algos.compiled import has_kernels
 from slipstream.assembly.environment import make_environment, seed_worker
@@ -33,26 +32,22 @@ from slipstream.envs.core.goals import find_outermost_method
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.native_vector import FirstOfBatch, find_functional, find_native
 from slipstream.envs.core.privileged import find_usual_entries, separate_entries
-from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
-from slipstream.envs.description import Description, describe
+from slipstream.envs.description import describe
 from slipstream.envs.families.turn_based.game import MAX_MOVES
 from slipstream.envs.remote import Remote
 from slipstream.envs.seeding import get_global_generators
 from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed, SlipstreamError
-from slipstream.examination import copy_comparison, history, random_play, same_steps
-from slipstream.examination.action_order import is_action_ordered
-from slipstream.examination.competition import find_teams
+from slipstream.examination import copy_comparison, random_play, same_steps
 from slipstream.examination.concurrent_copy import ConcurrentCopy
 from slipstream.examination.divergence import add_plant_scales
+from slipstream.examination.play_facts import collect_facts, is_expensive, rules_out_random_play
 from slipstream.examination.probe_actions import make_act
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.reuse import add_reuse, has_cheap_copies
 from slipstream.examination.shared_state import SeededCopy
 from slipstream.examination.step_cost import MIN_TIMED_STEPS
-from slipstream.examination.tables.evidence import AMPLE_STEPS, find_tables, needs_evidence
-from slipstream.nets.images import find_small_image_layout
-from slipstream.nets.torsos.board.sizes import is_board
+from slipstream.examination.tables.evidence import AMPLE_STEPS, needs_evidence
 from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.costs import Phase
 from slipstream.planning.decisions.algorithms import rank_algorithms
@@ -73,16 +68,9 @@ from slipstream.workers.entry_points import use_heartbeat_file
 
 MAX_STEPS, MAX_EPISODES = 2_000, 300  # limits of random play; it also takes at most a twentieth of the budget
 MAX_GAME_SECONDS = 10.0  # seconds for which a game with expensive moves is played to its end
-MIN_SPARSE_STEPS = 100  # steps of random play from which equal returns mean sparse rewards
-EPISODES_PER_LUCKY_GOAL = 20  # episodes for each one that finds a goal, from which that is luck
-MAX_STORED_RANGES = 512  # the most features whose ranges the configuration stores
-MAX_DISTINCT_COSTS = 3  # the most distinct rewards that count as fixed costs
-MAX_CATEGORIES = 32  # distinct bytes in a small grid up to which they are not brightness
 MAX_EXPENSIVE_STEPS, MAX_EXPENSIVE_SECONDS = 200, 3.5  # of random play
 EXPENSIVE_COUNTS = (MIN_TIMED_STEPS, 25, 50, 100)  # only these, so that a slightly slower step gives the same count
 MIN_HURRIED_STEPS = 3  # of random play, however short the limit of time
-MIN_HISTORY_STEPS = 100  # from which finding no use for the history is evidence
-MAX_MEAN_TO_RANGE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 RETIMED_STEPS, MAX_RETIMED_SECONDS = 200, 5e-4
 BATCH_CALL_SECONDS = 15e-6  # of a step that many environments would share
 _costs = WeakKeyDictionary[Environment, tuple[float, float]]()  # the MiB and the seconds that making it has taken
@@ -132,7 +120,7 @@ def play(
         return _stop_if_late(played, seconds) or _costs_too_much(run, played, seconds_of_episodes)
 
     rng = np.random.default_rng(derive_seeds(run, Role.EVALUATION, 4))
-    if _rules_out_random_play(run, describe(env)):
+    if rules_out_random_play(run, describe(env)):
         return _follow_start(run, objects, env, seconds)
     steps = max(min(MAX_STEPS, run.total_steps // 20), 2 * MIN_TIMED_STEPS * env.agents) if run.total_steps else 0
     if steps and needs_evidence(describe(env)) and not run.exclusive:
@@ -143,17 +131,11 @@ def play(
     return played
 
 
-def _rules_out_random_play(run: Run, env: Description) -> bool:
-    """Random actions may harm a real machine, which a game in turns is only if it exists once."""
-    is_harmless = (env.turns or env.two_players) and not (run.exclusive or run.base)
-    return run.has_start and not is_harmless
-
-
 def _finish_one_game(run: Run, env: Environment, rng: np.random.Generator) -> RandomPlay:
     """Play on, so that a game that never ends is rejected now. Only a game with expensive moves is given up."""
 
     def is_too_slow(played: RandomPlay) -> bool:
-        return played.seconds > MAX_GAME_SECONDS and _is_expensive(run, played) and _has_cost(played, MAX_GAME_SECONDS)
+        return played.seconds > MAX_GAME_SECONDS and is_expensive(run, played) and _has_cost(played, MAX_GAME_SECONDS)
 
     played = random_play.play(env, MAX_MOVES + 1, 1, rng, is_too_slow)
     if not played.returns and is_too_slow(played):
@@ -197,17 +179,13 @@ def _costs_too_much(run: Run, played: RandomPlay, seconds_of_episodes: float) ->
     if played.returns and steps >= MAX_EXPENSIVE_STEPS and played.seconds > seconds_of_episodes:
         return True
     if steps in EXPENSIVE_COUNTS:  # the next count would take too long
-        return _has_cost(played, MAX_EXPENSIVE_SECONDS / 2) and _is_expensive(run, played)
-    return steps > 0 and steps % MAX_EXPENSIVE_STEPS == 0 and _is_expensive(run, played)
+        return _has_cost(played, MAX_EXPENSIVE_SECONDS / 2) and is_expensive(run, played)
+    return steps > 0 and steps % MAX_EXPENSIVE_STEPS == 0 and is_expensive(run, played)
 
 
 def _has_cost(played: RandomPlay, seconds: float) -> bool:
     """Tell whether its steps are worth so much time, without the time in which they have waited for a core."""
     return len(played.cost.samples) * (played.cost.seconds or 0.0) >= seconds
-
-
-def _is_expensive(run: Run, played: RandomPlay) -> bool:
-    return bool(played.cost.expensive) if run.step_cost is None else run.step_cost == "expensive"
 
 
 def _add_batch_facts(run: Run, env: Environment, facts: Facts) -> Facts:
@@ -216,12 +194,12 @@ def _add_batch_facts(run: Run, env: Environment, facts: Facts) -> Facts:
     if native is None:
         return facts
     seconds = facts.step_seconds / native.copies
-    is_expensive = classify_step_cost(seconds) is CostClass.EXPENSIVE if run.step_cost is None else facts.expensive
+    expensive = classify_step_cost(seconds) is CostClass.EXPENSIVE if run.step_cost is None else facts.expensive
     return replace(
         facts,
         step_seconds=seconds,
         batched_step_seconds=seconds,
-        expensive=is_expensive,
+        expensive=expensive,
         is_resizable=find_functional(env) is not None,
         has_one_seed=not takes_copy_seeds(native.env),
         is_on_device=native.is_on_device,
@@ -246,164 +224,6 @@ def add_copy_costs(run: Run, objects: UserObjects, env: Environment, played: Ran
     first_step = sum(played.cost.samples[0]) if played.cost.samples else 0.0
     seconds += played.reset_seconds + max(0.0, first_step - facts.step_seconds)
     return replace(facts, copy_mib=mib, open_seconds=seconds, costly_copies=takes_index, takes_index=takes_index)
-
-
-def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
-    """Collect the facts for the derived configuration; `relabels` says that the environment has `compute_reward`."""
-    d = played.description
-    boxes = [leaf for leaf in list_leaves(d.action_space) if isinstance(leaf, spaces.Box)]
-    space = d.observation_space
-    grid = d.images and isinstance(space, spaces.Box) and bool(space.low.min() >= -1 and space.high.max() <= 1)
-    hidden = history.detect_hidden_state(played.transitions) if played.transitions is not None else ""
-    problems = [
-        played.raised,
-        played.not_finite,
-        played.blind,
-        played.describe_forced_actions(),
-        played.unfinished,
-        explain_unsaved_statistics(played),
-        *(f.describe_out_of_bounds() for f in played.features),
-    ]
-    offset, scale = _choose_observation_affine(played) if not d.goals else ((), ())
-    stops = {Phase.RANDOM_PLAY: played.is_stopped, Phase.SAMPLING: played.samples.is_stopped}
-    teams, has_doubtful_teams = find_teams(d, played.agent_rewards)
-    return Facts(
-        actions=d.head.kind if d.head.choices else "gaussian",
-        bounded=all(find_bounded_components(box).all() for box in boxes),
-        features=int(np.prod(d.shape)),
-        bytes=d.dtype == np.uint8 or grid,
-        images=d.images,
-        codes=1 < len(played.grid_values) <= MAX_CATEGORIES,
-        goals=d.relabels and relabels,
-        agents=d.agents,
-        policies=run.policies,
-        two_players=d.two_players,
-        turns=d.turns,
-        mixed_strategies=d.mixed_strategies,
-        largest=played.largest,
-        length=float(np.mean(played.lengths or 0)),
-        hidden=hidden,
-        sparse=return_without_goal(played),
-        ranges=_measure_ranges(played),
-        dimensions=d.head.deviations,
-        expensive=_is_expensive(run, played),
-        offset=offset,
-        scale=scale,
-        penalizes_termination=played.penalizes_termination,
-        waits=bool(played.cost.waits),
-        step_seconds=played.cost.seconds or 0.0,
-        action_seconds=played.action_seconds,
-        unmeasured=_list_unmeasured(run, played, bool(hidden)),
-        lockstep=0 if _is_expensive(run, played) and not (played.lengths or played.episode_steps) else played.lockstep,
-        vector_size=played.vector_size,
-        privileged=tuple(run.privileged or ()),
-        masks=played.masks,
-        has_plain_actions=not d.decoder.parts,
-        returns=tuple(r for r in played.returns if np.isfinite(r)),
-        warnings=tuple(filter(None, problems))[:3],
-        ordered=not run.has_start and is_action_ordered(d.head, played.samples),
-        tables=find_tables(d, played.samples, run.net),
-        teams=teams,
-        has_doubtful_teams=has_doubtful_teams,
-        has_board=_has_board(d),
-        stopped=tuple(phase.title for phase, is_stopped in stops.items() if is_stopped),
-    )
-
-
-def _has_board(env: Description) -> bool:
-    """A multi-agent environment has no small images, so the size of its board is tested here."""
-    is_game = env.two_players or (env.turns and find_small_image_layout(env.shape) is not None)
-    return is_game and env.dtype != np.uint8 and is_board(env.shape)
-
-
-def _list_unmeasured(run: Run, played: RandomPlay, found_hidden_state: bool) -> dict[str, str]:
-    """Return `Facts.unmeasured`."""
-    described, unmeasured = played.description, {}
-    too_short = f"random play had only {played.steps:,} steps"
-    if _rules_out_random_play(run, described):
-        too_short = f"{'base' if run.base else 'init'} rules out random play"
-    if played.cost.seconds is None:
-        unmeasured["step_seconds"] = too_short
-    if not random_play.is_small(described):
-        unmeasured["hidden"] = f"the test needs one agent with at most {history.MAX_FEATURES} features and actions"
-    elif played.steps < MIN_HISTORY_STEPS and not found_hidden_state:
-        unmeasured["hidden"] = too_short
-    if played.steps < MIN_SPARSE_STEPS and described.team is None and not described.two_players:
-        unmeasured["sparse"] = too_short
-    return unmeasured
-
-
-def return_without_goal(played: RandomPlay) -> float | None:
-    """Return the best return that the observed rewards can add up to, if random play found no reward to seek.
-
-    That is so if its returns were equal. It is also so if it met only a few fixed costs in states that repeat, as in a
-    maze with traps: the policy would learn to avoid those costs, and never look further. A rare success does not count.
-    """
-    if played.steps < MIN_SPARSE_STEPS or played.description.team is not None or played.description.two_players:
-        return None
-    lucky = len(played.returns) // EPISODES_PER_LUCKY_GOAL
-    returns, rewards = sorted(played.returns)[: len(played.returns) - lucky], set(played.rewards)
-    if sum(r > 0 for r in played.rewards) <= lucky:
-        rewards = {r for r in rewards if r <= 0}
-    if len(set(returns) if len(returns) > 1 else rewards) == 1:
-        return max(filter(np.isfinite, returns), default=0.0)
-    if (
-        0 < len(rewards) <= MAX_DISTINCT_COSTS
-        and all(r <= 0 for r in rewards)
-        and 2 * len(played.states) <= played.steps
-    ):
-        return max(rewards) * max(played.lengths, default=played.steps)
-    return None
-
-
-def _measure_ranges(played: RandomPlay) -> tuple[float, ...]:
-    """Measure `Run.explore_ranges` from random play; one-hot features range from 0 to 1."""
-    if not played.features or not played.steps or played.description.images:
-        return ()
-    if (floats := played.description.encoder.floats) > MAX_STORED_RANGES:
-        return ()
-    low, high = np.zeros(floats), np.ones(floats)
-    for feature in played.features:
-        low[feature.place], high[feature.place] = np.nan_to_num(feature.low), np.nan_to_num(feature.high)
-    return (*low.tolist(), *high.tolist())
-
-
-def explain_unsaved_statistics(played: RandomPlay) -> str:
-    """The problem with a wrapper that normalizes by statistics of its own, in words; empty if there is none."""
-    names = {kind.__name__ for wrapper in played.wrappers for kind in wrapper.__mro__}
-    if "NormalizeObservation" in names:
-        return (
-            "the statistics of the wrapper NormalizeObservation are not saved with the policy, so evaluation and "
-            "export give it other inputs than training did; leave the wrapper out, as Slipstream normalizes "
-            "observations itself"
-        )
-    if "NormalizeReward" in names:
-        return (
-            "the wrapper NormalizeReward changes the returns that are reported, differently in each environment; leave "
-            "it out, as Slipstream normalizes rewards itself"
-        )
-    return ""
-
-
-def _choose_observation_affine(played: RandomPlay) -> tuple[tuple[float, ...], tuple[float, ...]]:
-    """Choose `observation_offset` and `observation_scale` for features that running statistics cannot normalize.
-
-    They come too late for a feature that float32 rounds, and floats beside images have none.
-    """
-    apart = played.description.images_apart
-    if not played.features or not played.steps:
-        return (), ()
-    offset, scale = np.zeros(played.description.encoder.floats), np.ones(played.description.encoder.floats)
-    for feature in played.features:
-        middle, half = np.nan_to_num((feature.high + feature.low) / 2), np.nan_to_num((feature.high - feature.low) / 2)
-        if apart:
-            size = np.where(half > 0, half, np.abs(middle))
-            offset[feature.place], scale[feature.place] = middle, np.divide(1, size, np.ones_like(size), where=size > 0)
-        elif not np.can_cast(feature.space.dtype, np.float32):
-            offset[feature.place] = np.where((half > 0) & (np.abs(middle) > MAX_MEAN_TO_RANGE * half), middle, 0)
-    if not apart:
-        return tuple(offset.tolist()) if offset.any() else (), ()
-    return tuple(offset.tolist()), tuple(scale.tolist())
 
 
 def computes_goal_rewards(env: Environment) -> bool:

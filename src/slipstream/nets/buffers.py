@@ -14,7 +14,7 @@ from slipstream.nets.frozen import has_running_statistics, set_module_mode
 TRIAL_BATCH = 4
 
 
-def freeze_buffers(torso: nn.Module, shape: tuple[int, ...], name: str, option: str = "net.torso") -> None:
+def freeze_buffers(torso: nn.Module, shape: tuple[int, ...], name: str, option: str) -> None:
     """Turn finite float32 buffers into parameters without a gradient, so that checkpoints and policy files hold them.
 
     Raises:

@@ -255,20 +255,22 @@ def make_torso(
     """
     if parts is not None:
         return Joined(parts, net)
+    # With a torso that is provided, `net.torso` still has the name of the built-in one that it replaces.
+    option, name = "torso", getattr(provided, "__name__", "the factory")
     if provided is None:
         kind = _find_kind(shape, net)
         if kind is not None:
             return kind.make_module(Inputs(shape, tables=tables), net)
         provided = _import_torso(net.torso)
+        option, name = "net.torso", net.torso
     torso = provided(shape)
     if not isinstance(torso, nn.Module) or not hasattr(torso, "out_features"):
         raise ConfigError(
-            f"net.torso: {net.torso} must return an nn.Module with an attribute out_features; "
-            "a whole network is for network="
+            f"{option}: {name} must return an nn.Module with an attribute out_features; a whole network is for network="
         )
     if net.fixed_modules:
         mark_fixed_modules(torso)
-    freeze_buffers(torso, shape, net.torso)
+    freeze_buffers(torso, shape, name, option)
     return torso
 
 

@@ -18,7 +18,7 @@ from slipstream.config.step_cost import EXPENSIVE_SECONDS
 from slipstream.envs.core.infos import MASK
 from slipstream.envs.description import Description, describe
 from slipstream.envs.random_actions import sample_random_actions
-from slipstream.examination import probe, random_play
+from slipstream.examination import play_facts, probe, random_play
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.experience.streams import Report
@@ -86,7 +86,7 @@ class FirstEpisodes:
             played = random_play.play(env, self.steps, self.steps, self.rng, lambda _: False, get_recorded_action)
         env.close()
         played.cost = self.cost  # of the program's steps, not of their recording
-        return replace(probe.collect_facts(run, played, relabels=False), expensive=expensive, lockstep=0)
+        return replace(play_facts.collect_facts(run, played, relabels=False), expensive=expensive, lockstep=0)
 
 
 class _Episode:
