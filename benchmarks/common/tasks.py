@@ -39,18 +39,31 @@ class Task:
 
 
 HIDDEN = "slipstream/CartPoleHidden-v1"
-PPO = ("--algorithm", "ppo")
+
+
+def choose_algorithm(env: str, algorithm: str, target: float, published: str = "-") -> Task:
+    """Make the task of an algorithm that is not the preset's own."""
+    return Task(env, target, published, options=("--algorithm", algorithm), label=f"{env}, {algorithm.upper()}")
+
+
 TASKS = [
-    Task("CartPole-v1", 475, "500 (A2C, 500 k)"),
+    Task("CartPole-v1", 475, "500 (A2C, 500 k)", label="CartPole-v1, A3C"),
     Task(HIDDEN, 400, "-", label="CartPoleHidden-v1, LSTM"),
     Task(HIDDEN, 150, "-", above=False, options=("--net.core", "none"), label="CartPoleHidden-v1, MLP"),
     Task("Pendulum-v1", -200, "-172 (PPO, 100 k)", label="Pendulum-v1, PPO"),
-    Task("Acrobot-v1", -90, "-83 (A2C, 500 k)"),
+    Task("Acrobot-v1", -90, "-83 (A2C, 500 k)", label="Acrobot-v1, A3C"),
     Task("LunarLander-v3", 200, "156 (A2C, 200 k), 242 (PPO, 1 M)", label="LunarLander-v3, PPO"),
-    Task("CartPole-v1", 475, "500 (PPO, 100 k)", options=PPO, label="CartPole-v1, PPO"),
-    Task("Pendulum-v1", -200, "-163 (A2C, 1 M)", options=("--algorithm", "a3c"), label="Pendulum-v1, A3C"),
-    Task("Acrobot-v1", -90, "-74 (PPO, 1 M)", options=PPO, label="Acrobot-v1, PPO"),
-    Task("LunarLander-v3", 200, "156 (A2C, 200 k)", options=("--algorithm", "a3c"), label="LunarLander-v3, A3C"),
+    choose_algorithm("CartPole-v1", "ppo", 475, "500 (PPO, 100 k)"),
+    choose_algorithm("CartPole-v1", "a2c", 475, "500 (A2C, 500 k)"),
+    choose_algorithm("CartPole-v1", "impala", 475),
+    choose_algorithm("CartPole-v1", "appo", 475),
+    choose_algorithm("Pendulum-v1", "a3c", -200, "-163 (A2C, 1 M)"),
+    choose_algorithm("Pendulum-v1", "sac", -200, "-157 (SAC, 20 k)"),
+    choose_algorithm("Pendulum-v1", "td3", -200),
+    choose_algorithm("Pendulum-v1", "tqc", -200),
+    choose_algorithm("Acrobot-v1", "ppo", -90, "-74 (PPO, 1 M)"),
+    choose_algorithm("LunarLander-v3", "a3c", 200, "156 (A2C, 200 k)"),
+    choose_algorithm("LunarLander-v3", "dqn", 200),
     Task("MountainCarContinuous-v0", 90, "91 (A2C, 100 k), 88 (PPO, 20 k)"),
 ]
 
