@@ -1,7 +1,7 @@
-"""Draw the learning curves of README.md: CartPole under each update rule, against steps and wall time.
+"""Draw learning curves: of given runs, or of CartPole under each update rule, against steps and wall time.
 
-    python -m benchmarks.learning.picture --seeds 5 --out docs/images/cartpole.png
-    python -m benchmarks.learning.picture --runs runs/pong-0 runs/pong-1 --target 18 --out docs/images/pong.png
+    python -m benchmarks.learning.picture --seeds 5 --out cartpole.png
+    python -m benchmarks.learning.picture --runs runs/pong-0 runs/pong-1 --target 18 --out pong.png
     python -m benchmarks.learning.picture --runs runs/reach --video runs/reach/videos/a.mp4 --out docs/images/reach.png
 
 Every curve is of real runs made by this command (extra `plot`): the median over seeds of the mean return of

@@ -281,7 +281,7 @@ def race(seeds: int, only: list[str]) -> None:
     import matplotlib.pyplot as plt
 
     row, (low, high) = Simulators(16), ends(workaday.Thermostat)
-    figure, axes = plt.subplots(figsize=(7, 3.6), layout="constrained")
+    figure, axes = plt.subplots(figsize=(7, 4.1), layout="constrained")
     sides = {
         "Slipstream": [ours(row, seed).curve for seed in range(seeds)],
         "Stable-Baselines3, SubprocVecEnv": [theirs(row, seed, 200)[1] for seed in range(seeds)],
@@ -296,7 +296,7 @@ def race(seeds: int, only: list[str]) -> None:
     axes.axhline(low, color="grey", linestyle=":", linewidth=1, label="random play")
     axes.set(xlabel="wall time, s", ylabel=f"mean return of {row.count} episodes", xlim=0)
     axes.set_title(f"{row.steps:,} steps of a thermostat on {row.count} uneven simulators, {seeds} seeds", size=11)
-    axes.legend(loc="lower right", frameon=False)
+    figure.legend(loc="outside lower center", ncols=2, frameon=False)
     figure.savefig(PICTURE, dpi=110)
 
 

@@ -335,13 +335,13 @@ def test_the_tank_among_the_examples_is_the_tutorials() -> None:
 
 def test_the_figures_of_the_readme_are_the_headlines() -> None:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    rows = {row[0]: row[1:4] for row in table("benchmarks/RESULTS.md", "Headlines")}
-    assert f"PPO makes {rows['PPO on Pendulum, steps/s'][-1]} times" in readme
-    ours, theirs, _ = (cell.split()[0] for cell in rows["PPO on eight mock simulators: their utilization"])
-    assert f"busy {ours} of the time, against {theirs}" in readme
-    plants = table("benchmarks/RESULTS.md", "Learning")
-    outcomes, stresses_won = ([seed for row in plants for seed in row[column].split(" · ")] for column in (2, 4))
-    assert f"{outcomes.count('won')} of {len(outcomes)} runs beat a tuned PID" in readme
+    network = table("benchmarks/RESULTS.md", "Your own network")[0]
+    assert f"trains {network[4]} times as fast as in a textbook A3C" in readme
+    seconds = sorted(map(int, table("benchmarks/RESULTS.md", "Batched simulators")[0][1].split(" · ")))
+    assert f"its return in {seconds[0]} to {seconds[-1]} seconds" in readme
+    unseen = table("benchmarks/RESULTS.md", "Unseen simulators")
+    outcomes, stresses_won = ([seed for row in unseen for seed in row[column].split(" · ")] for column in (3, 5))
+    assert f"{outcomes.count('won')} of {len(outcomes)} runs beat the authors' controller" in readme
     assert f"{stresses_won.count('6')} of the winners still win under each of six stresses" in readme
 
 
@@ -498,7 +498,7 @@ def test_names_of_code_exist(page: str) -> None:
 
 def table(page: str, heading: str) -> list[list[str]]:
     """Rows of the first table under a heading, without the head; cells without backticks."""
-    section = (ROOT / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    section = (ROOT / page).read_text().split(f"## {heading}\n")[1].split("\n## ")[0]
     rows = re.search(r"(^\|.*\n?)+", section, re.M)[0].splitlines()[2:]
     return [[cell.strip().strip("`") for cell in row.strip().removeprefix("|").split("|")] for row in rows]
 

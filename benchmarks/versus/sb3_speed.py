@@ -1,6 +1,6 @@
-"""Measure the headlines of speed with each algorithm's default options, and write them into RESULTS.md.
+"""Measure the speed beside Stable-Baselines3 with each algorithm's default options, and write it into RESULTS.md.
 
-    python -m benchmarks.headlines [--parts simulators ppo ...] [--seeds 3]
+    python -m benchmarks.versus.sb3_speed [--parts simulators ppo ...] [--seeds 3]
 
 Rows that are not measured keep their figures. For steps/s, Stable-Baselines3 gets the network, batch and number of
 updates that Slipstream chose, and neither side's start is counted.
@@ -24,7 +24,7 @@ from benchmarks.system import asynchrony
 from slipstream.algos import ppo
 from slipstream.config.files import load_config
 
-RESULTS = Path(__file__).with_name("RESULTS.md")
+RESULTS = Path(__file__).parents[1] / "RESULTS.md"
 Pair = tuple[float, float]  # ours and the peer's
 
 
