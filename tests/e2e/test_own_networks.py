@@ -22,6 +22,7 @@ from tensorboard.backend.event_processing.event_accumulator import EventAccumula
 
 import slipstream as ss
 from slipstream.cli.main import run as run_command
+from slipstream.nets.kernels import library
 
 pytestmark = pytest.mark.trains
 QUICK = {"total_steps": 600, "workers": 2, "copies": 2, "verdict": False, "show": "none", "backend": "thread"}
@@ -94,6 +95,16 @@ def test_onnx_takes_it(network: Any, tmp_path: Path) -> None:
         ss.export(run, "c")
 
 
+@pytest.mark.skipif(library.get_library() is None, reason="needs the kernels")
+def test_a_network_in_the_kernels_gets_as_many_steps_of_a_test_as_a_built_in_one(tmp_path: Path) -> None:
+    options = QUICK | {"total_steps": 10_000, "verdict": True, "env_kwargs": {"max_episode_steps": 20}}
+    allotted = []
+    for name, network in {"own": own.Separate, "built-in": None}.items():
+        ss.train("CartPole-v1", network=network, run=tmp_path / name, **options)
+        allotted.append(json.loads((tmp_path / name / "allotment.json").read_text())["allotted"]["test"]["steps"])
+    assert allotted[0] == allotted[1]
+
+
 def test_an_instance_starts_from_its_weights_and_they_come_back_for_a_plain_loop(tmp_path: Path) -> None:
     mine = own.WithNormal(3, 1)
     before = copy.deepcopy(mine.state_dict())
@@ -113,8 +124,11 @@ def test_an_instance_starts_from_its_weights_and_they_come_back_for_a_plain_loop
             total += reward
         returns.append(total)
     assert np.mean(returns) == pytest.approx(run.verdict.mean, rel=0.01)
-    events = EventAccumulator(str(tmp_path / "run" / "tensorboard")).Reload()
+    events = EventAccumulator(str(tmp_path / "run" / "tensorboard"), {"histograms": 0}).Reload()
     assert {f"weights/{name}" for name in before} <= {*events.Tags()["histograms"]}
+    for name in before:  # although the run is shorter than `watch.histograms_every`
+        assert events.Histograms(f"weights/{name}")[-1].step == run.steps
+        assert events.Histograms(f"gradients/{name}")[-1].step == run.steps
 
 
 def test_nothing_stored_trains_or_loads_another_network_in_silence(tmp_path: Path, capsys: Any) -> None:

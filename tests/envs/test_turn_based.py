@@ -21,7 +21,7 @@ from slipstream.config.run import UserObjects
 from slipstream.envs import registry
 from slipstream.envs.description import Description, describe
 from slipstream.envs.families.board_games.rows import Boards
-from slipstream.envs.families.turn_based import spiel
+from slipstream.envs.families.turn_based import aec, spiel
 from slipstream.envs.families.turn_based.rows import Turns
 from slipstream.envs.random_actions import sample_random_actions
 from slipstream.errors import ConfigError
@@ -243,3 +243,17 @@ def test_advice_keeps_the_parameters_of_a_game(name: str, advice: str) -> None:
     with pytest.raises(ConfigError) as caught:
         spiel.load(f"openspiel:{name}")
     assert advice in str(caught.value)
+
+
+@pytest.mark.parametrize(("rows", "columns", "planes"), [(4, 4, 2), (3, 3, 2), (6, 7, 2), (5, 5, 17)])
+@pytest.mark.parametrize("axis", [0, 2])
+def test_a_board_is_drawn_alike_with_its_planes_first_or_last(rows: int, columns: int, planes: int, axis: int) -> None:
+    board = np.zeros((rows, columns, planes))
+    board[0, 2, 1] = 1
+    cells = [line.split() for line in aec._format_array(np.moveaxis(board, 2, axis)).splitlines()]
+    assert cells == [["1" if (row, column) == (0, 2) else "." for column in range(columns)] for row in range(rows)]
+
+
+def test_a_board_with_unclear_axes_is_shown_as_its_array() -> None:
+    cube = np.zeros((3, 3, 3))
+    assert aec._format_array(cube) == str(cube)

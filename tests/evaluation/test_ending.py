@@ -52,6 +52,12 @@ def test_every_stored_verdict_ends_with_its_outcome_and_one_step(changes: dict[s
     assert max(map(len, lines)) <= 60
 
 
+def test_a_kept_controller_comes_with_the_lead_that_the_test_cannot_exclude() -> None:
+    kept = replace(WON, comparisons=(LEVEL,), base=PI, base_mean=4.5, learned_mean=5.0)
+    text = " ".join(summarize_verdict(add_decision(kept), "PPO", 80).split())
+    assert "has not beaten it; its lead over the controller is 0.500 (95 % interval -0.500 to 1.50)" in text
+
+
 def test_a_command_is_not_wrapped() -> None:
     command = "`slipstream export 'my runs/a; b' --format policy`"
     text = summarize_verdict(add_decision(replace(WON, advice=f"Train on; {command} writes it.")), "PPO", 40)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from typing import Any
 
 import numpy as np
@@ -165,6 +166,16 @@ def test_a_dictionary_reaches_the_module_by_its_keys() -> None:
     task = make_task(spaces.Dict(a=spaces.Box(0, 1, (1,)), b=spaces.Box(0, 1, (3,))))
     source = with_forward(lambda self, x: own.Separate.forward(self, x["b"]))
     assert "gets a dictionary of a [B, 1], b [B, 3]" in examine(lambda: source(3, 3), task)["description"]
+
+
+def test_an_input_that_the_module_was_not_written_for_gives_no_warning() -> None:
+    task = make_task(spaces.Dict(a=spaces.Box(0, 1, (1,)), b=spaces.Box(0, 1, (3,))))
+    module = with_forward(lambda self, x: own.Separate.forward(self, x["b"]))(3, 3)
+    module.register_buffer("scale", torch.ones(3))  # which makes a trial with a flat tensor necessary
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        examine(module, task)
+    assert not caught
 
 
 def test_what_cannot_be_made_or_shared_is_named() -> None:

@@ -711,7 +711,7 @@ class Run(Compatibility):
         if self.split.inference == "server":
             return (
                 "a run with an inference server cannot be replayed: which observations shared a forward pass, and with "
-                "which weights, is a matter of timing that is not recorded. With split.inference: local it can"
+                "which weights, is a matter of timing that is not recorded. A run without the server can be replayed"
             )
         if self.cluster and self.update_rule.replicated:
             return (

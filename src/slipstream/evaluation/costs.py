@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from slipstream.assembly import compute_path
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import Split, count_listed_episodes
@@ -150,7 +151,7 @@ def classify_steps(finished: FinishedRun, scheduler: Scheduler, make: MakePlayer
     """
     assert finished.env is not None
     found = classify_player_steps(finished.run, finished.facts)
-    if finished.env.images or finished.objects.torso is not None:  # the network takes longer than a negligible step
+    if _has_slow_network(finished):
         found = max(found, CostClass.CHEAP)
     of_training = classify_step_cost(finished.summary.get("step_seconds", np.inf) * finished.env.agents)
     if (finished.facts is not None and finished.facts.step_seconds) or of_training <= found:
@@ -160,6 +161,16 @@ def classify_steps(finished: FinishedRun, scheduler: Scheduler, make: MakePlayer
     with suppress(SlipstreamError), closing(times):  # the test reports it
         return max([found, *map(classify_step_cost, times)])
     return found
+
+
+def _has_slow_network(finished: FinishedRun) -> bool:
+    """Tell whether the network takes longer than a negligible step: one for images, or the user's own in torch."""
+    assert finished.env is not None
+    if finished.env.images:
+        return True
+    if finished.objects.torso is None:
+        return False
+    return isinstance(compute_path.choose(finished.run, finished.objects, finished.env), str)
 
 
 def _time_steps(scheduler: Scheduler, make: MakePlayer) -> Generator[float, None, None]:

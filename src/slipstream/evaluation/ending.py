@@ -8,6 +8,7 @@ from slipstream.config.values import Json
 from slipstream.digits import format_figure
 from slipstream.verdict import result as wording
 from slipstream.verdict.result import UNCHANGED, Verdict, join_sentences
+from slipstream.verdict.statistics.estimate import describe_interval
 from slipstream.watch.python_advice import translate_advice
 from slipstream.watch.terminal import format_duration, is_in_notebook
 from slipstream.watch.wrapping import wrap_words
@@ -110,6 +111,9 @@ def _summarize_comparisons(verdict: Verdict) -> str:
         text += " robustly"
     if verdict.feasible is False:
         text += " within the limits"
-    if withheld := wording.get_base_comparison(verdict).withheld:
-        text += f", as {withheld}"
+    other = wording.get_base_comparison(verdict)
+    if other.withheld:
+        text += f", as {other.withheld}"
+    elif not verdict.is_one_episode and (interval := describe_interval(other.low, other.high)):
+        text += f"; its lead over the controller is {format_figure(other.difference)} ({interval})"
     return text

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from contextlib import suppress
 from copy import deepcopy
 
@@ -41,7 +42,8 @@ def _find_changing_buffer(torso: nn.Module, shape: tuple[int, ...]) -> str:
     for name, module in trial.named_modules():
         if has_running_statistics(module) and module.training:
             return f"{name}.running_mean"
-    with torch.random.fork_rng(devices=[]), torch.no_grad():
+    with torch.random.fork_rng(devices=[]), torch.no_grad(), warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # of an input that the module was not written for
         for dtype in (torch.float32, torch.uint8):
             with suppress(Exception):  # the torso may take only one of the two
                 trial((2 * torch.rand(TRIAL_BATCH, *shape)).to(dtype))

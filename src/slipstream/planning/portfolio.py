@@ -54,7 +54,7 @@ def list_candidates(
         sections = portfolio[name]
         intent = sections.get("any", {}) | sections.get(SECTIONS.get(actions, "continuous"), {})
         if not intent and "any" not in sections:
-            on_skip(name, "it is for other actions")
+            on_skip(name, "it needs another kind of action space")
             continue
         if next(iter(intent.items()), None) == ("algorithm", plan.request.fixed.get("algorithm")):
             continue  # the default is this one

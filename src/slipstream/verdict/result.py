@@ -608,7 +608,8 @@ def describe_risks(verdict: Verdict) -> str:
             sentences.append("The interval allows for more such episodes.")
         else:
             lowest = format_figure(verdict.catastrophe)
-            sentences.append(f"The interval allows for rare returns as low as {lowest}, as in an earlier episode.")
+            source = "which training or an earlier test has met"
+            sentences.append(f"The interval allows for rare returns as low as {lowest}, {source}.")
     return join_sentences(*sentences)
 
 

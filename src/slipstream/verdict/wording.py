@@ -30,7 +30,7 @@ GROUNDS = {
     Ground.REACHES_TARGET: "the policy has reached its target of {target}",
     Ground.BELOW_TARGET: "the policy is below its target of {target}",
     Ground.TARGET_NOT_SHOWN: "the policy is not shown to reach its target of {target}",
-    Ground.NO_OPPONENT: "the run was given no controller to compare the policy with",
+    Ground.NO_OPPONENT: "the run was given no controller or opponent to compare the policy with",
 }
 STEPS = {
     Reason.RATE_IN_ARENA: "{command} rates it",

@@ -35,6 +35,7 @@ class Writer:
         self.metrics = Appender(directory / "metrics.jsonl")
         self.trackers = Trackers(directory, options, log)
         self.next_histograms = 0.0
+        self.histogram_steps = -1
         self.last = -1 if first_step is None else first_step - 1
 
     def accepts(self, metrics: Json) -> bool:
@@ -61,20 +62,28 @@ class Writer:
             every = self.options.histograms_every
             if every and time.monotonic() >= self.next_histograms:
                 self.next_histograms = time.monotonic() + every
-                self._write_histograms(metrics["steps"], store)
+                # A gradient that is still asked for could be written while it is read.
+                self._write_histograms(store, has_gradient=not store.control[Word.SAMPLE_WANTED])
+            if every:  # at every poll, so that the next histograms have a recent gradient
+                store.control[Word.SAMPLE_WANTED] = 1
 
-    def _write_histograms(self, steps: int, store: Store) -> None:
+    def write_last_histograms(self, store: Store) -> None:
+        """Write the histograms of the trained weights, once the workers have stopped."""
+        if self.events is not None and self.options.histograms_every and self.histogram_steps < self.last:
+            with suppress(OSError):
+                self._write_histograms(store, has_gradient=True)
+
+    def _write_histograms(self, store: Store, has_gradient: bool) -> None:
+        steps = self.histogram_steps = self.last
         snapshot = Snapshot(np.zeros(store.layout.weights, np.float32), store.layout.moments)
         store.read(snapshot)
-        # the gradient asked for at the last poll, if a worker has left one
-        gradient = store.gradients[-1] if not store.control[Word.SAMPLE_WANTED] and store.gradients[-1].any() else None
+        gradient = store.gradients[-1] if has_gradient and store.gradients[-1].any() else None
         for name, shape, offset in self.pieces:
             name = name.removeprefix("network.")  # the user's own names
             span = slice(offset, offset + int(np.prod(shape)))
             self.events.write_histogram(f"weights/{name}", steps, snapshot.weights[span])
             if gradient is not None:
                 self.events.write_histogram(f"gradients/{name}", steps, gradient[span])
-        store.control[Word.SAMPLE_WANTED] = 1
         self.events.write_counts("asynchrony/staleness", steps, store.rows[:, Counter.HISTOGRAM :].sum(0))
 
     def close(self, hurry: bool, outcome: Outcome = "finished") -> None:

@@ -4,9 +4,11 @@ process. A subprocess per environment would be slower (see docs/reference/archit
 from __future__ import annotations
 
 import importlib
+import inspect
 import re
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -141,6 +143,7 @@ def make(
     native = spec is not None and spec.vector_entry_point is not None and not spec.additional_wrappers
     try:
         if native and "Jax" not in str(spec.vector_entry_point):
+            _check_vector_arguments(spec, kwargs)
             return Native(
                 lambda: gym.make_vec(spec, num_envs=copies, **copy_argument(kwargs)), copies, seeds, failures, parts
             )
@@ -168,3 +171,12 @@ def explain_missing_extra(reason: str) -> str:
         if word in reason.lower():
             return f" Install it with: pip install 'slipstream-rl[{extra}]'"
     return f" {reason}"
+
+
+def _check_vector_arguments(spec: Any, kwargs: dict[str, Any]) -> None:
+    """Raise TypeError before the constructor does, as Gymnasium 1.1 prints a traceback for a half-made environment."""
+    passed_on = kwargs.keys() - inspect.signature(gym.make_vec).parameters.keys()
+    entry = spec.vector_entry_point
+    creator = entry if callable(entry) else gym.envs.registration.load_env_creator(entry)
+    with suppress(ValueError):  # a compiled class has no signature
+        inspect.signature(creator).bind_partial(**dict.fromkeys(sorted(passed_on)))

@@ -148,7 +148,7 @@ def _verify_plan(plan: Plan, comparison: Comparison, library: Library) -> None:
     except (ValueError, TypeError, RuntimeError, ConfigError):  # the sizes of its layers do not fit each other
         agrees = False
     if not agrees:
-        raise tracing.Uncovered("the way in which the network joins its layers")
+        raise tracing.Uncovered("the way in which the network joins its layers, or an operation outside them")
 
 
 def _can_unroll(comparison: Comparison) -> bool:

@@ -127,8 +127,8 @@ LONG_RUN_DECISIONS = restrict_decisions(
         reason="a good policy's errors and costs may be a ten-thousandth of random play's",
         benchmark="learning.remedies",
         note=lambda case: (
-            f"the statistics follow the last {case.get('normalize_horizon'):,} steps, as errors may shrink "
-            "(normalize_horizon)"
+            f"the normalization follows the last {case.get('normalize_horizon'):,} steps, as observations and rewards "
+            "may shrink while the policy improves (normalize_horizon)"
         ),
     ),
     when=(LONG_RUN,),

@@ -69,7 +69,8 @@ STEP_DECISIONS = (
         reason="the environment's imports are slow",
         benchmark="learning.published.scores",
         note=lambda case: (
-            f"the workers' processes are kept, as the first environment takes {case.facts.open_seconds:.1f} s to open"
+            "the workers' processes stay alive between trials and tests, as a new one takes "
+            f"{case.facts.open_seconds:.1f} s to import and open the environment"
         ),
     ),
     Decision(

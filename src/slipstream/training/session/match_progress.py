@@ -53,7 +53,8 @@ def read_scores(metrics: Json) -> dict[str, float]:
 def describe_scores(results: Sequence[MatchResult]) -> str:
     """Give the points against each opponent, and the mean lead."""
     scores = [f"{100 * each.score:.0f} % in {each.games} games against {each.opponent}" for each in results]
-    return f"{', '.join(scores)}; lead {format_figure(fmean(each.lead for each in results))}"
+    lead = "mean lead over these opponents" if len(results) > 1 else "lead"
+    return f"{', '.join(scores)}; {lead} {format_figure(fmean(each.lead for each in results))}"
 
 
 def _write_results(schedule: MatchSchedule, file: Path) -> None:

@@ -82,6 +82,8 @@ class Reporting:
         if self.writer.accepts(metrics):
             self.writer.write(metrics, context.store)
             context.meter.end_interval()
+        if last:
+            self.writer.write_last_histograms(context.store)
         context.supervisor.log_worker_output()
         self._report_alarms(metrics)
         context.show_warnings()

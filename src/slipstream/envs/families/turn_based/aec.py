@@ -146,9 +146,21 @@ class AecGame:
 
 
 def _format_array(value: Any) -> str:
-    """An array as text; of a board `[rows, columns, planes]` of flags, the number of each cell's first set plane."""
-    if value.ndim == 3 and np.isin(value, (0, 1)).all():
+    """An array as text; of a board with planes of flags, the number of each cell's first set plane."""
+    axis = _find_axis_of_planes(value.shape) if value.ndim == 3 and np.isin(value, (0, 1)).all() else None
+    if axis is not None:
+        value = np.moveaxis(value, axis, -1)
         value = value * ~value.all((0, 1))  # a full plane is a flag, such as whose turn it is
         marks = np.where(value.any(-1), value.argmax(-1).astype(str), ".")
         return "\n".join(" ".join(f"{mark:>2}" for mark in row) for row in marks)
     return str(value.astype(int) if value.dtype == bool else value)
+
+
+def _find_axis_of_planes(shape: tuple[int, ...]) -> int | None:
+    """Take two equal axes for the sides of a board, and else the shorter end for its planes; None if both ends fit."""
+    first, middle, last = shape
+    if first == last:
+        return None
+    if middle in (first, last):
+        return 2 if middle == first else 0
+    return 0 if first < last else 2
