@@ -98,4 +98,8 @@ def derive_long_run(facts: Facts, asked: Options, batch: int) -> Derived:
     options["normalize_horizon"] = horizon
     if "normalize_horizon" in asked:
         return options, []
-    return options, [f"the statistics follow the last {horizon:,} steps, as errors may shrink (normalize_horizon)"]
+    note = (
+        f"the normalization follows the last {horizon:,} steps, as observations and rewards "
+        "may shrink while the policy improves (normalize_horizon)"
+    )
+    return options, [note]

@@ -608,8 +608,7 @@ def describe_risks(verdict: Verdict) -> str:
             sentences.append("The interval allows for more such episodes.")
         else:
             lowest = format_figure(verdict.catastrophe)
-            source = "which training or an earlier test has met"
-            sentences.append(f"The interval allows for rare returns as low as {lowest}, {source}.")
+            sentences.append(f"The interval allows for rare returns as low as {lowest}, as in an earlier episode.")
     return join_sentences(*sentences)
 
 
