@@ -52,8 +52,8 @@ lint: $(VENV)/.dev
 # One process more than there are cores, as tests wait, too. Tests that measure time follow, one at a time.
 PYTEST := $(BIN)/python -m pytest
 PROCESSES := $(shell n=$$(getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1); echo $$((n < 8 ? n + 1 : 8)))
-test test-all guarantees: export OPENBLAS_NUM_THREADS := 1
-test test-all guarantees: export OMP_NUM_THREADS := 1
+test test-all guarantees evidence-cases: export OPENBLAS_NUM_THREADS := 1
+test test-all guarantees evidence-cases: export OMP_NUM_THREADS := 1
 
 # Lint, types, every quick test that trains nothing, and a few real runs. Tests of extras that are missing are skipped.
 test: $(VENV)/.dev
@@ -93,7 +93,8 @@ evidence-learning: $(VENV)/.all
 	$(PYTEST) -m "slow or not slow" benchmarks/learning
 
 evidence-cases: extras  # SHARD=2/4 runs the second of four parts
-	$(PYTEST) -m "slow and not guarantee"
+	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "slow and not guarantee and not quiet" --durations 10
+	$(PYTEST) -m "slow and not guarantee and quiet" || [ $$? = 5 ]  # 5: this shard has no such test
 
 extras: $(VENV)/.all browser compilers  # everything that any test needs
 
