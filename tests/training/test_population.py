@@ -17,6 +17,7 @@ import slipstream as ss
 from slipstream.config.files import load_config
 from slipstream.planning.search_ranges import Choice, SearchRange, get_changeable_ranges
 from slipstream.tools.report.write import report
+from slipstream.watch.reader import read_metrics
 
 QUICK: dict[str, Any] = {"target_return": None, "show": "none", "copies": 2, "population": 3}
 
@@ -25,9 +26,19 @@ def state(run: Path) -> dict[str, Any]:
     return json.loads((run / "population.json").read_text())
 
 
+def read_comparison(lives: list[dict[str, Any]], comparison: int) -> dict[tuple[int, ...], list[float]]:
+    """Read the steps and scores in one comparison, where each comparison has replaced one of three members."""
+    scores = {}
+    for index, life in enumerate(lives):
+        age = comparison - max(0, index - 2)
+        if 0 <= age < len(life["scores"]):
+            scores[life["member"], life["life"]] = life["scores"][age]
+    return scores
+
+
 @pytest.mark.trains
 def test_weak_members_copy_strong_ones(tmp_path: Path) -> None:
-    """Of three members one cannot learn: it is the first to be replaced, by weights and options of the best."""
+    """At each comparison, the weakest of three members is replaced by the weights and options of the best."""
     episodes = []
     result = ss.train(
         "CartPole-v1",
@@ -42,15 +53,17 @@ def test_weak_members_copy_strong_ones(tmp_path: Path) -> None:
     later = [life for life in lives if life["parent"]]
     assert len(later) == 2
     assert len(episodes) > 50
-    for life in later:
-        parent = next(p for p in lives if [p["member"], p["life"]] == life["parent"])
-        first = tmp_path / "r" / "members" / f"{life['member']}-{life['life']}"
-        at = next(i for i, (steps, _) in enumerate(parent["scores"]) if steps == life["from"])
-        others = [s for p in lives for steps, s in p["scores"][at : at + 1] if p["life"] == parent["life"] == 0]
-        assert parent["scores"][at][1] == max([parent["scores"][at][1], *others])
-        assert load_config(first / "config.yaml").algo.learning_rate == life["options"]["algo.learning_rate"]
-        metrics = (first / "metrics.jsonl").read_text().splitlines()
-        assert json.loads(metrics[0])["steps"] >= life["from"], "its steps go on"
+    for comparison, life in enumerate(later):
+        scores = read_comparison(lives, comparison)
+        parent_steps, parent_score = scores[tuple(life["parent"])]
+        assert len(scores) == 3
+        assert parent_score == max(score for _, score in scores.values())
+        assert scores[life["member"], life["life"] - 1][1] == min(score for _, score in scores.values())
+        assert life["from"] == parent_steps
+        place = tmp_path / "r" / "members" / f"{life['member']}-{life['life']}"
+        assert load_config(place / "config.yaml").algo.learning_rate == life["options"]["algo.learning_rate"]
+        if life["steps"] != life["from"]:  # on a busy machine, its parent may have trained beyond the next comparison
+            assert read_metrics(place)[0]["steps"] >= life["from"], "its steps go on"
     last = [life for life in lives if life["steps"] >= 6000]
     best = max(last, key=lambda life: life["scores"][-1][1])
     assert result.summary["population"]["options"] == best["options"]
