@@ -153,7 +153,7 @@ def test_the_export_is_offered_once_the_rule_is_beaten(tmp_path: Path, capsys: p
     weak = train(Match, tmp_path / "weak", algorithm="dqn", total_steps=300, verdict=False).directory
     options = ["--total-steps", "6000", "--workers", "1", "--run", str(tmp_path / "run"), "--against", str(weak)]
     assert cli.run(["train", "plants:Match", *options]) == 0
-    said = capsys.readouterr().out
+    said = " ".join(capsys.readouterr().out.split())
     assert f"better than the policy {weak}" in said
     assert "slipstream export" in said
 

@@ -127,16 +127,32 @@ def test_a_search_that_is_stopped(tmp_path: Path) -> None:
     assert not [t for t in trials(tmp_path / "s") if t.state == optuna.trial.TrialState.COMPLETE]
 
 
+BRAKE = """
+import pathlib, time
+from gymnasium.envs.classic_control import CartPoleEnv
+
+class Braked(CartPoleEnv):
+    def step(self, action):
+        if pathlib.Path(__file__).with_name("braking").exists():
+            time.sleep(0.005)
+        return super().step(action)
+"""
+
+
 @pytest.mark.slow
 @pytest.mark.quiet
 def test_trials_that_were_cut_off_are_made_again(tmp_path: Path) -> None:
-    asked = ["search", "CartPole-v1", "--algo", "a3c", "--trials", 2, "--out", "s", "--json", *QUICK]
+    (tmp_path / "brake.py").write_text(BRAKE)
+    (tmp_path / "braking").touch()  # so that no CPU finishes a trial in time
+    asked = ["search", "brake.py:Braked", "--algo", "a3c", "--trials", 2, "--out", "s", "--json", *QUICK]
     cut = command(*asked, "--max-seconds", 0.2, cwd=tmp_path)
     assert cut.code == 2, cut
     assert "no trial came to its end" in cut.err
+    assert trials(tmp_path / "s")
+    (tmp_path / "braking").unlink()
     again = command(*asked, cwd=tmp_path)
     assert again.json["trials"] == 2, again
-    assert "0.003" in str([t.params for t in trials(tmp_path / "s") if "value" in t.user_attrs]), "the preset's"
+    assert any({"known", "value"} <= set(t.user_attrs) for t in trials(tmp_path / "s")), "the default options"
 
 
 @pytest.mark.trains

@@ -171,9 +171,10 @@ def test_a_curriculum_is_refused(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.usefixtures("two_candidates")
 def test_patience_ends_one_trial_and_a_target_the_budget(tmp_path: Path) -> None:
-    options = QUICK | {"total_steps": 400_000, "time_budget": 3_000, "workers": os.cpu_count()}
+    steps = 40_000_000  # evaluations run beside training, so a fast CPU makes many steps during the first two
+    options = QUICK | {"total_steps": steps, "time_budget": 3_000, "workers": os.cpu_count()}
     patient = ss.train(Weather, evaluate_every=1_000, evaluate_patience=1, run=tmp_path / "patience", **options)
-    assert [trial["steps"] < 400_000 for trial in patient.summary["attempts"]] == [True, True]
+    assert [trial["steps"] < steps for trial in patient.summary["attempts"]] == [True, True]
     reached = ss.train(Weather, target_return=500, run=tmp_path / "target", **options)
     assert len(reached.summary["attempts"]) == 1
     assert reached.solved_at

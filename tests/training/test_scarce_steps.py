@@ -185,7 +185,7 @@ def test_training_begins_during_a_long_control_experiment(tmp_path: Path, monkey
     monkeypatch.setattr(budget, "control_before_training", wait_for_training)
     monkeypatch.setattr(budget, "count_slots", lambda _: 2)
     monkeypatch.setattr("slipstream.training.race.pilot.count_slots", lambda _: 2)
-    run = ss.train(LongRoom, base=PI, time_budget=60, run=tmp_path, show="none")
+    run = ss.train(LongRoom, base=PI, tune=False, time_budget=60, run=tmp_path, show="none")
     assert run.verdict.comparisons
     assert "has changed" not in (tmp_path / "attempts/1/log.jsonl").read_text(encoding="utf-8")
     assert ss.replay(tmp_path / "attempts/1").identical

@@ -139,7 +139,9 @@ def decide_in_isolation(mode: str, count: int) -> Any:
 @pytest.mark.slow
 def test_a_decision_needs_no_file_clock_or_process_and_no_sentence() -> None:
     plain = decide_in_isolation("plain", 5_000)
-    assert len([name for name in plain["modules"] if name.startswith("slipstream")]) <= 25
+    ours = {name.removeprefix("slipstream.") for name in plain["modules"] if name.startswith("slipstream.")}
+    assert {name for name in ours if not name.startswith("verdict")} == {"digits", "plugins", "version"}
+    assert "verdict.result" not in ours
     assert not {"gymnasium", "torch", "slipstream.verdict.wording"} & set(plain["modules"])
     tokens = decide_in_isolation("tokens", RECORDS)
     assert tokens["sentence"] != plain["sentence"]
