@@ -132,13 +132,19 @@ def test_a_constrained_run_is_killed_resumed_and_replayed(learner: dict[str, Any
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("algorithm", "steps"), [("cmaes", 300_000), ("dqn", 40_000), ("sac", 12_000), ("mbpg", 10_000)]
+    ("algorithm", "steps", "seeds"),
+    [("cmaes", 300_000, 1), ("dqn", 40_000, 6), ("sac", 12_000, 1), ("mbpg", 10_000, 1)],
 )
-def test_each_kind_of_learner_ends_near_its_limit_in_any_unit(algorithm: str, steps: int, tmp_path: Path) -> None:
+def test_each_kind_of_learner_ends_near_its_limit_in_any_unit(
+    algorithm: str, steps: int, seeds: int, tmp_path: Path
+) -> None:
+    """DQN's greedy policy follows the oscillation of its multiplier, so its return is a mean over several runs."""
     options = {"env_kwargs": {"is_discrete": algorithm == "dqn", "unit": 1e4}, "constraints": {"cost": 1e4 * LIMIT}}
-    verdict = ss.train(Turbine, algorithm=algorithm, total_steps=steps, run=tmp_path, show="none", **options).verdict
-    assert verdict.metrics["cost"].mean < 1.5e4 * LIMIT  # 8 times the limit without the constraint
-    assert verdict.mean > 0.7 * OPTIMUM
+    options |= {"algorithm": algorithm, "total_steps": steps, "show": "none"}
+    verdicts = [ss.train(Turbine, seed=seed, run=tmp_path / str(seed), **options).verdict for seed in range(seeds)]
+    for verdict in verdicts:
+        assert verdict.metrics["cost"].mean < 1.5e4 * LIMIT  # 8 times the limit without the constraint
+    assert sum(verdict.mean for verdict in verdicts) / seeds > 0.7 * OPTIMUM
 
 
 @pytest.mark.slow
