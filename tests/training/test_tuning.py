@@ -22,7 +22,7 @@ import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.planning import portfolio
 from slipstream.policies.as_controller import PolicyAsController
-from slipstream.training.race import budget
+from slipstream.training.race import budget, tuning
 
 QUICK = {"show": "none", "workers": 1, "backend": "thread", "total_steps": 6_000}
 WEAK = partial(PI, 0.2, 0.05)
@@ -247,6 +247,26 @@ def test_a_budget_with_discrete_actions_is_stopped_while_it_tunes_and_resumed(tm
         ss.train(Match, base=compare, tune={"level": (-1.0, 1.0)}, on_update=interrupt, run=tmp_path, **options)
     assert not (tmp_path / "attempts").exists()
     assert abs(ss.resume(tmp_path, show="none").verdict.parameters["level"]) < 0.3
+
+
+@pytest.mark.slow
+def test_a_budget_that_is_stopped_after_the_last_step_of_its_tuning_resumes_with_those_values(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    search_values, found = tuning._search_values, {}
+
+    def search_and_interrupt(state: Any, callbacks: Any) -> Any:
+        found.update(search_values(state, callbacks))
+        os.kill(os.getpid(), signal.SIGINT)
+        state.runner.stopping.wait()
+        return {}
+
+    options = {"time_budget": "10m", "total_steps": 4_000, "algo": "ppo", "show": "none"}
+    with monkeypatch.context() as patch, pytest.raises(ss.Interrupted, match="continues"):
+        patch.setattr(tuning, "_search_values", search_and_interrupt)
+        ss.train(Match, base=compare, tune={"level": (-1.0, 1.0)}, run=tmp_path, **options)
+    assert ss.resume(tmp_path, show="none").verdict.parameters == pytest.approx(found)
+    assert abs(found["level"]) < 0.3
 
 
 @pytest.mark.guarantee

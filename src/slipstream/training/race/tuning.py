@@ -16,6 +16,7 @@ from slipstream.planning.gradient_options import NEED_GRADIENTS
 from slipstream.planning.plan import Plan
 from slipstream.planning.resolver import resolve_again
 from slipstream.planning.time_limits import estimate_speed
+from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.race.ledger_file import begin_ledger
 from slipstream.training.race.scheduling.ledger import Ledger
@@ -81,6 +82,11 @@ def _search_values(state: BudgetState, callbacks: Callbacks) -> Json:
     place = state.directory / FOLDER
     plan = _plan_search(state, seconds)
     objects = replace(state.objects, torso=None)
+    if checkpoint.list_checkpoints(place):
+        stored = FinishedRun(place, objects, {})
+        if stored.state["steps"] >= plan.run.total_steps:  # the budget was stopped before it had saved the values
+            state.ledger.tuning_steps = stored.state["steps"]
+            return read_policy_values(stored.final_policy)
     state.say(f"the controller is tuned for at most {format_duration(seconds)}")
     deadline = state.begun + state.now + seconds
     result = state.runner.train(
