@@ -262,9 +262,10 @@ def test_a_budget_that_is_stopped_after_the_last_step_of_its_tuning_resumes_with
         return {}
 
     options = {"time_budget": "10m", "total_steps": 4_000, "algo": "ppo", "show": "none"}
-    with monkeypatch.context() as patch, pytest.raises(ss.Interrupted, match="continues"):
+    with monkeypatch.context() as patch:
         patch.setattr(tuning, "_search_values", search_and_interrupt)
-        ss.train(Match, base=compare, tune={"level": (-1.0, 1.0)}, run=tmp_path, **options)
+        with pytest.raises(ss.Interrupted, match="continues"):
+            ss.train(Match, base=compare, tune={"level": (-1.0, 1.0)}, run=tmp_path, **options)
     assert ss.resume(tmp_path, show="none").verdict.parameters == pytest.approx(found)
     assert abs(found["level"]) < 0.3
 
