@@ -53,7 +53,6 @@ _declare_places(
     learners="learners",
     features="training.features",
     notebook="tools.notebook",
-    former_names="compat",
     preloaded_jobs="evaluation.protocol.control",
 )
 

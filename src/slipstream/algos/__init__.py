@@ -1,29 +1,8 @@
 """Algorithms, one file each; the file's name is its name on the command line."""
 
-from __future__ import annotations
-
-from collections.abc import Callable
-from functools import partial
-
-from slipstream import plugins
+from slipstream.algos._minibatches import advantage_sums as advantage_sums
+from slipstream.algos._minibatches import into_minibatches as into_minibatches
+from slipstream.algos._minibatches import minibatch as minibatch
+from slipstream.algos._minibatches import standardize as standardize
 from slipstream.algos._tensor_loss import tensor_loss as tensor_loss
-
-FORMER = (
-    "differentiate differentiate_with draw quantile_huber standardized divided evaluated penalized possible apart "
-    "wanted_entropy WHOLE"
-)
-LATER = ("xqc", "cmaes", "lqr")  # these never had those names
-
-
-def former_names(algorithm: str) -> Callable[[str], object]:
-    """A module's `__getattr__`, for users' algorithms that import names of earlier versions from it."""
-
-    def look_up(name: str) -> object:
-        if name == "derive_defaults":
-            return partial(plugins.load_module("former_names", "derivations").derive_defaults, algorithm)
-        if name not in FORMER.split() or algorithm in LATER:
-            raise AttributeError(f"the module of {algorithm} has no attribute {name!r}")
-        former = plugins.load_module("former_names", "algorithms")
-        return former.GRADIENTS[algorithm] if name == "differentiate" else former.NAMES[name]
-
-    return look_up
+from slipstream.migrations.algorithm_copies import former_names as former_names

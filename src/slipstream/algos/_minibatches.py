@@ -34,7 +34,7 @@ def into_minibatches(
     """
     r, T = rollout, len(rollout.action)
     advantage = estimates["advantage"]
-    if (group_size := vars(hyper).get("group_size", 1)) > 1:  # an earlier copy of PPO's file has none
+    if (group_size := vars(hyper).get("group_size", 1)) > 1:  # APPO has none
         advantage = subtract_shared_luck(advantage, r.valid, group_size)
     if r.bonus is not None:
         advantage = advantage + r.bonus

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 
-from slipstream.algos import former_names, impala, tensor_loss
+from slipstream.algos import impala, tensor_loss
 from slipstream.config.declarations import check_declared_ranges, option, requires
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, Range
@@ -78,13 +78,13 @@ class Hyperparameters:
     """Standardize the advantages."""
     hindsight: int = option(0, NOT_NEGATIVE)
     """Number of HER-relabelled copies that are added to each rollout."""
-    fresh_gradients: bool = option(False, acts_if=(HAS_POLICY_LAG,), recent=True, kw_only=True)
+    fresh_gradients: bool = option(False, acts_if=(HAS_POLICY_LAG,))
     """A worker pulls the newest weights again before it computes a rollout's gradient, and V-trace corrects for the
     older policy that has acted. That removes most of the staleness."""
-    replays: int = option(0, NOT_NEGATIVE, recent=True, kw_only=True)
+    replays: int = option(0, NOT_NEGATIVE)
     """Gradients that a worker computes from its stored rollouts after each fresh one, at the newest weights and
     corrected by V-trace. Trajectories are sampled by TD error and by age."""
-    replay_rollouts: int = option(8, STORED_ROLLOUTS, acts_if=(HAS_REPLAYS,), recent=True, kw_only=True)
+    replay_rollouts: int = option(8, STORED_ROLLOUTS, acts_if=(HAS_REPLAYS,))
     """The latest rollouts that each worker stores for `replays`."""
 
     def check(self) -> None:
@@ -188,6 +188,3 @@ def advantages(
     if hyper.normalize_advantages and r.samples > 1:
         advantage = normalized(advantage, r.valid, networks, np.std)
     return advantage, target
-
-
-__getattr__ = former_names("a3c")

@@ -6,12 +6,12 @@ The architecture is Sample Factory's (Petrenko et al. 2020, arXiv 2006.11751), a
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import numpy as np
 
-from slipstream.algos import former_names, ppo
+from slipstream.algos import ppo
 from slipstream.algos.ppo import (
     BONUS,
     advantage_sums,
@@ -60,7 +60,7 @@ class Hyperparameters(ppo.Hyperparameters):
     """Number of passes over each rollout or batch."""
     minibatches: int = 1
     """Number of minibatches in each epoch; a recurrent policy's are whole environments."""
-    decoupled: bool = field(default=False, kw_only=True)
+    decoupled: bool = False
     """With policy lag, clip against the policy before the batch's updates and weight by importance, rather than clip
     against the behaviour policy. It suits small steps."""
     rho_bar: float = option(1.0, NOT_NEGATIVE)
@@ -96,6 +96,3 @@ def prepare(
         rng,
         None if magnet is None else log_prob - log_probs_and_values(magnet, rollout)[0],
     )
-
-
-__getattr__ = former_names("appo")

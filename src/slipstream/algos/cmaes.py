@@ -14,8 +14,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from slipstream.algos import former_names
-from slipstream.config.declarations import on_in_new_runs, option
+from slipstream.config.declarations import option
 from slipstream.config.ranges import AT_LEAST_ONE, NOT_NEGATIVE, POSITIVE, at_least
 from slipstream.rollout import Array
 
@@ -42,11 +41,11 @@ class Hyperparameters:
     """The most episodes for each candidate; their number rises from 1 while the ranking is unreliable."""
     episode_steps: int = option(10_000, AT_LEAST_ONE)
     """Steps after which an episode of the search is cut."""
-    part_steps: int = option(0, NOT_NEGATIVE, fixed=True, recent=True, kw_only=True)
+    part_steps: int = option(0, NOT_NEGATIVE, fixed=True)
     """The first episodes are cut after so many steps, which double with every 12 generations or tests; 0: none."""
     full_covariance: int = option(300, NOT_NEGATIVE, fixed=True)
     """The most weights with a full covariance matrix; more get a diagonal one."""
-    active: bool | None = on_in_new_runs(documented=True)
+    active: bool = True
     """Also reduce the variance in the directions of the worst candidates (active CMA). On unless it is false."""
 
 
@@ -56,7 +55,7 @@ class Search:
     def __init__(self, hyper: Hyperparameters, mean: Array, step_size: float) -> None:
         n = len(mean)
         self.population = hyper.population
-        self.is_active = bool(hyper.active)
+        self.is_active = hyper.active
         self.mean = mean
         self.step_size = step_size
         self.first_step_size = step_size
@@ -144,6 +143,3 @@ class Search:
         if self.generation % max(1, n // 20) == 0:  # C changes slowly, and its decomposition takes O(n^3)
             variances, self.axes = np.linalg.eigh(self.covariance)
             self.deviations = np.sqrt(np.maximum(variances, 1e-14 * variances[-1]))
-
-
-__getattr__ = former_names("cmaes")

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Literal
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.algos import former_names, tensor_loss
+from slipstream.algos import tensor_loss
 from slipstream.config.declarations import check_declared_ranges, excludes, option, requires
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK, Range
@@ -275,6 +275,3 @@ def _unroll_q_values(hyper: Hyperparameters, policy: Policy, obs: Tensor, state:
     (params, value), _ = policy(obs, state, starts, carry=False, whole=True)
     params, spread = params.tensor_split([policy.head.outputs], -1)
     return heads.quantile_values(heads.q_values(params, value, hyper.dueling), spread)
-
-
-__getattr__ = former_names("dqn")

@@ -10,15 +10,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
-import numpy as np
-
-from slipstream.algos import former_names, tensor_loss
+from slipstream.algos import tensor_loss
 from slipstream.config.declarations import check_declared_ranges, option
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
 from slipstream.errors import ConfigError
 from slipstream.returns import vtrace
-from slipstream.rollout import Rollout
 from slipstream.schedule import Shape, scheduled
 from slipstream.twins import compiled_twin
 
@@ -136,13 +133,3 @@ def loss(
         "explained_variance": compute_explained_variance(value[:T], target, r.valid),
         "approx_kl": (log_ratio.exp() - 1 - log_ratio).sum() / max(1, r.samples),
     }
-
-
-def approximate_kl(rollout: Rollout, log_prob: object) -> float:
-    """Divergence of the behaviour from the target policy, estimated from the actions taken (k3 of Schulman 2020)."""
-    assert rollout.log_prob is not None
-    change = (log_prob - rollout.log_prob)[rollout.valid].clip(-20, 20)
-    return float((np.exp(change) - 1 - change).mean()) if change.size else 0.0
-
-
-__getattr__ = former_names("impala")

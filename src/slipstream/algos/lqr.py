@@ -9,7 +9,6 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from slipstream.algos import former_names
 from slipstream.config.declarations import option
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, POSITIVE, Range
 from slipstream.rollout import Array
@@ -71,6 +70,3 @@ def design_feedback(hyper: Hyperparameters, dynamics: Array, cost: Array, action
         if has_filled_window and np.abs(gain - before).max() <= TOLERANCE * np.abs(gain).max():
             break
     return gain if np.linalg.eigvalsh(curvature)[0] > 0 else None
-
-
-__getattr__ = former_names("lqr")

@@ -48,7 +48,7 @@ class Hyperparameters:
     """Of the policy and the critic. It decays linearly to a twentieth."""
     model_learning_rate: float = option(0.003, POSITIVE)
     """Of the dynamics model and the reward model. It decays likewise."""
-    model_optimizer: Literal["adam", "muon"] = option("adam", fixed=True, kw_only=True)
+    model_optimizer: Literal["adam", "muon"] = option("adam", fixed=True)
     """The optimizer of those two models."""
     horizon: int = option(64, UP_TO_512)
     """Steps of an imagined rollout."""
@@ -75,7 +75,7 @@ class Hyperparameters:
     """Decay of the moving average of the observation's changes, which stands in for hidden states in the model."""
     find_exogenous: bool = option(True, fixed=True)
     """Find the features that no action influences, and replay them from the data."""
-    clone_base: bool = option(False, fixed=True, recent=True, kw_only=True)
+    clone_base: bool = option(False, fixed=True)
     """The controller of `base` plays the warm-up, with noise, and the policy begins as its clone. Default: yes with
     residual.form none."""
     width: int = option(64, UP_TO_512, fixed=True)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Literal
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.algos import former_names, tensor_loss
+from slipstream.algos import tensor_loss
 from slipstream.config.declarations import check_declared_ranges, option
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, POLYAK
@@ -153,6 +153,3 @@ def tail_values(hyper: Hyperparameters, q: Array, rollout: Rollout) -> Array:
         return np.asarray(best, np.float32)
     mean = np.where(allowed, q, 0).sum(-1) / np.maximum(1, allowed.sum(-1))
     return np.asarray((1 - r.epsilon) * best + r.epsilon * mean, np.float32)
-
-
-__getattr__ = former_names("nstep_q")

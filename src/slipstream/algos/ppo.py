@@ -12,17 +12,17 @@ towards a slowly moving copy of the policy make self-play converge in games of h
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 
-from slipstream.algos import former_names, tensor_loss
-from slipstream.algos._minibatches import advantage_sums as advantage_sums
-from slipstream.algos._minibatches import into_minibatches as into_minibatches
-from slipstream.algos._minibatches import minibatch as minibatch
-from slipstream.algos._minibatches import standardize as standardize
+from slipstream.algos import advantage_sums as advantage_sums
+from slipstream.algos import into_minibatches as into_minibatches
+from slipstream.algos import minibatch as minibatch
+from slipstream.algos import standardize as standardize
+from slipstream.algos import tensor_loss
 from slipstream.config.declarations import check_declared_ranges, option, requires
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
@@ -44,7 +44,6 @@ LOG_IMPORTANCE = math.log(100)  # the decoupled objective caps pi / mu
 LOG_RATIO = 20.0  # and keeps pi / p from overflowing, which leaves w rho = pi / mu as it is
 HAS_CHOICES = requires("built.choices", "actions are continuous")
 HAS_MEANS = requires("built.deviations", "actions are discrete")
-USES_AUTOGRAD = requires("run.autograd", "needs autograd: true, which this run is too old to have")
 SUITS_GROUPS = (
     requires("run.has_whole_groups", "does not divide copies: {run.copies}, the environments of each worker"),
     requires("run.autoreset", "is incompatible with autoreset: same_step", among=("next_step",)),
@@ -107,28 +106,22 @@ class Hyperparameters:
     """Standardize the advantages."""
     normalize_over: Literal["minibatch", "rollout"] = "minibatch"
     """Whether advantages are standardized in each minibatch or over the rollout, which suits sparse rewards."""
-    magnet: float = option(0.0, NOT_NEGATIVE, kw_only=True)
+    magnet: float = option(0.0, NOT_NEGATIVE)
     """Coefficient of KL(policy || magnet), where the magnet is a slowly moving copy of the policy (MMD); 0: none."""
-    magnet_tau: float = option(
-        0.005, FRACTION, acts_if=(requires("run.algo.magnet", "algo.magnet is 0"),), kw_only=True
-    )
+    magnet_tau: float = option(0.005, FRACTION, acts_if=(requires("run.algo.magnet", "algo.magnet is 0"),))
     """Polyak coefficient of the magnet, per update."""
-    desired_kl: float = option(0.0, NOT_NEGATIVE, kw_only=True)
+    desired_kl: float = option(0.0, NOT_NEGATIVE)
     """Lower the learning rate, down to 1 % of its schedule, while the KL divergence from the behaviour policy at the
     end of a batch exceeds this value, and raise it again below; 0: follow the schedule."""
-    decoupled: bool | None = field(default=None, kw_only=True)
+    decoupled: bool | None = None
     """With policy lag, clip against the policy before the batch's updates and weight by importance, rather than clip
     against the behaviour policy. It suits small steps. Default: no."""
-    barrier: float = option(
-        0.0, NOT_NEGATIVE, needs=(USES_AUTOGRAD,), acts_if=(HAS_CHOICES,), recent=True, kw_only=True
-    )
+    barrier: float = option(0.0, NOT_NEGATIVE, acts_if=(HAS_CHOICES,))
     """Coefficient of the log barrier KL(uniform || policy), which keeps rarely useful discrete actions in play. It
     decays as the entropy coefficient does."""
-    bound_penalty: float = option(
-        0.0, NOT_NEGATIVE, needs=(USES_AUTOGRAD,), acts_if=(HAS_MEANS,), recent=True, kw_only=True
-    )
+    bound_penalty: float = option(0.0, NOT_NEGATIVE, acts_if=(HAS_MEANS,))
     """Coefficient of the squared distance by which the mean of a continuous action lies outside its bounds."""
-    group_size: int = option(1, AT_LEAST_ONE, needs=SUITS_GROUPS, recent=True, kw_only=True)
+    group_size: int = option(1, AT_LEAST_ONE, needs=SUITS_GROUPS)
     """So many environments play each seed together, and the luck that they share is subtracted from their advantages
     (common random numbers). It suits returns that are mostly luck. 1: none."""
 
@@ -278,6 +271,3 @@ def loss(
 def too_far(hyper: Hyperparameters, terms: dict[str, float]) -> bool:
     """Whether the KL divergence has passed its limit, so that the remaining epochs are skipped."""
     return hyper.target_kl > 0 and terms["approx_kl"] > 1.5 * hyper.target_kl
-
-
-__getattr__ = former_names("ppo")

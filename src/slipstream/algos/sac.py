@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.algos import former_names, tensor_loss
+from slipstream.algos import tensor_loss
 from slipstream.config.contracts import Critics
 from slipstream.config.declarations import check_declared_ranges, option
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
@@ -80,7 +80,7 @@ class Hyperparameters:
     """Use layer normalization in the Q-networks, which stabilizes high replay ratios (Hiraoka et al. 2022)."""
     temperature: float = option(0.0, NOT_NEGATIVE)
     """A fixed entropy coefficient alpha; 0: learn it from `target_entropy`."""
-    initial_temperature: float = option(1.0, POSITIVE, kw_only=True)
+    initial_temperature: float = option(1.0, POSITIVE)
     """Initial value of the learned entropy coefficient; about the size of a reward."""
     target_entropy: float | None = None
     """Target entropy; none: minus the dimension of the action."""
@@ -268,6 +268,3 @@ def normal(rng: np.random.Generator, shape: tuple[int, ...]) -> Tensor:
     import torch
 
     return torch.from_numpy(rng.standard_normal(shape, dtype=np.float32))
-
-
-__getattr__ = former_names("sac")

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 
-from slipstream.algos import former_names, tensor_loss
+from slipstream.algos import tensor_loss
 from slipstream.algos.sac import PRESETS as SAC
 from slipstream.algos.sac import REPLAY, SPLIT, TURNS, check_decay, check_rewards, clip_to_value_range, explore
 from slipstream.algos.sac import SEARCH as SAC_SEARCH
@@ -159,6 +159,3 @@ def loss(
 def saturation(outputs: Array) -> float:
     """The fraction of the policy's outputs at which the tanh is saturated."""
     return int(np.count_nonzero(np.abs(outputs) > TANH_SATURATION)) / outputs.size
-
-
-__getattr__ = former_names("td3")

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from slipstream.algos import former_names, sac, tensor_loss
+from slipstream.algos import sac, tensor_loss
 from slipstream.algos.sac import (
     PRESETS,
     REPLAY,
@@ -21,7 +21,7 @@ from slipstream.algos.sac import (
     target_update,
 )
 from slipstream.config.contracts import Critics
-from slipstream.config.declarations import on_in_new_runs, option
+from slipstream.config.declarations import option
 from slipstream.config.ranges import AT_LEAST_ONE, NOT_NEGATIVE
 from slipstream.errors import ConfigError
 from slipstream.twins import compiled_twin
@@ -56,8 +56,6 @@ class Hyperparameters(sac.Hyperparameters):
     """Number of quantiles of each critic."""
     dropped: int = option(2, NOT_NEGATIVE)
     """Number of top quantiles per critic that are dropped from the pooled target."""
-    mean_of_critics: bool | None = on_in_new_runs()
-    """The actor maximizes the mean of all quantiles of all critics (eq. 12), not the smallest critic's mean."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -104,7 +102,7 @@ def loss(
     critic_loss = (heads.quantile_loss(q, y.expand(len(q), -1, -1)) * weight).mean(1).sum()
     expected, mean = q.detach().mean(-1), y.mean(-1)
     batch.set_errors((expected - mean).abs().mean(0))
-    actor_loss, terms = improve(hyper, policy, batch, alpha, now, bool(hyper.mean_of_critics))
+    actor_loss, terms = improve(hyper, policy, batch, alpha, now, average=True)
     return critic_loss + actor_loss, {
         "loss": critic_loss,
         "value_loss": critic_loss,
@@ -112,6 +110,3 @@ def loss(
         "explained_variance": compute_explained_variance(expected[0], mean),
         **terms,
     }
-
-
-__getattr__ = former_names("tqc")

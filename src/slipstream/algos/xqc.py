@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
-from slipstream.algos import former_names, tensor_loss
+from slipstream.algos import tensor_loss
 from slipstream.algos.sac import explore, target_update
 from slipstream.config.contracts import Critics
 from slipstream.config.declarations import check_declared_ranges, option
@@ -185,6 +185,3 @@ def projected(returns: Tensor, probabilities: Tensor, support: float) -> Tensor:
     return (
         torch.zeros_like(probabilities).scatter_add_(1, index, probabilities - above).scatter_add_(1, index + 1, above)
     )
-
-
-__getattr__ = former_names("xqc")

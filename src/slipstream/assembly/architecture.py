@@ -43,7 +43,7 @@ def resolve_architecture(run: Run, env: Description) -> Net:
             net = replace(net, critic="shared")
     if net.has_tables:
         return replace(net, torso="table")
-    return replace(net, torso=env.torso) if net.parts and net.torso == "auto" and env.single_box else net
+    return replace(net, torso=env.torso) if net.torso == "auto" and env.single_box else net
 
 
 def make_relative_goals(env: Description, mlp: bool) -> RelativeGoals:

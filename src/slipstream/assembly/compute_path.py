@@ -13,7 +13,6 @@ from slipstream.assembly.own_network import get_findings
 from slipstream.config.registry import get_defaults_name, list_built_in_names
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description
-from slipstream.nets.images import is_large_image
 from slipstream.nets.kernels import library
 from slipstream.nets.kernels.definitions import PACKAGE, find_edited_file, list_loss_files
 from slipstream.nets.kernels.library import Library
@@ -30,7 +29,7 @@ def choose(run: Run, objects: UserObjects, env: Description | None = None) -> Li
     if file := find_edited_file(run.algorithm):
         return f"{file} has been edited"
     if not run.kernels:
-        return "kernels is false" if run.kernels is False else "the run is of a format without kernels"
+        return "kernels is false"
     kernels = library.find()
     if isinstance(kernels, str):
         return f"there are no kernels: {kernels}"
@@ -78,7 +77,7 @@ def get_torso_name(run: Run, env: Description) -> str:
         return "table"
     if run.net.torso != "auto":
         return run.net.torso
-    return env.torso if run.net.parts else "nature" if is_large_image(env.shape) else "mlp"
+    return env.torso
 
 
 def _find_uncovered_option(run: Run, objects: UserObjects) -> str:
@@ -88,8 +87,6 @@ def _find_uncovered_option(run: Run, objects: UserObjects) -> str:
         return "a custom torso"
     if run.net.torso != "auto" and not _is_torso_covered(run.net.torso):
         return f"net.torso {run.net.torso}"
-    if run.net.torso == "board" and not run.net.fast_board:
-        return "net.torso board without net.fast_board"
     if run.net.frozen:
         return "net.frozen"
     if run.explore in ("rnd", "ucb"):

@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, TypeGuard
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from gymnasium import spaces
@@ -48,8 +48,6 @@ from slipstream.planning.learner_kind import find_learner
 from slipstream.rollout import Environment
 
 if TYPE_CHECKING:
-    from slipstream.envs.families.traffic.rows import AgentKind
-    from slipstream.envs.families.traffic.simulation import Simulation
     from slipstream.envs.wrappers.perturbed import Perturber
 
 Described = Environment | Description
@@ -73,19 +71,14 @@ def build_request(
         else arguments.join_arguments(run.env_kwargs, objects.arguments),
         failures=run.limits.max_env_failures,
         seen=InputOptions(run.policies, run.agent_id, run.net.critic == "central" and not run.privileged),
-        images_apart=bool(run.net.parts)
-        and not run.net.tables
-        and objects.torso is None
-        and run.net.torso in ("auto", *list_image_torsos()),
+        images_apart=not run.net.tables and objects.torso is None and run.net.torso in ("auto", *list_image_torsos()),
         first_index=objects.first_index + first,
         exclusive=bool(run.exclusive),
         max_rows=run.max_rows,
         scenarios=list_scenarios(run, objects),
         discrete=find_algorithm(run.algorithm).by_value,
-        former_signals=None if run.revised_traffic else _make_former_signals,
-        former_jax=None if run.revised_batches else _make_former_jax,
         vector_size=run.vector_size,
-        revised_adapters=bool(run.revised_adapters),
+        omits=run.adapter_omits,
     )
     for feature in list_features(run):
         request = feature.adapt_request(request)
@@ -101,18 +94,6 @@ def make_stand_in(run: Run, env: Description) -> Description | Agents:
         if stand_in is not None:
             return stand_in
     return env.make_stand_in()
-
-
-def _make_former_signals(simulation: Simulation) -> AgentKind:
-    from slipstream.compat.signals_by_lane import SignalsByLane
-
-    return SignalsByLane(simulation)
-
-
-def _make_former_jax(request: registry.BatchRequest) -> Environment:
-    from slipstream.compat.gymnax_batch import make_former_batch
-
-    return make_former_batch(request)
 
 
 def make_environment(
@@ -162,11 +143,11 @@ def make_environment(
     made: Environment = objects.opened or registry.make(asked)
     if meter is not None and isinstance(made, Copies):
         made.meter = meter
-    if training and run.random_opening and takes_openings(made, run):
+    if training and run.random_opening and isinstance(made, Boards | Turns):
         made.opening = run.random_opening
     if perturber is not None:
         vars(made)["perturber"] = perturber
-    if run.revised_adapters and isinstance(asked.env, instances.Instance) and not asked.env.borrowed:
+    if isinstance(asked.env, instances.Instance) and not asked.env.borrowed:
         generators.seed_copies(sequence, list_single_environments(made))
     try:
         if training and made.copies != copies and family.copies is None:
@@ -210,11 +191,6 @@ def _describe_plant(env: Environment) -> Description:
     )
 
 
-def takes_openings(env: Environment, run: Run) -> TypeGuard[Boards | Turns]:
-    """Tell whether `random_opening` acts in an environment."""
-    return isinstance(env, Boards) or (isinstance(env, Turns) and bool(run.openings_in_turns))
-
-
 def _apply_mask_options(run: Run, env: Environment, training: bool) -> None:
     """An evaluation keeps the masks, as a controller may need them. The policy ignores them there."""
     batch = env.batch if isinstance(env, FirstOfBatch) else env
@@ -236,7 +212,7 @@ def _make_perturber(run: Run, training: bool) -> Perturber | None:
     from slipstream.envs.wrappers.perturbed import Perturber, includes_unchanged_plant
 
     includes_unchanged = training and includes_unchanged_plant(run)
-    return Perturber(run.robust, run.plant_scales, includes_unchanged, shares_errors=not run.independent_draws)
+    return Perturber(run.robust, run.plant_scales, includes_unchanged)
 
 
 def _make_variation(run: Run, perturber: Perturber | None, training: bool) -> Vary | None:
@@ -251,7 +227,7 @@ def _list_wrappers(
 ) -> dict[str, Callable[[Any], Any]]:
     wrappers: dict[str, Callable[[Any], Any]] = {}
     if run.seed_globals:
-        wrappers["seed_globals"] = partial(GlobalSeeds, shares_seed=training and not run.independent_draws)
+        wrappers["seed_globals"] = GlobalSeeds
     if training and run.divergence_limit:
         wrappers["divergence_limit"] = partial(DivergenceLimit, limit=run.divergence_limit)
     if perturber is not None:
@@ -273,7 +249,7 @@ def seed_worker(
     run: Run, objects: UserObjects, sequence: np.random.SeedSequence, env: Environment | None = None
 ) -> None:
     """Seed a worker's global generators: before it makes `env`, and afterwards, as an import may reseed them."""
-    if run.backend == "process" and run.revised_adapters and objects.opened is None:
+    if run.backend == "process" and objects.opened is None:
         generators.seed_process(sequence, *(() if env is None else (list_single_environments(env), objects.arguments)))
 
 

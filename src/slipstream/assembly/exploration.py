@@ -45,13 +45,12 @@ def make_exploration(run: Run, source: Described) -> Exploration:
         pairs = algorithm.by_value and algorithm.REPLAY and algorithm.BONUS and env.head.kind == "categorical"
         actions = env.head.outputs if pairs else 0
         return Counts(env.encoder, width, run.bonus, actions, run.explore_until, run.total_steps, run.explore_ranges)
-    standardize = run.net.standardize_rnd and not run.normalize_observations
     return RND(
         run.bonus,
         to_advantages=algorithm.BONUS,
         workers=run.worker_count,
         buckets=StateHash(env.encoder, width) if marks_revisits(run, env) else None,
-        inputs=InputStatistics(env.shape, env.encoder.parts) if standardize else None,
+        inputs=None if run.normalize_observations else InputStatistics(env.shape, env.encoder.parts),
     )
 
 

@@ -38,10 +38,6 @@ class FlatNetwork:
             return self.network.act, self.network.value
         from slipstream.nets.acting import choose_forward, make_compiled_forward
 
-        if not self.run.autograd:
-            from slipstream.compat.numpy_acting import make_numpy_forward
-
-            return choose_forward(self.network, make_numpy_forward)
         if kernels := compute_path.get_kernels(self.run):
             return choose_forward(self.network, partial(make_compiled_forward, kernels, self.weights))
         return choose_forward(self.network)

@@ -26,19 +26,16 @@ def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
         raise ConfigError(f"normalize_observations: the observations are {what}, scaled by 255 instead")
     options = env.shape, run.normalize_observations, run.normalize_rewards, vars(run.algo).get("gamma", 1.0)
     invariant = run.unit_invariant
-    whole = bool(run.whole_signal)
     critics = describe_critics(run)
     support = 0.0 if critics is None else critics.support
     normalizer: Normalizer | Normalizers
     if env.team is None:
-        normalizer = Normalizer(*options, run.normalize_epsilon, invariant=invariant, whole=whole, support=support)
+        normalizer = Normalizer(*options, run.normalize_epsilon, invariant=invariant, support=support)
         if run.net.relative_goals:  # otherwise the offset would not be 0 at the goal
             normalizer.alike = locate_goals(env)
     else:
         networks = np.array(env.team.network)
-        normalizer = Normalizers(
-            *options, networks, run.normalize_epsilon, invariant=invariant, whole=whole, support=support
-        )
+        normalizer = Normalizers(*options, networks, run.normalize_epsilon, invariant=invariant, support=support)
     tables = locate_raw_tables(run.net, env)
     if tables is not None and run.normalize_observations:
         if isinstance(normalizer, Normalizers):

@@ -108,7 +108,7 @@ def build_own_module(run: Run, objects: UserObjects, env: Description) -> OwnPol
     form = Form(**get_findings(run, objects, env)["form"])
     module = make_module(source(), task, derive_weights_seed(run), source.title)
     freeze_parameters(module, run.net.frozen)
-    return OwnPolicy(module, task, form, run.net, has_kernels=bool(run.kernels) and library.get_library() is not None)
+    return OwnPolicy(module, task, form, run.net, has_kernels=run.kernels and library.get_library() is not None)
 
 
 def _make_initial_weights(run: Run, objects: UserObjects, env: Description) -> Array:

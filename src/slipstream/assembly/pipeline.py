@@ -111,7 +111,7 @@ def _make_batch_transforms(
             steps=run.n_step,
             gamma=run.algo.gamma,
             scale=run.reward_scale,
-            clip=described.reward_clip and bool(run.replay.clip_demonstrations),
+            clip=described.reward_clip,
         )
 
 

@@ -74,7 +74,7 @@ def _apply_recorded_kernels(run: Run, parts: Json) -> Run:
         ConfigError: it was computed by kernels, and this machine has none.
     """
     if not parts.get("kernels"):
-        return replace(run, kernels=run.kernels and False)
+        return replace(run, kernels=False)
     if isinstance(why := library.find(), str):
         portable = (
             f"; {library.VARIABLE}=portable runs them on any CPU"

@@ -7,7 +7,6 @@ from gymnasium import spaces
 
 from slipstream.assembly import compute_path
 from slipstream.assembly.builder import make_policy_kind
-from slipstream.assembly.environment import takes_openings
 from slipstream.assembly.features import Setup
 from slipstream.assembly.own_network import get_findings
 from slipstream.config.run import Run, UserObjects
@@ -62,9 +61,8 @@ def list_environment_warnings(run: Run, objects: UserObjects, env: Environment) 
 
 def _list_game_warnings(run: Run, env: Environment) -> list[str]:
     warnings = []
-    if run.random_opening and not takes_openings(env, run):
-        why = "openings_in_turns is off" if isinstance(env, Turns) else "the environment is no game in turns"
-        warnings.append(f"random_opening: {run.random_opening} changes nothing, as {why}")
+    if run.random_opening and not isinstance(env, Boards | Turns):
+        warnings.append(f"random_opening: {run.random_opening} changes nothing, as the environment is no game in turns")
     if run.net.torso == "board" and len(env.shape) == 3 and not has_clear_axes(env.shape):
         planes, height, width = put_planes_first(env.shape)
         warnings.append(

@@ -23,7 +23,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description, describe
 from slipstream.nets import compiled_lstm
 from slipstream.nets.actor_critic import ActorCritic
-from slipstream.nets.cores import LSTM, Accelerator
+from slipstream.nets.cores import LSTM
 from slipstream.nets.distributions import Head
 from slipstream.nets.frozen import freeze_parameters
 from slipstream.nets.kernels.definitions import find_edited_file
@@ -82,21 +82,13 @@ def _build_seeded_network(run: Run, objects: UserObjects, env: Description, subc
     for i, one in enumerate(each.values()):
         initialize(one, seed + i)
         one.set_training_mode(False)
-        for core in one.modules() if net.fast_lstm and not find_edited_file() else ():
-            if isinstance(core, LSTM):
-                core.accelerator = _choose_accelerator(run)
+        for core in one.modules():
+            if isinstance(core, LSTM) and get_kernels(run) and not find_edited_file():
+                core.accelerator = compiled_lstm.run_lstm
         if net.relative_goals:
             for torso in (one.torso, one.value_torso or one.torso):
                 torso.relative = make_relative_goals(env, isinstance(torso, MLP))
     return MultiPolicy(each, env.shape, env.head) if len(each) > 1 else each[parts[0].name]
-
-
-def _choose_accelerator(run: Run) -> Accelerator | None:
-    if run.autograd:
-        return compiled_lstm.run_lstm if get_kernels(run) else None
-    from slipstream.compat import lstm_backprop
-
-    return lstm_backprop.run_lstm
 
 
 def has_torso(policy: Network, *kinds: type) -> bool:

@@ -27,6 +27,7 @@ from slipstream.envs.core import instances, module_state, registrations
 from slipstream.envs.signatures import list_keywords
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.store import checkpoint
+from slipstream.store.segments_file import read_segments
 
 EnvFactory = Callable[..., Any]
 FILE = "given.json"  # in a run's directory: where its callables are
@@ -216,7 +217,7 @@ def load_user_objects(
     try:
         told = json.loads((directory / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):
-        told = {n: {"import": None, "defined": "a callable"} for n in _read_callable_names(directory)}
+        told = _read_recorded_callables(directory)
     if made.env is None and "env" in told:
         made = replace(made, env=restore_callables(directory, "env", told["env"]))
     if isinstance(made.torso, NetworkSource) and "network" not in told:
@@ -283,10 +284,8 @@ def override_env_kwargs(run: Run, objects: UserObjects, directory: Path, kwargs:
     return run
 
 
-def _read_callable_names(directory: Path) -> list[str]:
-    """The names of a run's Python objects, in the format that stored only names."""
-    try:
-        parts = json.loads((directory / "parts.json").read_text(encoding="utf-8"))
-        return [str(n) for n in parts[-1]["callables"]]
-    except (OSError, ValueError, LookupError, TypeError):
-        return []
+def _read_recorded_callables(directory: Path) -> Json:
+    """Read where the last segment has found the run's Python objects."""
+    with suppress(OSError, ValueError, LookupError, TypeError):
+        return dict(read_segments(directory)[-1]["given"])
+    return {}

@@ -101,8 +101,6 @@ class Algorithm(Contract):
     """`loss(hyper, policy, rollout, steps, horizon) -> (loss, terms)`, with the target network last if there is one."""
     learning_rate: Callable[..., float] = learning_rate
     """`learning_rate(hyper, steps, horizon)`."""
-    differentiate: Callable[..., dict[str, float]] | None = None
-    """`differentiate(hyper, net, rollout, steps, horizon) -> terms`: `loss` and its gradient without autograd."""
     prepare: Callable[..., dict[str, Any]] | None = None
     """`prepare(hyper, policy, rollout, rng) -> data`: prepares a rollout for minibatching."""
     minibatch: Callable[..., Any] | None = None

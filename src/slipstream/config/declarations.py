@@ -10,15 +10,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import MISSING, dataclass, field, fields, is_dataclass, replace
 from operator import attrgetter
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TypeVar
 
 from slipstream.config.ranges import Range
-
-if TYPE_CHECKING:
-    from _typeshed import DataclassInstance
+from slipstream.migrations.algorithm_copies import on_in_new_runs as on_in_new_runs
 
 Value = TypeVar("Value")
-Section = TypeVar("Section", bound="DataclassInstance")
 KEY = "declaration"  # in a field's metadata
 
 
@@ -111,26 +108,6 @@ def option(
         factory: Callable[[], Value] = default.copy  # type: ignore[assignment]
         return field(default_factory=factory, kw_only=kw_only, metadata=metadata)
     return field(default=default, kw_only=kw_only, metadata=metadata)
-
-
-def on_in_new_runs(
-    documented: bool = False,
-    *,
-    group: str = "general",
-    acts_if: tuple[Condition, ...] = (),
-    fixed: bool | None = None,
-    in_policy: bool | None = None,
-) -> Any:
-    """A compatibility switch: `Run.as_new` turns it on, and a stored run without it computes as when it was stored."""
-    declaration = Declaration(group=group, acts_if=acts_if, fixed=fixed, in_policy=in_policy)
-    metadata = {KEY: declaration, "compatibility": True, "documented": documented}
-    return field(default=None, kw_only=True, metadata=metadata)
-
-
-def enable_switches(options: Section) -> Section:
-    """A copy of a dataclass whose compatibility switches are on unless they are False."""
-    names = [f.name for f in fields(options) if f.metadata.get("compatibility")]
-    return replace(options, **{name: getattr(options, name) is not False for name in names})
 
 
 @functools.lru_cache(maxsize=64)

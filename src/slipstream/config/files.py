@@ -25,19 +25,14 @@ from slipstream.config.values import (
     overlay_options,
     replace_aliases,
 )
-from slipstream.config.yaml_files import read_yaml, to_yaml
+from slipstream.config.yaml_files import to_yaml
 from slipstream.errors import ConfigError, abbreviate_value
+from slipstream.migrations import FORMAT, Kind, Stored, lift, siblings
+from slipstream.migrations.yaml_text import find_format, lift_yaml
 from slipstream.schedule import sample_schedule
 from slipstream.system.files import replace_path
 
 SCHEDULES = {"learning_rate": "learning_rate_schedule", "clip_range": "clip_schedule", "entropy": "entropy_schedule"}
-FORMAT = 4
-"""Of run directories; all up to it are read.
-
-1: version 0.1. 2: says so in config.yaml, has given.json and environments.json, and metrics name terms of the loss.
-3: typed `env_kwargs`, and parts.json describes the environment and the machine.
-4: the recording has exchanges of statistics between workers, and config.yaml their options.
-"""
 
 
 def run_from_dict(values: Json, below: Run | None = None) -> Run:
@@ -137,29 +132,19 @@ def load_config(path: str | Path) -> Run:
     return run_from_dict(read_config(path))
 
 
-def read_config(path: str | Path) -> Json:
-    """Read the options from a file that a run has saved or a person has written.
+def read_config(path: str | Path, kind: Kind = "config") -> Json:
+    """Read the configuration of a stored run, or with the `kind` "options" any file of options for a new run.
 
     Raises:
         ConfigError: no such file, no YAML, or of a newer format.
     """
-    of_a_run = Path(path).name == "config.yaml" and Path(path).with_name("log.jsonl").exists()
-    values = read_yaml(path, limit_size=not of_a_run)  # it holds whatever arguments the run was given in Python
-    check_format(values.pop("format", 1), path)
-    return source_files.relocate_sources(replace_aliases(values), Path(path).parent)
-
-
-def check_format(number: object, where: str | Path) -> None:
-    """Reject a format that only a newer version can read.
-
-    Raises:
-        ConfigError: it is newer.
-    """
-    if not isinstance(number, int) or not 1 <= number <= FORMAT:
-        raise ConfigError(
-            f"{where}: is of format {abbreviate_value(number)}, this version reads up to {FORMAT}; a "
-            f"newer Slipstream opens it"
-        )
+    path = Path(path)
+    of_a_run = path.name == "config.yaml" and path.with_name("log.jsonl").exists()
+    text = read_text(path, limit_size=not of_a_run)  # it holds whatever arguments the run was given in Python
+    values = {"format": find_format(text)} | parse_options(lift_yaml(text), path)
+    values = lift(kind, Stored(values, related=siblings.read_for_config(path.parent, values)), path).values
+    del values["format"]
+    return source_files.relocate_sources(replace_aliases(values), path.parent)
 
 
 def list_differences(old: Run, new: Run) -> list[str]:

@@ -6,7 +6,6 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from slipstream.config.declarations import Condition, excludes, option, requires
-from slipstream.config.declarations import on_in_new_runs as on_in_new_runs  # copies of tqc.py import it from here
 from slipstream.config.ranges import (
     ABOVE_ZERO,
     AT_LEAST_ONE,
@@ -71,7 +70,7 @@ RELABELS: tuple[Condition, ...] = (
 )
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Net:
     """Network architecture: a feature extractor (torso), an optional recurrent core, and the heads."""
 
@@ -79,46 +78,39 @@ class Net:
     """The feature extractor: `mlp`; the CNNs `nature`, `nips`, `biasfree`, `a3c`, `impala`; `small`, `codes` or
     `board` for small grids; `table`; or `package.module.Torso` or `file.py:NAME`, a callable from observation shape to
     an nn.Module with `out_features`. auto: a CNN for images, table where random play shows one, else mlp."""
-    parts: bool | None = on_in_new_runs()
-    """Images in Dict and Tuple observations go through CNNs, and the other entries through the MLP."""
     centre: bool = option(True, acts_if=(HAS_CNN,))
     """The CNN subtracts each channel's mean from an image."""
-    background: bool | None = on_in_new_runs(documented=True, acts_if=(HAS_CNN,))
+    background: bool = option(True, acts_if=(HAS_CNN,))
     """The CNN subtracts a fixed background, taken from the run's first observations, from every image."""
     hidden: tuple[int, ...] = option((64, 64), WIDTHS, acts_if=(HAS_MLP,))
     """Widths of the MLP's hidden layers."""
     value_hidden: tuple[int, ...] | None = option(
-        None, WIDTHS, acts_if=(requires("built.own_critic", "no critic takes its widths from it"),), kw_only=True
+        None, WIDTHS, acts_if=(requires("built.own_critic", "no critic takes its widths from it"),)
     )
     """The same of a separate value function, or of the Q-networks of sac, td3 and tqc. Default: hidden."""
     tables: tuple[str, ...] = option(
-        (),
-        needs=(requires("run.net.torso", "is for net.torso table", among=("auto", "table")), *SUITS_TABLES),
-        kw_only=True,
+        (), needs=(requires("run.net.torso", "is for net.torso table", among=("auto", "table")), *SUITS_TABLES)
     )
     """The tables of the observation, which imply the torso `table`: an entry such as `jobs`, entries with the same rows
     such as `jobs+deadlines`, or rows in a flat vector as ROWSxCOLUMNS@START, such as `20x3@2`. Default: 2-D Boxes."""
-    row_hidden: tuple[int, ...] = option((32,), WIDTHS, acts_if=(HAS_TABLES,), kw_only=True)
+    row_hidden: tuple[int, ...] = option((32,), WIDTHS, acts_if=(HAS_TABLES,))
     """Widths of the layers that each row of a table passes before the rows are pooled."""
-    padding: float | None = option(0.0, acts_if=(HAS_TABLES,), kw_only=True)
+    padding: float | None = option(0.0, acts_if=(HAS_TABLES,))
     """A row whose features all have this value is padding, and is not pooled. None: every row counts."""
-    first_row_action: int = option(0, NOT_NEGATIVE, acts_if=(HAS_TABLES,), kw_only=True)
+    first_row_action: int = option(0, NOT_NEGATIVE, acts_if=(HAS_TABLES,))
     """The number of further discrete actions, such as waiting, that come before the one that chooses the first row."""
-    orthogonal: bool = option(True, kw_only=True)
+    orthogonal: bool = option(True)
     """Initialize built-in layers orthogonally, rather than uniformly within 1 / sqrt(inputs) as torch does."""
     frozen: tuple[str, ...] = option(
         (),
         needs=(requires("run.traits.has_loss", "is for a network that is trained by the gradient of a loss"),),
         in_policy=False,
-        kw_only=True,
     )
     """Modules or parameters that training leaves as they are, by their names in `policy.network`, such as `torso`."""
-    fixed_modules: bool | None = on_in_new_runs()
-    """Frozen modules of a custom torso stay in `eval()` mode; see `nets/frozen.py`."""
     activation: Literal["tanh", "relu", "silu"] = option("tanh", acts_if=(HAS_MLP,))
     """Activation function of the MLP."""
-    sparse: bool | None = on_in_new_runs(
-        documented=True,
+    sparse: bool = option(
+        True,
         acts_if=(
             requires("run.traits.critics", "{run.algorithm} has no Q-networks"),
             requires("built.mlp", "the torso is not an MLP of relu units"),
@@ -127,18 +119,12 @@ class Net:
         ),
     )
     """In sac, td3 and tqc, matrix multiplications skip zero ReLU activations."""
-    standardize_rnd: bool | None = on_in_new_runs()
-    """RND standardizes its inputs by running statistics of its own, where observations are not normalized."""
-    fast_board: bool | None = on_in_new_runs()
-    """The kernels compute the torso `board`."""
-    relative_goals: bool = option(False, kw_only=True)
+    relative_goals: bool = option(False)
     """Replace `achieved_goal` by the offset from it to `desired_goal` in the MLP's input."""
     core: Literal["none", "lstm", "attention"] = "none"
     """The recurrent core: an LSTM, or self-attention over the LSTM's recent outputs."""
     core_size: int = option(64, AT_LEAST_ONE, acts_if=(HAS_CORE,))
     """Hidden size of the recurrent core."""
-    fast_lstm: bool | None = on_in_new_runs(acts_if=(HAS_CORE,))
-    """Where autograd differentiates the network, its LSTM is still computed by the kernels."""
     window: int = option(16, AT_LEAST_ONE, acts_if=(HAS_ATTENTION,))
     """Number of timesteps that the attention core attends to, the current one included."""
     heads: int = option(4, AT_LEAST_ONE, acts_if=(HAS_ATTENTION,))
@@ -162,21 +148,20 @@ class Net:
         ),
     )
     """Initial log standard deviation of continuous actions, in units of half the action range."""
-    units: int = option(8, Range(0, 64, "is not between 0 and 64"), needs=(HAS_SMALL_POLICY,), kw_only=True)
+    units: int = option(8, Range(0, 64, "is not between 0 and 64"), needs=(HAS_SMALL_POLICY,))
     """The most tanh units of the small policy of cmaes, which begins as a linear one; 0: it stays linear."""
-    ordered: bool = option(False, needs=(HAS_SMALL_POLICY,), kw_only=True)
+    ordered: bool = option(False, needs=(HAS_SMALL_POLICY,))
     """The small policy takes each discrete action for a quantity, and has one output for it instead of its logits."""
     averages: tuple[float, ...] = option(
         (),
         FRACTION_BELOW_ONE,
         needs=(HAS_SMALL_POLICY, requires("run.net.core", "is incompatible with net.core", among=("none",))),
-        kw_only=True,
     )
     """The decay of each moving average of the observations that the small policy has as its memory."""
-    lags: int = option(0, Range(0, 256, "is not between 0 and 256"), needs=(HAS_SMALL_POLICY,), kw_only=True)
+    lags: int = option(0, Range(0, 256, "is not between 0 and 256"), needs=(HAS_SMALL_POLICY,))
     """The most steps of observations and actions that the feedback of lqr reads; it must exceed the plant's dead time.
     Default: up to 64."""
-    base: bool = option(False, needs=(HAS_SMALL_POLICY,), documented=False, kw_only=True)
+    base: bool = option(False, needs=(HAS_SMALL_POLICY,), documented=False)
     """The small policy corrects a frozen network of the other options, which `init` fills."""
 
     def freezes(self, parameter: str) -> bool:
@@ -204,7 +189,7 @@ class Net:
         return self.hidden if self.value_hidden is None else self.value_hidden
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Residual:
     """Residual RL: how the network corrects the controller of `base`."""
 
@@ -221,9 +206,7 @@ class Residual:
     )
     """The largest correction of any executed continuous action, as a fraction of its range. 0: none."""
     last_action: bool | None = option(
-        None,
-        needs=(requires("run.residual.form", "is for residual.form output", among=("output",), only_for=(True,)),),
-        kw_only=True,
+        None, needs=(requires("run.residual.form", "is for residual.form output", among=("output",), only_for=(True,)),)
     )
     """The network also sees the last executed continuous action. Default: yes under a limit on travel."""
     span: float = option(1.0, POSITIVE, documented=False)
@@ -236,11 +219,11 @@ class Residual:
     """Those of `tune`, each as JSON with the controller's own value and its range."""
     values: tuple[float, ...] = option((), documented=False)
     """Their flat elements, as a time budget has tuned them before its race."""
-    races_gains: bool = option(False, documented=False, kw_only=True)
+    races_gains: bool = option(False, documented=False)
     """They are tuned unasked. The tuned controller is then only a rival, and a network corrects the untuned one."""
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Hierarchy:
     """Hierarchical RL in goal-conditioned environments: a high-level policy sets subgoals for a low-level policy."""
 
@@ -267,7 +250,7 @@ class Hierarchy:
     """Freeze the low-level policy that `lower` names, and train only the high-level one."""
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Limits:
     """Timeouts and failure limits."""
 
@@ -288,7 +271,7 @@ class Limits:
     """Seconds that workers get to finish their rollouts when the run stops."""
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Watch:
     """Logging, checkpoints and videos."""
 
@@ -308,13 +291,13 @@ class Watch:
     """Seconds between checkpoints; 0: only at the end."""
     keep_checkpoints: int = option(3, NOT_NEGATIVE)
     """Number of checkpoints to keep."""
-    video_every: int = option(0, NOT_NEGATIVE, kw_only=True)
+    video_every: int = option(0, NOT_NEGATIVE)
     """Environment steps between videos of one episode, written to videos/; 0: none."""
     max_staleness: float = option(0.0, NOT_NEGATIVE)
     """Mean staleness above which an alarm is raised; 0: four times the gradients that can be in flight."""
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Rule:
     """Options of the update rule; on the command line also `--update.NAME`."""
 
@@ -327,9 +310,9 @@ class Rule:
     pipeline: int = option(0, at_least(0), needs=(IS_SERVED,))
     """Number of a worker's gradients that may be in flight to the parameter server. 0: 2 if several workers run fully
     asynchronously, else 1."""
-    neighbours: Literal["random", "ring"] = option("random", needs=(IS_GOSSIP,), kw_only=True)
+    neighbours: Literal["random", "ring"] = option("random", needs=(IS_GOSSIP,))
     """Gossip topology: average with a random worker, or with the two ring neighbours in turn."""
-    every: int = option(1, AT_LEAST_ONE, needs=(IS_GOSSIP,), kw_only=True)
+    every: int = option(1, AT_LEAST_ONE, needs=(IS_GOSSIP,))
     """Number of a worker's updates between gossip averages."""
     staleness_scaling: bool = option(False, needs=(CAN_BE_STALE,))
     """Divide the learning rate by 1 + staleness (Zhang et al. 2015, arXiv 1511.05950)."""
@@ -355,7 +338,7 @@ class Rule:
         return self.pipeline or (2 if workers > 1 and self.quorum == 1 and self.max_staleness is None else 1)
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Split:
     """Actor-learner options, for the algorithms with a separate learner."""
 
@@ -372,7 +355,6 @@ class Split:
                 "run.cluster", "needs shared memory; on a cluster use split.schedule: independent", only_for=("rounds",)
             ),
         ),
-        kw_only=True,
     )
     """How actors fill the batches of ppo (which then has a learner), appo or impala. rounds: one rollout of each, so a
     seed gives the same run. independent: whichever are ready, and nothing waits for a slow actor."""
@@ -389,7 +371,6 @@ class Split:
         Range(1, 64, "is not between 1 and 64"),
         needs=(HAS_LEARNER,),
         acts_if=(requires("built.shardable", "it is for ppo and appo with a feed-forward MLP in the kernels"),),
-        kw_only=True,
     )
     """Number of parts of a minibatch, whose gradients the learner computes on as many cores."""
     double_buffer: bool = option(False, needs=(HAS_LEARNER, HAS_QUEUE, NO_SCHEDULE))
@@ -412,7 +393,7 @@ class Split:
     """Seconds for which the inference server waits for more observations."""
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Pool:
     """The opponent pool of self-play, for `self_play` other than mirror."""
 
@@ -436,7 +417,7 @@ class Pool:
     """Epsilon-greedy rate of pool opponents under value-based algorithms."""
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Chain:
     """A sequence sampled for a recurrent policy: `burn_in` steps, then `steps` to learn from."""
 
@@ -444,7 +425,7 @@ class Chain:
     burn_in: int
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Replay:
     """The replay buffer, hindsight experience replay (HER) and demonstrations, for off-policy algorithms."""
 
@@ -464,31 +445,27 @@ class Replay:
     """Environment steps before learning starts."""
     samples_per_insert: float = option(8.0, NOT_NEGATIVE)
     """Replay ratio: times each transition is sampled, on average. The faster side waits; 0: neither does."""
-    updates_per_step: float = option(0.0, NOT_NEGATIVE, kw_only=True)
+    updates_per_step: float = option(0.0, NOT_NEGATIVE)
     """Gradient updates for each environment step; 0: use samples_per_insert."""
-    throttle: bool = option(True, fixed=False, kw_only=True)
+    throttle: bool = option(True, fixed=False)
     """Actors wait for a learner that is behind the replay ratio. Without it the ratio is an upper bound, and the
     learner makes as many updates as the time allows."""
     alpha: float = option(0.6, NOT_NEGATIVE, acts_if=(HAS_PRIORITIES,))
     """Priority exponent of prioritized replay; 0 is uniform."""
     beta: float = option(0.4, FRACTION, acts_if=(HAS_PRIORITIES,))
     """Initial importance-sampling exponent of prioritized replay, annealed to 1."""
-    hindsight: Literal["none", "auto", "future", "final", "episode"] = option("none", kw_only=True)
+    hindsight: Literal["none", "auto", "future", "final", "episode"] = option("none")
     """HER's goal selection strategy (Andrychowicz et al. 2017). auto: future if the environment is goal-conditioned."""
-    relabelled: float = option(0.8, FRACTION, acts_if=RELABELS, kw_only=True)
+    relabelled: float = option(0.8, FRACTION, acts_if=RELABELS)
     """Fraction of each batch that HER relabels; 0.8 gives four relabelled transitions per original one."""
-    moved: bool = option(False, acts_if=RELABELS, kw_only=True)
+    moved: bool = option(False, acts_if=RELABELS)
     """With HER, undersample episodes whose achieved goal ends where it started, as when the object never moved."""
-    filtered: bool = option(False, acts_if=RELABELS, kw_only=True)
+    filtered: bool = option(False, acts_if=RELABELS)
     """With HER, undersample transitions that start at their goal."""
-    demonstrations: str = option("", kw_only=True)
+    demonstrations: str = option("")
     """Demonstrations to mix into each batch: a .csv or .npz file, a DataFrame, or a Minari dataset."""
-    demonstrated: float = option(0.25, FRACTION, kw_only=True)
+    demonstrated: float = option(0.25, FRACTION)
     """Fraction of each batch that comes from the demonstrations."""
-    clip_demonstrations: bool | None = on_in_new_runs()
-    """The rewards of demonstrations are clipped where the environment's are."""
-    list_cells: bool | None = on_in_new_runs()
-    """While few cells hold a transition, uniform replay samples from a list of them instead of by rejection."""
     learners: int = option(1, NOT_NEGATIVE, fixed=False)
     """Number of learner processes; 0: two if there are two cores."""
     save_mib: int = option(1024, NOT_NEGATIVE, fixed=False)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
 from dataclasses import dataclass
 
 from slipstream.errors import ConfigError
@@ -41,17 +40,3 @@ FRACTION = Range(0, 1, "is not between 0 and 1")
 FRACTION_BELOW_ONE = Range(0, BELOW_ONE, "is not between 0 and 1, or is 1")
 WIDTHS = Range(1, math.inf, "has a layer without units")
 POLYAK = Range(ABOVE_ZERO, 1, "is not between 0 and 1, or is 0, which would keep the target network as it began")
-
-
-def check_ranges(
-    options: object,
-    where: str,
-    *,
-    at_least_one: Iterable[str] = (),
-    fractions: Iterable[str] = (),
-    not_negative: Iterable[str] = (),
-) -> None:
-    """Check the named fields of a custom algorithm that declares no ranges; `where` is the options' prefix."""
-    for allowed, names in ((AT_LEAST_ONE, at_least_one), (FRACTION, fractions), (NOT_NEGATIVE, not_negative)):
-        for name in names:
-            allowed.check(where + name, getattr(options, name))

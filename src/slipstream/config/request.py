@@ -145,7 +145,7 @@ def read_request(
     if (path := arguments.pop("config", None)) is not None:
         if not isinstance(path, str | os.PathLike):
             raise ConfigError(f"config: {abbreviate_value(path)} is not the path of a YAML file")
-        file = expand_aliases(read_config(Path(path)), Path(path).parent)
+        file = expand_aliases(read_config(Path(path), "options"), Path(path).parent)
         if _is_whole_configuration(Path(path), file):
             file |= {"algorithm": arguments["algorithm"]} if "algorithm" in arguments else {}
             stored = _find_start(run_from_dict(nest_options(file)), Path(path).parent)

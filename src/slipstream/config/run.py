@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import math
 import os
-from dataclasses import dataclass, fields, replace
+from dataclasses import KW_ONLY, dataclass, fields, replace
 from typing import Any, Literal
 
 from slipstream.config.argument_values import are_same
-from slipstream.config.compatibility import Compatibility
 from slipstream.config.contracts import Algorithm, UpdateRule
-from slipstream.config.declarations import enable_switches, excludes, on_in_new_runs, option, requires
+from slipstream.config.declarations import excludes, option, requires
 from slipstream.config.options import FLAT_AGENTS, ONE_MACHINE, Chain
 from slipstream.config.options import Hierarchy as Hierarchy
 from slipstream.config.options import Limits as Limits
@@ -31,6 +30,7 @@ from slipstream.config.registry import find_algorithm, find_rule, get_hyperparam
 from slipstream.config.user_objects import LocalValue as LocalValue
 from slipstream.config.user_objects import ModuleState as ModuleState
 from slipstream.config.user_objects import UserObjects as UserObjects
+from slipstream.migrations.algorithm_copies import OfAlgorithmCopies
 
 EXTERNAL = "external"  # the `env` of a run whose experience comes from a program that owns its loop
 MAX_WORKERS = 1024  # far more than a machine has cores, so a larger number is a typing error
@@ -51,7 +51,7 @@ MAX_LEARNERS = 2  # of a replay buffer, unless the user asks for more
 
 
 @dataclass(frozen=True)
-class Run(Compatibility):
+class Run(OfAlgorithmCopies):
     """The whole configuration of a run."""
 
     env: str = option("CartPole-v1", group="environment", fixed=True)
@@ -61,6 +61,7 @@ class Run(Compatibility):
     algorithm: str = option("a3c", fixed=True, in_policy=True)
     """The algorithm: ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, cmaes, lqr, mbpg, or a
     file of your own."""
+    _: KW_ONLY
     update: str = "lock"
     """The update rule, by which gradients become new weights: lock, sync, server, gossip or hogwild."""
     compress: str = option(
@@ -81,29 +82,29 @@ class Run(Compatibility):
     measure and choose."""
     copies: int = option(8, AT_LEAST_ONE, group="environment", in_policy=True)
     """Number of parallel environments in each worker."""
-    max_envs: int = option(0, NOT_NEGATIVE, group="environment", kw_only=True)
+    max_envs: int = option(0, NOT_NEGATIVE, group="environment")
     """The most environments that are open at the same time, in all workers, trials and evaluations together, as for a
     simulator with few licences. 0: no limit."""
-    exclusive: bool | None = option(None, group="environment", in_policy=True, kw_only=True)
+    exclusive: bool | None = option(None, group="environment", in_policy=True)
     """Whether the environment can be open only once, as a robot can. Default: yes if workers and copies are given as
     1."""
-    keep_open: bool | None = option(None, group="environment", kw_only=True)
+    keep_open: bool | None = option(None, group="environment")
     """Construct each environment once, for the examination, all trials, their validation and the verdict. Default: yes
     if `exclusive` is given as an argument, or if the environment is slow to open and a seed repeats its episodes."""
-    keep_workers: bool = option(False, documented=False, kw_only=True)
+    keep_workers: bool = option(False, documented=False)
     """The workers' processes serve all jobs of a call, and keep their imports, though each job constructs anew."""
-    vector_size: int = option(0, NOT_NEGATIVE, documented=False, in_policy=True, kw_only=True)
+    vector_size: int = option(0, NOT_NEGATIVE, documented=False, in_policy=True)
     """The copies that one call of a batched simulator steps in the examination and in tests; 0 for any other."""
-    has_one_seed: bool = option(False, documented=False, kw_only=True)
+    has_one_seed: bool = option(False, documented=False)
     """The copies of a batched simulator begin from one seed, so they may share random draws."""
-    one_per_process: bool = option(False, documented=False, in_policy=True, kw_only=True)
+    one_per_process: bool = option(False, documented=False, in_policy=True)
     """Two environments disturb each other in one process, and not in two."""
-    waits: bool | None = option(None, kw_only=True)
+    waits: bool | None = option(None)
     """Whether the environment's steps wait off the CPU, as for a simulator in another program; each environment then
     gets a worker of its own. Default: measured, for an environment without a preset."""
-    processes_per_worker: int = option(1, documented=False, kw_only=True)
+    processes_per_worker: int = option(1, documented=False)
     """The processes into which each of the user's workers was divided, because its environments wait."""
-    step_cost: Literal["cheap", "expensive"] | None = option(None, kw_only=True)
+    step_cost: Literal["cheap", "expensive"] | None = option(None)
     """The cost of an environment step, for the derived configuration. expensive: random play before training is short,
     and a small budget gets xqc or dqn. Default: measured; expensive from 5 ms."""
     backend: Literal["process", "thread"] = option("process", needs=(ONE_MACHINE,))
@@ -118,7 +119,6 @@ class Run(Compatibility):
                 "server, sync or gossip",
             ),
         ),
-        kw_only=True,
     )
     """Address of a Ray cluster for the workers: `auto`, HOST:PORT or ray://HOST:PORT."""
     self_play: Literal["mirror", "latest", "uniform", "pfsp"] = option(
@@ -126,26 +126,26 @@ class Run(Compatibility):
     )
     """The opponent in board games: the policy itself (mirror), or past versions from a pool: the latest, uniformly, or
     by prioritized fictitious self-play (pfsp)."""
-    random_opening: int = option(0, at_least(0), group="environment", kw_only=True)
+    random_opening: int = option(0, at_least(0), group="environment")
     """Begin each game of the policy against itself with 0 to this many random moves, which are not learned from
     (exploring starts). For games in turns."""
     policies: str = option("shared", group="environment", needs=(IS_FLAT,), fixed=True, in_policy=True)
     """Parameter sharing among agents: `shared`, `per-kind`, `per-agent`, or NAME=PATTERN,... over the agents' names."""
-    teams: str = option("", group="environment", in_policy=True, kw_only=True)
+    teams: str = option("", group="environment", in_policy=True)
     """Which agents play together: `one` team, or competing ones `per-kind`, `per-agent`, or NAME=PATTERN,... over the
     agents' names. Matches judge competing teams. Default: measured in random play."""
     agent_id: bool = option(False, group="environment", needs=(IS_FLAT,), fixed=True, in_policy=True)
     """Append a one-hot agent id to each observation of a multi-agent environment."""
     seed: int = option(0, at_least(0), fixed=True, in_policy=True)
     """The seed from which all other seeds are derived."""
-    init: str = option("", fixed=True, kw_only=True)
+    init: str = option("", fixed=True)
     """What the run starts from: the weights of a run, checkpoint, policy file or Stable-Baselines3 zip; or the clone of
     a controller (`file.py:NAME`, or a function or class in Python) or of a log (.csv, .npz, or a DataFrame). A policy
     whose weights do not fit the algorithm is cloned too."""
-    network: str = option("", kw_only=True)
+    network: str = option("")
     """Your whole network: `file.py:NAME`, or in Python an nn.Module, a Keras model, its class, or a function that makes
     one. It returns the policy and the value, or Q-values for dqn."""
-    own_torso: str = option("", documented=False, kw_only=True)
+    own_torso: str = option("", documented=False)
     """The name of what `torso=` was given, so that this configuration trains no other network."""
     base: str = option(
         "",
@@ -156,7 +156,6 @@ class Run(Compatibility):
         ),
         fixed=True,
         in_policy=True,
-        kw_only=True,
     )
     """Your controller (`file.py:NAME`, or a function, class or object in Python), which stays in the policy while a
     network learns to correct it. It is delivered unchanged unless a paired test shows the correction to be better."""
@@ -167,7 +166,6 @@ class Run(Compatibility):
             excludes("run.init", "starts from the controller's own values, so it is incompatible with init"),
         ),
         fixed=True,
-        kw_only=True,
     )
     """Parameters of the controller of `base` to tune, as in `kp=0.1:20 ki inner.kd`: arguments of its class or
     function, or dotted attributes. Without a range, within a factor of 100. A time budget then also trains networks.
@@ -180,46 +178,43 @@ class Run(Compatibility):
         ),
         fixed=True,
         documented=False,
-        kw_only=True,
     )
     """The truth value that was given as `tune`."""
-    teacher: Literal["controller", "log"] | None = option(None, documented=False, kw_only=True)
+    teacher: Literal["controller", "log"] | None = option(None, documented=False)
     """What `init` names, if that is cloned."""
-    cloning_steps: int = option(0, documented=False, kw_only=True)
+    cloning_steps: int = option(0, documented=False)
     """The first steps of the run, in which the controller is cloned."""
-    critic_steps: int = option(0, at_least(0), acts_if=(CLONES,), kw_only=True)
+    critic_steps: int = option(0, at_least(0), acts_if=(CLONES,))
     """The least steps after cloning in which only the critic learns."""
-    relative_noise: float = option(0.0, Range(0, FINITE, "is negative or NaN"), acts_if=(CLONES,), kw_only=True)
+    relative_noise: float = option(0.0, Range(0, FINITE, "is negative or NaN"), acts_if=(CLONES,))
     """The exploration of a clone, as a fraction of the variation of its teacher's own actions; 0: a fixed amount."""
     total_steps: int = option(1_000_000, at_least(0))
     """Environment steps to train for, over all workers."""
-    time_budget: float | str = option(0.0, kw_only=True)
+    time_budget: float | str = option(0.0)
     """Wall time of the whole call, as seconds or as 90s, 10m or 1h30m. The measured speed decides the steps, and
     several learners are raced where the time allows. 0: none."""
-    time_limit: int = option(
-        0, Range(0, math.inf, "is negative; 0 leaves episodes as they are"), group="environment", kw_only=True
-    )
+    time_limit: int = option(0, Range(0, math.inf, "is negative; 0 leaves episodes as they are"), group="environment")
     """Truncate training episodes after this many steps; evaluation episodes stay whole. 0: no limit."""
-    seed_globals: bool = option(False, group="environment", kw_only=True)
+    seed_globals: bool = option(False, group="environment")
     """Seed `random` and `numpy.random` from each episode's seed. Default: yes if the environment draws from them."""
-    action_masks: bool = option(True, group="environment", in_policy=True, kw_only=True)
+    action_masks: bool = option(True, group="environment", in_policy=True)
     """Choose only among the actions that the environment's masks allow, if it has any. The policy then needs the masks
     wherever it acts. false: a single agent's network ignores them, and learns which actions are of no use."""
-    only_mask_method: bool = option(False, documented=False, in_policy=True, kw_only=True)
+    only_mask_method: bool = option(False, documented=False, in_policy=True)
     """Take masks from `action_masks()` alone, as sb3-contrib does."""
-    divergence_limit: float = option(0.0, NOT_NEGATIVE, group="environment", kw_only=True)
+    adapter_omits: tuple[Literal["traffic_details", "signal_programs", "legal_moves"], ...] = option(
+        (), fixed=True, in_policy=True, documented=False
+    )
+    """What the policy has been trained without, and therefore does not get: the stages, foes and times of a SUMO
+    scenario, its NEMA controllers and ramp meters, or the legal moves of JaxMARL."""
+    divergence_limit: float = option(0.0, NOT_NEGATIVE, group="environment")
     """Truncate a training episode once a component of its Box observation exceeds this size. Default: measured, for a
     plant that diverges under random actions. 0: no limit."""
     max_rows: int = option(
-        0,
-        Range(0, 100_000, "is not between 0 and 100,000"),
-        group="environment",
-        fixed=True,
-        in_policy=True,
-        kw_only=True,
+        0, Range(0, 100_000, "is not between 0 and 100,000"), group="environment", fixed=True, in_policy=True
     )
     """The most elements of a `Sequence` in the observation, which is then a table with so many rows."""
-    stagger: int = option(0, at_least(0), group="environment", kw_only=True)
+    stagger: int = option(0, at_least(0), group="environment")
     """End the environments' first episodes at evenly spread times within this many steps, so that a batch has every
     phase of long episodes of equal length. Those episodes are not reported. 0: no."""
     autoreset: Literal["next_step", "same_step"] = option(
@@ -229,7 +224,6 @@ class Run(Compatibility):
             excludes("run.has_replay", NO_FINAL_OBSERVATIONS),
             excludes("run.algo.hindsight", NO_FINAL_OBSERVATIONS),
         ),
-        kw_only=True,
     )
     """When a single-agent Gymnasium environment is reset in training. With same_step every timestep of a rollout is a
     step; it is not for a replay buffer or HER, which need the final observations."""
@@ -241,29 +235,28 @@ class Run(Compatibility):
         1,
         AT_LEAST_ONE,
         needs=(excludes("run.cluster", "is incompatible with cluster: {run.cluster}; use one of them"),),
-        kw_only=True,
     )
     """Number of members for population-based training (PBT); 1: none."""
-    population_every: int = option(0, at_least(0), kw_only=True)
+    population_every: int = option(0, at_least(0))
     """Environment steps of each PBT member between selections; 0: a tenth of total_steps."""
-    evaluate_every: int = option(0, at_least(0), group="evaluation", kw_only=True)
+    evaluate_every: int = option(0, at_least(0), group="evaluation")
     """Environment steps between evaluations; the best policy is kept as checkpoints/best. 0: none."""
-    evaluate_episodes: int = option(10, AT_LEAST_ONE, group="evaluation", kw_only=True)
+    evaluate_episodes: int = option(10, AT_LEAST_ONE, group="evaluation")
     """Number of episodes in each evaluation."""
     evaluate_env_kwargs: dict[str, Any] = option(
-        {}, group="evaluation", needs=(requires("run.plays_evaluations", NO_EVALUATIONS),), kw_only=True
+        {}, group="evaluation", needs=(requires("run.plays_evaluations", NO_EVALUATIONS),)
     )
     """Arguments that override env_kwargs in evaluations and in the verdict, such as test data."""
-    evaluate_time_limit: int = option(0, at_least(0), group="evaluation", kw_only=True)
+    evaluate_time_limit: int = option(0, at_least(0), group="evaluation")
     """Declares that episodes never end, and that so many steps of each count in evaluations and in the verdict. 0: they
     are played to their end."""
-    evaluate_target: float | None = option(None, group="evaluation", needs=(EVALUATES,), kw_only=True)
+    evaluate_target: float | None = option(None, group="evaluation", needs=(EVALUATES,))
     """Stop when the mean return of an evaluation reaches this value."""
-    evaluate_patience: int = option(0, at_least(0), group="evaluation", needs=(EVALUATES,), kw_only=True)
+    evaluate_patience: int = option(0, at_least(0), group="evaluation", needs=(EVALUATES,))
     """Stop after this many evaluations without a new best; 0: never."""
-    verdict: bool | None = on_in_new_runs(documented=True, group="evaluation")
+    verdict: bool = option(True, group="evaluation")
     """Evaluate the final policy on fresh episodes, beside random play and constant actions; otherwise the verdict uses
-    the training episodes. Default: yes, but never for an exclusive or external environment."""
+    the training episodes. An exclusive or external environment never plays them."""
     against: str = option(
         "",
         group="evaluation",
@@ -272,17 +265,16 @@ class Run(Compatibility):
                 "run.env", "cannot play an external environment, which only its own program can step", among=(EXTERNAL,)
             ),
             excludes("run.exclusive", f"is not played: with an exclusive environment {NO_VERDICT_EPISODES}"),
-            excludes("run.verdict", f"is not played: with verdict: false {NO_VERDICT_EPISODES}", among=(False,)),
+            requires("run.verdict", f"is not played: with verdict: false {NO_VERDICT_EPISODES}"),
         ),
-        kw_only=True,
     )
     """The player with which the verdict compares the policy: your controller (`file.py:NAME`, or a function, class or
     object in Python), a run or a policy file. In a game it is the opponent of a match, and may also be a program such
     as `mcts:100`. Training does not use it."""
-    scenarios: dict[str, Any] = option({}, group="evaluation", needs=IS_RESET_HERE, kw_only=True)
+    scenarios: dict[str, Any] = option({}, group="evaluation", needs=IS_RESET_HERE)
     """Lists named train, validation and test, or a YAML or CSV file of them. A scenario has any of name, seed, options
     (of `reset`) and env_kwargs. Only the verdict plays the test."""
-    metrics: dict[str, Any] = option({}, group="evaluation", needs=IS_RESET_HERE, fixed=True, kw_only=True)
+    metrics: dict[str, Any] = option({}, group="evaluation", needs=IS_RESET_HERE, fixed=True)
     """Figures of an episode by name: sum, mean, max, min or last of that key in `info`, `max(KEY)` and the like,
     `within(KEY, LOW, HIGH)`, or a function of the finished environment (`file.py:NAME`)."""
     constraints: dict[str, Any] = option(
@@ -297,7 +289,6 @@ class Run(Compatibility):
             requires("run.population", "is incompatible with population, which selects by the return", among=(1,)),
         ),
         fixed=True,
-        kw_only=True,
     )
     """Upper limits on the means of metrics over episodes: a number, `controller` or `2 * controller`; `>= 0.9` is a
     lower limit. A name that is no metric stands for the sum of that key in `info`; `travel`, unless `info` has it, is
@@ -307,33 +298,30 @@ class Run(Compatibility):
         group="evaluation",
         needs=(*IS_RESET_HERE, excludes("run.exclusive", "would perturb the actions of a machine that exists once")),
         fixed=True,
-        kw_only=True,
     )
     """Ranges of delay, lag, gain, offset, noise, bias and env_kwargs, as in `{delay: [0, 2], gain: [0.8, 1.25]}`, from
     which each episode draws its perturbations. true: those of the stress test. A policy must then win over them."""
-    plant_scales: tuple[float, ...] | None = option(None, documented=False, kw_only=True)
+    plant_scales: tuple[float, ...] | None = option(None, documented=False)
     """The sizes of the plant's signals, to which relative perturbations refer."""
-    walks_data: bool | None = option(None, documented=False, kw_only=True)
+    walks_data: bool | None = option(None, documented=False)
     """Each reset advances the environment's data, which a drawn argument must not rewind. None: not examined."""
-    stress: bool | None = on_in_new_runs(documented=True, group="evaluation")
-    """Let a short stress test follow a win over your controller or met limits, with continuous actions. Default:
-    yes, but not if residual.limit or residual.noise is given, or the environment is exclusive."""
-    controller_means: tuple[float, ...] = option((), documented=False, kw_only=True)
+    stress: bool = option(True, group="evaluation")
+    """Let a short stress test follow a win over your controller or met limits, with continuous actions. It is off
+    by default if residual.limit or residual.noise is given, or the environment is exclusive."""
+    controller_means: tuple[float, ...] = option((), documented=False)
     """The controller's mean of each constrained metric on the training data."""
-    test_scenarios: int = option(0, documented=False, kw_only=True)
+    test_scenarios: int = option(0, documented=False)
     """The length of the test's list, by which training keeps its distance from the limits."""
     normalize_observations: bool = option(False, group="environment", fixed=True, in_policy=True)
     """Standardize observations by their running mean and standard deviation."""
-    normalize_epsilon: float = option(
-        0.0, Range(0, FINITE, "is negative or NaN"), group="environment", in_policy=True, kw_only=True
-    )
+    normalize_epsilon: float = option(0.0, Range(0, FINITE, "is negative or NaN"), group="environment", in_policy=True)
     """Epsilon of observation normalization, which divides by sqrt(variance + epsilon^2)."""
-    privileged: tuple[str, ...] | None = option(None, group="environment", fixed=True, in_policy=True, kw_only=True)
+    privileged: tuple[str, ...] | None = option(None, group="environment", fixed=True, in_policy=True)
     """Entries of a Dict observation that the policy never sees. The critic of PPO, A3C and their relatives does.
     Default: `privileged_state` and `critic`, in a batched simulator."""
-    observation_offset: tuple[float, ...] = option((), fixed=True, in_policy=True, documented=False, kw_only=True)
+    observation_offset: tuple[float, ...] = option((), fixed=True, in_policy=True, documented=False)
     """Offset subtracted from each feature in float64, before the conversion to float32."""
-    observation_scale: tuple[float, ...] = option((), fixed=True, in_policy=True, documented=False, kw_only=True)
+    observation_scale: tuple[float, ...] = option((), fixed=True, in_policy=True, documented=False)
     """Factor of each feature, applied after observation_offset."""
     error_features: bool | None = option(
         None,
@@ -342,20 +330,17 @@ class Run(Compatibility):
             requires("run.base", "are found in the episodes of your controller; give that as base", only_for=(True,)),
         ),
         fixed=True,
-        kw_only=True,
     )
     """The networks also see the differences between features and their set points, and sharply peaked features on a
     logarithmic scale. Both are found in the episodes of the controller of `base`. Default: yes for continuous
     actions."""
-    observation_errors: tuple[str, ...] = option((), fixed=True, in_policy=True, documented=False, kw_only=True)
+    observation_errors: tuple[str, ...] = option((), fixed=True, in_policy=True, documented=False)
     """Those features, each as JSON: its index, that of its set point, its centre and its width."""
     normalize_rewards: bool = option(False, group="environment", fixed=True, in_policy=True)
     """Divide rewards by the running standard deviation of the discounted return."""
-    unit_invariant: bool = option(False, group="environment", fixed=True, in_policy=True, kw_only=True)
+    unit_invariant: bool = option(False, group="environment", fixed=True, in_policy=True)
     """Normalize without absolute thresholds, and from the first rollout on, so that units have no effect."""
-    normalize_horizon: int = option(
-        0, at_least(0), group="environment", acts_if=(CAN_FORGET,), fixed=True, kw_only=True
-    )
+    normalize_horizon: int = option(0, at_least(0), group="environment", acts_if=(CAN_FORGET,), fixed=True)
     """The running statistics forget what is older than about this many steps, and the weights are rescaled so that the
     network's outputs stay the same. It suits errors and costs that fall by orders of magnitude. 0: never."""
     reward_scale: float = option(1.0, POSITIVE, group="environment", fixed=True, in_policy=True)
@@ -375,7 +360,6 @@ class Run(Compatibility):
         ),
         fixed=True,
         in_policy=True,
-        kw_only=True,
     )
     """Exploration method for sparse rewards: visit counts, random network distillation (rnd), or an ensemble's upper
     confidence bound (ucb, for dqn)."""
@@ -383,21 +367,19 @@ class Run(Compatibility):
         0.0,
         Range(0, FINITE, "is not a positive number"),
         acts_if=(excludes("run.explore", "explore is none", among=("none",)),),
-        kw_only=True,
     )
     """Weight of the exploration bonus; 0: the method's default (counts 0.1, rnd 0.5, ucb 1)."""
     explore_until: float | None = option(
-        None, acts_if=(requires("run.explore", "explore is not counts", among=("counts",)),), kw_only=True
+        None, acts_if=(requires("run.explore", "explore is not counts", among=("counts",)),)
     )
     """The bonus of counts fades as episodes exceed this return: by a factor of e for every 20. It also falls to 0
     in the third quarter of total_steps. None: it stays."""
-    explore_ranges: tuple[float, ...] = option((), documented=False, kw_only=True)
+    explore_ranges: tuple[float, ...] = option((), documented=False)
     """The lowest value of each feature in random play, then the highest; counts tells states apart on that scale."""
     correlated_noise: float = option(
         0.0,
         Range(0, BELOW_ONE, "is not a fraction from 0 to below 1"),
         acts_if=(requires("built.deviations", NOT_GAUSSIAN), excludes("run.traits.explore", NOT_GAUSSIAN)),
-        kw_only=True,
     )
     """Fraction of the variance of a Gaussian policy's action noise that is correlated over about 20 steps; for
     on-policy algorithms."""
@@ -420,9 +402,8 @@ class Run(Compatibility):
         ),
     )
     """Verify a checksum of the weights at every read."""
-    kernels: bool | None = on_in_new_runs(documented=True, in_policy=True)
-    """Compute the optimizer, and the networks that they cover, with compiled kernels rather than torch. Default: yes in
-    new runs."""
+    kernels: bool = option(True, in_policy=True)
+    """Compute the optimizer, and the networks that they cover, with compiled kernels rather than torch."""
     precision: Literal["float32", "bfloat16", "auto"] = "float32"
     """Precision of the learner's network. auto: bfloat16 if the CPU has AMX or avx512_bf16, for the torso nature on
     images with little background, and where torch computes gradients of 2,048 samples or more."""
@@ -463,14 +444,10 @@ class Run(Compatibility):
         ),
     )
     """Opponent pool of self-play."""
-    hierarchy: Hierarchy = option(Hierarchy(), fixed=True, in_policy=True, kw_only=True)
+    hierarchy: Hierarchy = option(Hierarchy(), fixed=True, in_policy=True)
     """Hierarchical RL."""
     residual: Residual = option(
-        Residual(),
-        needs=(requires("run.base", "is an option of base", hides=True),),
-        fixed=True,
-        in_policy=True,
-        kw_only=True,
+        Residual(), needs=(requires("run.base", "is an option of base", hides=True),), fixed=True, in_policy=True
     )
     """Residual RL."""
     limits: Limits = option(Limits())
@@ -570,14 +547,6 @@ class Run(Compatibility):
         """The layout of the run's processes. No other code infers it from the options."""
         return self.traits.learner.lay_out_processes(self)
 
-    # Released names of what `processes` holds.
-    has_learner = property(lambda self: self.processes.has_learner)
-    joint_batch = property(lambda self: self.processes.joint_batch)
-    has_hub = property(lambda self: bool(self.processes.hubs))
-    hub = property(lambda self: next(iter(self.processes.hubs), ""))
-    hub_kinds = property(lambda self: self.processes.hub_kinds)
-    hubs = property(lambda self: self.processes.hubs)
-
     @property
     def decoupled(self) -> bool:
         """Whether PPO's decoupled objective is in effect: it is on, and there is policy lag."""
@@ -602,7 +571,7 @@ class Run(Compatibility):
     @property
     def mixes_moves(self) -> bool:
         """Whether its teams compete, and get mixed strategies where they act at the same time."""
-        return bool(self.mixed_moves) and self.teams not in ("", "one")
+        return self.teams not in ("", "one")
 
     @property
     def obstacle_to_forgetting(self) -> str:
@@ -642,8 +611,6 @@ class Run(Compatibility):
         """Whether the environment's steps wait off the CPU or are expensive."""
         return bool(self.waits) or self.step_cost == "expensive"
 
-    has_slow_steps = waits_or_is_expensive  # its released name
-
     @property
     def bonus(self) -> float:
         """`explore_bonus`, or its default."""
@@ -677,12 +644,6 @@ class Run(Compatibility):
         """
         before = 0 if self.chain is None else self.chain.burn_in + self.chain.steps
         return int(4 * (self.algo.rollout_steps + self.n_step + 8 + before))
-
-    def as_new(self) -> Run:
-        """The configuration of a new run: compatibility switches are on unless they were turned off."""
-        names = ("net", "algo", "replay") if self.has_replay else ("net", "algo")
-        groups = {name: enable_switches(group) for name in names if (group := getattr(self, name))}
-        return replace(enable_switches(self), **groups, exclusive=bool(self.exclusive))
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Run) and are_same(vars(self), vars(other))  # `==` fails on an array in `env_kwargs`
@@ -727,8 +688,6 @@ class Run(Compatibility):
         """Whether processes keep the environments open for all jobs of a call."""
         keeps = self.keep_open or (self.keep_workers and self.keep_open is None)
         return bool(keeps) and self.backend == "process" and self.population == 1
-
-    has_keeper = uses_pool  # its released name
 
     @property
     def recorded(self) -> bool:

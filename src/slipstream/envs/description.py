@@ -317,7 +317,7 @@ def _team_from_dict(data: dict[str, Any]) -> Team:
 
 
 def read_description(parts: Json) -> Description | None:
-    """The description among a run's parts; None in older formats, and where agents' ids could not be written."""
+    """The description among a run's parts; None where it is not stored, or agents' ids could not be written."""
     data = parts.get("environment")
     return None if data is None or (data["team"] and data["team"]["ids"] is None) else Description.from_dict(data)
 

@@ -84,13 +84,11 @@ class BatchRequest:
         scenarios: among which the seed of each episode chooses.
         vary: gives the arguments that this seed perturbs.
         discrete: the algorithm needs discrete actions, which traffic can offer.
-        former_signals: see `traffic.make`.
-        revised_adapters: see `Run`.
+        omits: see `Run.adapter_omits`.
         same_step: see `Run.autoreset`.
         single: Gymnasium's environments are made one by one, even if they have a vectorized form.
         first_copy: a vectorized environment is to serve as a single one.
         vector_size: the copies of a functional environment, in the place of `copies`; see `Run`.
-        former_jax: makes the environments of gymnax and JaxMARL for a run without `revised_batches`.
         outputs: a directory for the files that a simulator is asked to write; None: they are discarded.
     """
 
@@ -108,15 +106,13 @@ class BatchRequest:
     single: bool = field(default=False, kw_only=True)
     first_copy: bool = field(default=False, kw_only=True)
     vector_size: int = field(default=0, kw_only=True)
-    former_jax: Callable[[BatchRequest], Environment] | None = field(default=None, kw_only=True)
     wrapping: Wrapping | None = None
     wrappers: dict[str, Callable[[Any], Any]] = field(default_factory=dict, kw_only=True)
     scenarios: Sequence[Scenario] = field(default=(), kw_only=True)
     vary: Vary | None = field(default=None, kw_only=True)
     discrete: bool = False
-    former_signals: Callable[..., Any] | None = None
     outputs: Path | None = None
-    revised_adapters: bool = True
+    omits: tuple[str, ...] = ()
     same_step: bool = False
 
     @property
@@ -200,11 +196,9 @@ def make(request: BatchRequest) -> Environment:
         raise _make_time_limit_error(request)
     if request.wrapper_options and not family.wraps:
         raise _make_wrapper_error(request)
-    if request.former_jax is not None and request.name.startswith(("gymnax:", "jaxmarl:")):
-        family = replace(family, make=request.former_jax)
     made = make_single(request) if request.wrapping or request.wrapper_options else family.make(request)
     if isinstance(made, agents.Agents):
-        made.counts_late = request.revised_adapters and not request.wrapping
+        made.counts_late = not request.wrapping
     if isinstance(made, Copies):
         made.same_step = request.same_step
         made.scenarios = request.scenarios
@@ -420,7 +414,7 @@ def _adapt_plain_maker(make: Callable[..., Any]) -> Callable[[BatchRequest], Env
 
 def _make_traffic(r: BatchRequest) -> Environment:
     kwargs = {"choices": r.discrete} | r.kwargs
-    return traffic.make(r.name, r.seeds, kwargs, r.failures, r.seen, r.former_signals, r.outputs, r.revised_adapters)
+    return traffic.make(r.name, r.seeds, kwargs, r.failures, r.seen, r.outputs, r.omits)
 
 
 def _make_pettingzoo(r: BatchRequest) -> Environment:
@@ -453,14 +447,14 @@ def _render_board(r: BatchRequest, mode: str) -> Rendered:
 
 def _make_spiel(r: BatchRequest) -> Environment:
     boards.reject_arguments(r.name, r.kwargs)
-    return Turns(lambda: spiel.SpielGame(r.name, r.revised_adapters), r.copies, r.seeds, r.failures, r.seen)
+    return Turns(lambda: spiel.SpielGame(r.name), r.copies, r.seeds, r.failures, r.seen)
 
 
 def _make_jax(r: BatchRequest) -> Environment:
     from slipstream.envs.families.jax_envs import jaxmarl_envs
 
     jax_envs.check(r.name)
-    return jaxmarl_envs.JaxAgents(r.name, r.copies, r.seeds, r.kwargs, r.failures, r.seen, r.revised_adapters)
+    return jaxmarl_envs.JaxAgents(r.name, r.copies, r.seeds, r.kwargs, r.failures, r.seen, "legal_moves" not in r.omits)
 
 
 def _render_jax(r: BatchRequest, mode: str) -> Rendered:

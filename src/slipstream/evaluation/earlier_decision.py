@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from slipstream import plugins
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
@@ -15,9 +14,10 @@ from slipstream.evaluation.last_test import read_declared_horizon
 from slipstream.evaluation.stress.stored_losses import read_stored_losses
 from slipstream.store import delivery
 from slipstream.store.checkpoint import SavedPolicy
-from slipstream.verdict.decision import Decision, Findings, Proof
+from slipstream.verdict.decision import Decision, Proof
 from slipstream.verdict.perturbations import list_stresses
 from slipstream.verdict.record import Conditions, Role
+from slipstream.verdict.recovery import recover_findings
 from slipstream.verdict.result import Verdict
 
 
@@ -26,7 +26,7 @@ def read_earlier_decision(finished: FinishedRun) -> Decision:
     decision = delivery.read_decision(finished.directory) or _recover_decision(finished)
     proven = finished.proof
     proof = None if proven is None else _read_evidence(proven, finished.objects)
-    stresses = list_stresses(finished.run.robust, bool(finished.run.stress))
+    stresses = list_stresses(finished.run.robust, finished.run.stress)
     of_margins = [each for each in read_stored_losses(finished.directory) if each.result.stress in stresses]
     return replace(decision, proof=proof, losses=(*decision.losses, *of_margins))
 
@@ -57,7 +57,7 @@ def _recover_decision(finished: FinishedRun) -> Decision:
         return decision
     return replace(
         decision,
-        findings=_recover_findings(verdict),
+        findings=recover_findings(verdict),
         weights=delivery.identify_policy(finished.loaded),
         conditions=_recover_conditions(finished.objects, finished.state),
     )
@@ -66,14 +66,9 @@ def _recover_decision(finished: FinishedRun) -> Decision:
 def _read_evidence(proven: SavedPolicy, objects: UserObjects) -> Proof:
     if (proof := delivery.describe_proof(proven)) is not None:
         return proof
-    findings = _recover_findings(delivery.read_verdict(proven) or Verdict())
+    findings = recover_findings(delivery.read_verdict(proven) or Verdict())
     conditions = _recover_conditions(objects, proven.state)
     return Proof(delivery.identify_policy(proven), proven.state["steps"], conditions, findings, not findings.beats_base)
-
-
-def _recover_findings(verdict: Verdict) -> Findings:
-    findings: Findings = plugins.load_module("former_names", "verdicts").recover_findings(verdict)
-    return findings
 
 
 def _recover_conditions(objects: UserObjects, state: Json) -> Conditions:

@@ -79,7 +79,7 @@ from slipstream.watch.wrong_behaviour import explain_evaluation_gap
 
 FIRST_PROGRESS_SECONDS = 5.0
 PROGRESS_SECONDS = 10.0
-OF_PLANT = ("env", "env_kwargs", "robust", "plant_scales", "walks_data", "independent_draws")
+OF_PLANT = ("env", "env_kwargs", "robust", "plant_scales", "walks_data")
 SHARED_OPTIONS = (*OF_PLANT, "scenarios", "metrics", "constraints", "seed", "exclusive", "backend")
 Subject = str | os.PathLike[str] | Policy | Controller
 Arguments = ParamSpec("Arguments")
@@ -304,7 +304,7 @@ def _enter_subject(
             raise ConfigError("env: a controller has no environment of its own; give env= in Python, or --env")
         objects = collect_user_objects(env, None, env_kwargs)
         name = registry.find(str(env)) if objects.env is None else registry.get_env_name(objects.env)
-        run = run_from_dict({"env": name, "env_kwargs": env_kwargs or {}, "workers": 1, "copies": 1}).as_new()
+        run = run_from_dict({"env": name, "env_kwargs": env_kwargs or {}, "workers": 1, "copies": 1})
         return _enter_controller(subject, separate_large_arguments(run, objects), objects)
     if not isinstance(subject, Policy):
         policy = load(subject, env=env, torso=torso, env_kwargs=env_kwargs)

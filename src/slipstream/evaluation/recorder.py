@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -27,6 +26,7 @@ from slipstream.evaluation.tuned_values import add_values, list_tunable
 from slipstream.planning.learner_kind import find_learner
 from slipstream.policies.policy import exists_once, has_mixed_strategy
 from slipstream.store import checkpoint, delivery
+from slipstream.store.segments_file import read_segments
 from slipstream.verdict.episode import PlayedEpisode
 from slipstream.verdict.metrics import TRAVEL, Yardstick
 from slipstream.verdict.record import (
@@ -117,7 +117,7 @@ def record_matches(finished: FinishedRun, matches: dict[PlayerId, Match], scenar
     record = TestRecord(plays, Checks(horizon=horizon, is_declared=bool(horizon)), matches=matches)
     record = complete_record(record, finished, scenarios)
     assert finished.env is not None
-    samples = has_mixed_strategy(finished.run, finished.env)
+    samples = has_mixed_strategy(finished.run, finished.env, "has_pure_moves" in finished.state)
     labels = replace(record.labels, lacks_rule=not record.opponents, has_mixed_strategy=samples)
     training = replace(record.training, trend="unknown", trend_returns=())
     return replace(record, yardstick=Yardstick(), training=training, labels=labels)
@@ -253,7 +253,7 @@ def _list_former_scenarios(finished: FinishedRun) -> list[Scenario]:
         return []
     found: list[Scenario] = []
     with suppress(OSError, ValueError, ConfigError):
-        segments = json.loads((finished.directory / "parts.json").read_bytes())
+        segments = read_segments(finished.directory)
         for config in {repr(each["config"].get("scenarios")): each["config"] for each in segments}.values():
             run = run_from_dict(config)
             stored = arguments.read(finished.directory, run.scenarios)

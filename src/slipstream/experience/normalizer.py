@@ -42,15 +42,14 @@ class Normalizer:
         alike: tuple[slice, slice] | None = None,
         *,
         invariant: bool = False,
-        whole: bool = False,
         support: float = 0.0,
     ) -> None:
         """`epsilon`: see `Run.normalize_epsilon`; `alike`: features that share their statistics pairwise.
 
-        `invariant`: see `Run.unit_invariant`. `whole`: see `Run.whole_signal`. `support`: of a categorical critic,
-        within which the scaled returns must lie.
+        `invariant`: see `Run.unit_invariant`. `support`: of a categorical critic, within which
+        the scaled returns must lie.
         """
-        self.whole, self.support = whole, support
+        self.support = support
         self.invariant, self.kernels = invariant, library.get_library()
         self.mean_and_scale = compute_invariant_mean_and_scale if invariant else compute_mean_and_scale
         self.epsilon, self.alike = epsilon, alike
@@ -119,7 +118,7 @@ class Normalizer:
     def scale_rewards(self, reward: Array, columns: Array | None = None) -> None:
         """Scale rewards in place."""
         reward *= self.reward_scale
-        if not (self.whole and self.invariant):  # there the statistics include every reward, which bounds it
+        if not self.invariant:  # there the statistics include every reward, which bounds it
             np.clip(reward, -CLIP, CLIP, out=reward)
 
     def gather(self, raw: Array | None, reward: Array, valid: Array, ended: Array, discounted: Array) -> Array:
@@ -127,7 +126,7 @@ class Normalizer:
         parts = []
         if self.obs and raw is not None:
             # every observation but the last row's, which opens the next rollout
-            seen = raw[:-1][valid] if self.whole else raw[:-1]  # a terminal observation may be a placeholder
+            seen = raw[:-1][valid]  # a terminal observation may be a placeholder
             parts.append(self.measure_observations(seen))
         if self.reward:
             parts.append(compute_return_moments(reward, valid, ended, discounted, self.gamma, bool(self.support)))
@@ -185,14 +184,12 @@ class Normalizers:
         last_frozen: bool = False,
         *,
         invariant: bool = False,
-        whole: bool = False,
         support: float = 0.0,
     ) -> None:
         """`network [agents]` is each agent's network index. With `last_frozen`, the last network's statistics stay."""
         self.network, count = network, int(network.max()) + 1
         self.each = [
-            Normalizer(shape, obs, reward, gamma, epsilon, invariant=invariant, whole=whole, support=support)
-            for _ in range(count)
+            Normalizer(shape, obs, reward, gamma, epsilon, invariant=invariant, support=support) for _ in range(count)
         ]
         self.invariant, self.support = invariant, support
         self.obs, self.reward, self.gamma, self.last_frozen = obs, reward, gamma, last_frozen

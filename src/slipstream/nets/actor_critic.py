@@ -114,8 +114,6 @@ class ActorCritic(Policy):
             x = self._run_critics(layers, self._build_critic_inputs(obs, action, frozen)).float()
         return x if self.categorical is None else x.softmax(-1) @ self.categorical.atoms[:, None]
 
-    judge = q_values  # for algorithms that were copied from an earlier sac.py
-
     def _make_autocast(self, obs: Tensor) -> Any:
         """The autocast context for learning, in the requested precision."""
         half = self.precision == "bfloat16" and torch.is_grad_enabled()

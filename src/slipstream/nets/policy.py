@@ -29,7 +29,6 @@ from slipstream.nets.tables import Tables
 from slipstream.nets.torsos.joined import Joined
 from slipstream.nets.torsos.kind import Inputs, Torso, list_torsos
 from slipstream.nets.torsos.module import TorsoModule
-from slipstream.store.clipping import clip_gradient
 from slipstream.twins import compiled_twin
 
 IMAGES_PER_PASS = 256  # images per forward pass without gradients; more would not fit the cache
@@ -93,7 +92,7 @@ class Policy(nn.Module):
         deviations = head.deviations if ties is None else len(ties)
         self.log_std = nn.Parameter(torch.full((deviations,), net.log_std)) if deviations else None
         self.ensemble = Members(features, head.outputs, self._make_auxiliary_torso(parts)) if explore == "ucb" else None
-        self.novelty = self._make_novelty_networks(explore, parts)
+        self.novelty = Novelty(partial(self._make_auxiliary_torso, parts, True)) if explore == "rnd" else None
 
     def _make_head(self, features: int, repeats: int) -> Any:
         if isinstance(self.torso, TorsoModule) and (own := self.torso.make_head(repeats)) is not None:
@@ -118,13 +117,6 @@ class Policy(nn.Module):
             torso.standardized = standardized
         return torso
 
-    def _make_novelty_networks(self, explore: str, parts: Parts | None) -> Novelty | None:
-        return (
-            Novelty(partial(self._make_auxiliary_torso, parts, bool(self.net.standardize_rnd)))
-            if explore == "rnd"
-            else None
-        )
-
     @property
     def own_torso(self) -> bool:
         """Whether the torso is the user's, which may have dropout or other layers that depend on the mode."""
@@ -135,8 +127,6 @@ class Policy(nn.Module):
         for name, module in self.named_children():
             if name in ("torso", "value_torso", "encoder"):
                 set_module_mode(module, on)
-
-    learning = set_training_mode  # the released name
 
     @property
     def deviations(self) -> Tensor | None:
@@ -202,11 +192,6 @@ class Policy(nn.Module):
         """Spans of its weights that an update may leave as they are: see `Layout`."""
         return ()
 
-    def clip(self, gradient: Tensor, norm: float, most: float) -> float:
-        """Scale a flat gradient of this norm to at most `most`, and return its new norm. It is a released name."""
-        clip_gradient(gradient.numpy(), norm, most)
-        return min(norm, most)
-
     def compile_learning(self) -> None:
         """Learn with compiled torsos from now on; each is compiled at its first call, and sees weights change.
 
@@ -268,8 +253,7 @@ def make_torso(
         raise ConfigError(
             f"{option}: {name} must return an nn.Module with an attribute out_features; a whole network is for network="
         )
-    if net.fixed_modules:
-        mark_fixed_modules(torso)
+    mark_fixed_modules(torso)
     freeze_buffers(torso, shape, name, option)
     return torso
 

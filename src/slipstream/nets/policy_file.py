@@ -17,12 +17,12 @@ from slipstream.config.declarations import list_settings, read_declarations
 from slipstream.config.registry import list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
+from slipstream.errors import ConfigError, explain_read_errors
+from slipstream.migrations import FORMAT, Stored, check_format, lift
 from slipstream.nets.policy_limits import check_sizes
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import Arrays
 
-FORMAT = 1
 MARKER = "slipstream_policy"  # the key of the format's number
 SUFFIX = ".safetensors"
 PREFIX = "network."  # of the weights' names
@@ -46,6 +46,7 @@ class Usage:
         follows_base: no correction has beaten the controller of `base`, which therefore acts alone.
         follows_tuned: it acts alone with its tuned values, which the network has not beaten.
         network_beats_base: that network has beaten the controller as it came.
+        has_pure_moves: it has not learned a mixed strategy against opponents that move at the same time.
         environments: the number that training had open, and whether their steps wait off the CPU.
     """
 
@@ -56,6 +57,7 @@ class Usage:
     follows_base: bool = False
     follows_tuned: bool = False
     network_beats_base: bool = False
+    has_pure_moves: bool = False
 
     def __post_init__(self) -> None:
         if not all(isinstance(value, int) and value >= 0 for value in vars(self).values()):
@@ -106,10 +108,6 @@ class PolicyFile:
         if path.exists() and path.stat().st_size and not is_marked(path):
             raise ConfigError(f"{path} exists and is no policy file, so it is not overwritten")
         values = {name: value for name, value in vars(self).items() if name not in ("weights", "moments", "design")}
-        if self.base_sample is None:  # earlier versions then read the file
-            del values["base_sample"]
-        if not self.signature:
-            del values["signature"]
         values = {MARKER: FORMAT, **values, "usage": vars(self.usage), "order": list(self.weights)}
         arrays = {PREFIX + name: array for name, array in self.weights.items()} | {"moments": self.moments}
         arrays |= {DESIGN_PREFIX + name: array for name, array in self.design.items()}
@@ -162,6 +160,8 @@ def _read_detached(path: Path) -> PolicyFile:
     """Read a run's best policy outside its run, with the same distrust as a policy file."""
     try:
         state, arrays = checkpoint.read_part(path)
+        lifted = lift("checkpoint", Stored(state, arrays), path)
+        state, arrays = lifted.values, lifted.arrays
         config, weights = state["config"], {FLAT: arrays["weights"]}
     except (ConfigError, LookupError, TypeError):
         zipped = path.suffix == ".zip"
@@ -173,6 +173,7 @@ def _read_detached(path: Path) -> PolicyFile:
         raise ConfigError(f"{path} is a part of a run, and {problem}; load it from that run's directory")
     file = PolicyFile(options, weights, arrays["moments"], description, config["env"], config["env_kwargs"])
     file.steps, file.version = state["steps"], state["version"]
+    file.usage = Usage(has_pure_moves="has_pure_moves" in state)
     return file
 
 
@@ -182,13 +183,12 @@ def _read_marked(path: Path) -> PolicyFile:
         number, stated = values[MARKER], values.pop("checksum", None)
     except (ConfigError, LookupError, TypeError, AttributeError):
         raise ConfigError(f"{path}: the policy file is cut off or damaged") from None
-    if number != FORMAT:
-        raise ConfigError(
-            f"{path}: policy format {abbreviate_value(number)}, but this version reads {FORMAT}; upgrade Slipstream"
-        )
+    check_format(number, path)
     if stated != _compute_checksum(values, arrays):
         raise ConfigError(f"{path}: the policy file is damaged (its checksum differs)")
     del values[MARKER]
+    values = lift("policy", Stored(values | {"format": number}), path).values
+    del values["format"]
     weights = {name: arrays[PREFIX + name] for name in values.pop("order")}
     values["usage"] = Usage(**values.get("usage", {}))
     values["design"] = {

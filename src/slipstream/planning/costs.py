@@ -160,7 +160,7 @@ def describe_preparations(run: Run, facts: Facts | None = None) -> Costs:
         cost_class=max(classify_player_steps(run, facts), classify_step_cost(facts.call_seconds if facts else 0.0)),
         step_seconds=facts.call_seconds + facts.action_seconds if facts else 0.0,
         preparations=frozenset(phase for phase, needed in is_needed.items() if needed),
-        test=None if run.verdict is False else test,
+        test=test if run.verdict else None,
     )
 
 

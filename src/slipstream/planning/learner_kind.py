@@ -113,7 +113,7 @@ class LearnerKind(ABC):
 
     def check_options(self, run: Run, changed: Json) -> None:
         """Raise ConfigError for options that it cannot follow; `changed` are those that are not defaults."""
-        usual = list_values(Run().as_new())
+        usual = list_values(Run())
         for name, value in changed.items():
             refuse_gradient_option(name, value, run.algorithm)
             is_of_network = name.startswith("net.") and value != usual[name] and not self.trains_network

@@ -125,7 +125,7 @@ def draft_run(request: Request, access: Access, unparsed: Iterable[str] = ()) ->
         below = run_from_dict({"env": request.env, **preset})
     run = run_from_dict(nest_options(options), below)
     forced, _ = _find_forced_options(request, access, request.stated)
-    return replace(run, **{"exclusive": False, **forced}).as_new()
+    return replace(run, **{"exclusive": False, **forced})
 
 
 def _expand_shorthands(request: Request) -> Json:
@@ -265,7 +265,7 @@ def _fit_into_time(blank: Plan, plan: Plan, facts: Facts, options: Json) -> Plan
 def _set_run(plan: Plan, run: Run, origins: dict[str, Origin], others: Origin | None = None) -> Plan:
     """Give the plan its run; the origins that the plan already has override `origins`."""
     rest = dict.fromkeys(list_values(run), others or Origin(OptionSource.DEFAULT))
-    return replace(plan, run=run.as_new(), origins=rest | origins | plan.origins)
+    return replace(plan, run=replace(run, exclusive=bool(run.exclusive)), origins=rest | origins | plan.origins)
 
 
 def _find_forced_options(request: Request, access: Access, stated: Json) -> tuple[Json, str]:

@@ -54,7 +54,7 @@ def list_unused_options(built: Built) -> dict[str, str]:
     """Word a warning for each option that differs from the preset and has no effect."""
     run = built.run
     preset = find_preset(find_variant(run.env, run.env_kwargs), run.algorithm, run.explore, given=list_values(run))
-    standard = list_values(run_from_dict({**preset, "env": run.env}).as_new())
+    standard = list_values(run_from_dict({**preset, "env": run.env}))
     for feature in list_features(run):
         standard |= feature.choose_options(None, own_torso=False)
     unused = {}

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Callable
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -17,10 +16,9 @@ from slipstream.assembly.environment import find_spare_index
 from slipstream.assembly.network_source import choose_own_code
 from slipstream.assembly.policy_contents import restore_run
 from slipstream.assembly.user_objects import drop_foreign_arguments, load_user_objects, override_env_kwargs
-from slipstream.config.argument_values import are_same
 from slipstream.config.arguments import External
 from slipstream.config.env_indices import assign_env_indices
-from slipstream.config.files import load_config, run_from_dict
+from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import description
@@ -54,7 +52,7 @@ def load(
         which: `best` for that of the best evaluation (`evaluate_every`), `last` for the newest weights whatever
             the verdict, or the name of a checkpoint.
         env: an environment for evaluation, in the place of the run's environment; anything that `train` takes. It
-            is not opened here, except for runs of formats 1 and 2.
+            is not opened here, unless the run has not stored its spaces.
         torso: the torso's factory, for a run trained with a callable.
         network: the network of a run that had one, where it cannot be imported.
         env_kwargs: arguments that override the run's, likewise.
@@ -98,8 +96,6 @@ def _load_policy(
         raise ConfigError(f"{run}: no such file")
     loaded = read_stored_policy(_find_checkpoint(Path(run), which) if which else Path(run))
     options = run_from_dict(loaded.state["config"])
-    if loaded.state.get("format", 1) < 3:
-        options = _restore_integer_keys(options, checkpoint.find_run_directory(Path(run)))
     objects = load_user_objects(run, env, torso, bool(options.exclusive))
     if find_trainer(checkpoint.find_run_directory(Path(run))) is not None:  # its own environments are open
         objects = replace(
@@ -146,15 +142,6 @@ def make_untrained_policy(run: Run, objects: UserObjects) -> Policy:
     arrays: checkpoint.Arrays = {"weights": weights, "moments": store_contents.make_initial_moments(run, parts)}
     state = {"steps": 0, "version": 0, "parts": parts.to_dict()}
     return Policy(run, objects, checkpoint.SavedPolicy(Path("untrained"), state, arrays))
-
-
-def _restore_integer_keys(options: Run, directory: Path) -> Run:
-    """Checkpoints of formats 1 and 2 turned the keys in `env_kwargs` into text; config.yaml has them as they were."""
-    with suppress(ConfigError, TypeError):
-        kwargs = load_config(directory / "config.yaml").env_kwargs
-        if are_same(json.loads(json.dumps(kwargs)), options.env_kwargs):
-            return replace(options, env_kwargs=kwargs)
-    return options
 
 
 def _find_checkpoint(run: Path, name: str) -> Path:

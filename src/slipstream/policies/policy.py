@@ -80,7 +80,6 @@ class Policy:
         self.training_returns: list[float] = loaded.state.get("returns", [])  # the last ones, of a checkpoint
         self._recent_returns = checkpoint.unpack_returns(loaded.state)
         self.program: Json = loaded.state.get("parts", {}).get("program", {})  # see `RunParts`
-        # a run of an older format has not stored it
         self.description = description.read_description(loaded.state.get("parts", {})) or get_description(run, objects)
         self.env: Any = make_stand_in(run, self.description)
         self.kind = make_policy_kind(run)
@@ -114,7 +113,7 @@ class Policy:
     @property
     def deterministic(self) -> bool:
         """Whether it is deterministic by default: not with a mixed strategy, nor if the verdict is against it."""
-        return not (self.usage.samples or has_mixed_strategy(self.run, self.description))
+        return not (self.usage.samples or has_mixed_strategy(self.run, self.description, self.usage.has_pure_moves))
 
     @property
     def needs_base(self) -> bool:
@@ -608,15 +607,16 @@ def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) ->
     follows_base = bool(loaded.state.get("follows_base"))
     environments = run.worker_count * run.copies
     usage = Usage(samples, int(longest), environments, bool(run.waits), follows_base, TUNED_VALUES in loaded.state)
+    usage = replace(usage, has_pure_moves="has_pure_moves" in loaded.state)
     verdict = read_verdict(loaded) if usage.follows_tuned else None
     return replace(usage, network_beats_base=bool(verdict and verdict.tuning and verdict.tuning.network_beats_base))
 
 
-def has_mixed_strategy(run: Run, env: description.Description) -> bool:
+def has_mixed_strategy(run: Run, env: description.Description, has_pure_moves: bool = False) -> bool:
     """Tell whether a policy samples its moves, as an opponent could exploit deterministic ones."""
     if is_value_based(run):
         return False
-    is_simultaneous = env.team is not None and not env.turns
+    is_simultaneous = env.team is not None and not (env.turns or has_pure_moves)
     # The noise of an algorithm with Q-functions only explores.
     return env.mixed_strategies or (run.mixes_moves and is_simultaneous and not run.traits.critics)
 

@@ -19,15 +19,17 @@ from pathlib import Path
 import numpy as np
 from safetensors.numpy import load, save
 
-from slipstream.config.files import FORMAT, check_format, read_config, run_from_dict
+from slipstream.config.files import read_config, run_from_dict
 from slipstream.config.files import write_file as write_file
 from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json, flatten_options
 from slipstream.errors import ConfigError, explain_read_errors, quote_shell_word
+from slipstream.migrations import FORMAT, Stored, check_format, lift, siblings
 from slipstream.rollout import Array
 from slipstream.store import step_size
 from slipstream.store.layout import Header, Slot, Word, compute_checksum
 from slipstream.store.parameters import Store
+from slipstream.store.segments_file import read_segments
 from slipstream.system.files import remove_file, replace_path, sync_directory
 
 Arrays = dict[str, Array]
@@ -121,8 +123,7 @@ def save_checkpoint(
 
 def list_resume_points(directory: Path) -> set[str]:
     """Checkpoints without which a resumed run could not be replayed."""
-    file = directory / "parts.json"
-    return {p.get("checkpoint", "") for p in json.loads(file.read_text(encoding="utf-8"))} if file.exists() else set()
+    return {segment.get("checkpoint", "") for segment in read_segments(directory)}
 
 
 def sweep(directory: Path) -> None:
@@ -174,6 +175,12 @@ def poll_request(directory: Path) -> bool:
     return True
 
 
+def lift_state(state: Json, arrays: Arrays, path: Path, directory: Path) -> tuple[Json, Arrays]:
+    """Return a checkpoint or a kept policy of a run in today's form, with the run's files where they are now."""
+    lifted = lift("checkpoint", Stored(state, arrays, siblings.read_for_checkpoint(directory, state)), path)
+    return relocate_sources(lifted.values, directory), lifted.arrays
+
+
 class Loaded:
     """A verified checkpoint: `state` (JSON values), `arrays` of the store, `workers` (files by index)."""
 
@@ -194,8 +201,8 @@ class Loaded:
             file = path / name
             if not file.is_file() or _compute_digest(file.read_bytes()) != digest:
                 raise ConfigError(f"{file}: missing or damaged")
-        self.state = relocate_sources(self.state, path.absolute().parent.parent)
-        _, self.arrays = read_part(path / "store.safetensors")
+        _, arrays = read_part(path / "store.safetensors")
+        self.state, self.arrays = lift_state(self.state, arrays, path, path.absolute().parent.parent)
         self.workers = {int(f.stem): f for f in path.glob("*.state")}
 
     def get_worker_states(self, workers: int) -> dict[int, Path]:
@@ -240,6 +247,8 @@ class Loaded:
                 source = adapt_replicas(source, target, 1 if name == "optimizer.step" else len(slot.weights))
             if source is None and name == f"optimizer.{step_size.STATE}":  # a resume has turned it on
                 source = np.zeros_like(target)
+            if source is not None and name == "moments" and "lacks_last_moments" in self.state:  # they start empty
+                source = np.pad(source, (0, max(0, len(target) - len(source))))
             if source is None or source.shape != target.shape:
                 have = None if source is None else source.shape
                 raise ConfigError(
@@ -293,12 +302,12 @@ def read_policy(path: Path) -> SavedPolicy:
     with explain_read_errors(f"{path}: damaged"):
         if "config" not in state:
             return SavedPolicy(path, load_newest(find_run_directory(path)).state | state, arrays)
-        check_format(state["format"], path)
+        state, arrays = lift_state(state, arrays, path, find_run_directory(path))
         if is_policy(path) and not _is_of_run(state["config"], find_run_directory(path)):
             raise ConfigError(
                 f"{path} is of another run than {find_run_directory(path)}, as it names other code; move it elsewhere"
             )
-    return SavedPolicy(path, relocate_sources(state, find_run_directory(path)), arrays)
+    return SavedPolicy(path, state, arrays)
 
 
 def _is_of_run(config: Json, directory: Path) -> bool:
@@ -311,8 +320,8 @@ def _is_of_run(config: Json, directory: Path) -> bool:
     if list_code_options(config) == list_code_options(read_config(directory / "config.yaml")):
         return True
     return any(
-        list_code_options(config) == list_code_options(part["config"])
-        for part in json.loads((directory / "parts.json").read_bytes())
+        list_code_options(config) == list_code_options(relocate_sources(segment["config"], directory))
+        for segment in read_segments(directory)
     )
 
 
@@ -322,10 +331,8 @@ def pack_returns(returns: Iterable[float]) -> str:
 
 
 def unpack_returns(state: Json) -> list[float]:
-    """Read the recent returns of training; an older checkpoint has only those of `target_window`."""
-    if "recent_returns" in state:
-        return [float(value) for value in state["recent_returns"].split()]
-    return list(state.get("returns", ()))
+    """Read the recent returns of training. A policy file has none."""
+    return [float(value) for value in state.get("recent_returns", "").split()]
 
 
 def find_run_directory(path: Path) -> Path:

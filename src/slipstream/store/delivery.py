@@ -12,12 +12,13 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from pathlib import Path
 
-from slipstream.config.files import check_format, write_file
-from slipstream.config.source_files import relocate_sources
+from slipstream.config.files import write_file
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, explain_read_errors, quote_shell_word
+from slipstream.migrations import FORMAT, lift_values
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import Loaded, SavedPolicy
+from slipstream.store.run_lock import hold_directory
 from slipstream.system.files import replace_path
 from slipstream.verdict.decision import Decision, Delivery, Proof
 from slipstream.verdict.result import Verdict
@@ -98,7 +99,7 @@ def read_verdict(policy: Loaded | SavedPolicy) -> Verdict | None:
         directory = checkpoint.find_run_directory(policy.path)
         stored = json.loads((directory / VERDICT_FILE).read_bytes())
         is_current = stored.get("weights") == identify_weights(policy)
-        if "weights" not in stored:  # an earlier release wrote it, so any choice is newer
+        if "weights" not in stored:  # it is not bound to any, so a choice is newer
             is_current = read_choice(directory) is None
         if is_current and stored["version"] == policy.state["version"]:
             return Verdict.from_dict(stored)
@@ -143,9 +144,13 @@ def write_choice(directory: Path, choice: Choice) -> None:
 
 def write_record(directory: Path, case: Case, decision: Decision) -> None:
     """On a full disk the one before stays."""
-    stored = {"case": encode(case), "decision": encode(decision)}
+    stored = {"format": FORMAT, "case": encode(case), "decision": encode(decision)}
     with suppress(OSError):
         write_file(directory / RECORD_FILE, json.dumps(stored, separators=(",", ":")).encode())
+
+
+def _read_record(path: Path) -> Json:
+    return lift_values("record", json.loads(path.read_bytes()), path)
 
 
 def read_case(directory: Path) -> Case:
@@ -154,7 +159,7 @@ def read_case(directory: Path) -> Case:
     if not path.is_file():
         raise ConfigError(f"{directory} has no {RECORD_FILE}; `slipstream judge` plays a test and records it")
     with explain_read_errors(f"{path}: damaged"):
-        return decode(Case, json.loads(path.read_bytes())["case"])
+        return decode(Case, _read_record(path)["case"])
 
 
 def has_changed_since(directory: Path, case: Case) -> bool:
@@ -169,9 +174,9 @@ def has_changed_since(directory: Path, case: Case) -> bool:
 
 
 def read_decision(directory: Path) -> Decision | None:
-    """Return a run's last decision; an earlier release has stored none."""
+    """Return a run's last decision, unless its record is missing."""
     with suppress(*UNREADABLE):
-        return decode(Decision, json.loads((directory / RECORD_FILE).read_bytes())["decision"])
+        return decode(Decision, _read_record(directory / RECORD_FILE)["decision"])
     return None
 
 
@@ -185,12 +190,11 @@ def read_proof(directory: Path) -> SavedPolicy | None:
     except ConfigError as error:
         command = f"slipstream judge {quote_shell_word(directory)}"
         raise ConfigError(f"{error}; restore it, or move it away and test the newest policy with `{command}`") from None
-    check_format(state.get("format"), path)
-    return SavedPolicy(path, relocate_sources(state, directory), arrays)
+    return SavedPolicy(path, *checkpoint.lift_state(state, arrays, path, directory))
 
 
 def describe_proof(proven: SavedPolicy) -> Proof | None:
-    """Return the evidence in the file of a proof; an earlier release has stored only its verdict."""
+    """Return the evidence in the file of a proof, unless that holds only its verdict."""
     return decode(Proof, proven.state["proof"]) if "proof" in proven.state else None
 
 
@@ -230,7 +234,10 @@ def secure_proof(directory: Path) -> None:
     last = read_last_verdict(directory)
     if read_proof(directory) is not None or last is None or not last.beats_base or last.delivery != "final":
         return
-    with suppress(ConfigError):  # the resumption reports it
+    try:
         loaded = checkpoint.load_newest(directory)
-        if read_verdict(loaded) is not None:
+    except ConfigError:  # the resumption reports it
+        return
+    if read_verdict(loaded) is not None:
+        with hold_directory(directory):
             keep_proof(directory, loaded, last, (read_decision(directory) or Decision()).proof)

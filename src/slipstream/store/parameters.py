@@ -356,8 +356,6 @@ class Store:
             self.gradients[-1] = gradient
             self.control[Word.SAMPLE_WANTED] = 0
 
-    note, show = record_update, save_gradient_sample  # the released names, which users' update rules call
-
     def offer(self, worker: int) -> tuple[int, NDArray[np.float64]]:
         """Return a synchronous worker's mailbox: the byte offset of its metadata, and its moments."""
         at = self.offers + worker * self.layout.head_bytes

@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from slipstream.errors import ConfigError
+from slipstream.migrations.backup import back_up_run
 from slipstream.system.files import open_descriptor, write_at
 from slipstream.system.locks import holds_lock, lock_file, unlock_file
 from slipstream.system.signals import has_handler
@@ -37,8 +38,10 @@ def release(fd: int) -> None:
 def claim(directory: Path) -> int:
     """Hold a run directory until the descriptor returned is released: two processes in one would spoil it.
 
+    Every command that writes into a run claims it first, so this also keeps a copy of what it may replace.
+
     Raises:
-        ConfigError: another process holds it.
+        ConfigError: another process holds it, or there is no room for that copy.
     """
     fd = open_descriptor(directory / ".lock")
     owner = os.read(fd, 32).decode(errors="replace").partition("\n")[0]
@@ -55,6 +58,11 @@ def claim(directory: Path) -> int:
     with suppress(OSError):  # a full disk
         os.ftruncate(fd, 0)
         write_at(fd, f"{os.getpid()}\n".encode(), 0)
+    try:
+        back_up_run(directory)
+    except BaseException:
+        release(fd)
+        raise
     return fd
 
 

@@ -98,8 +98,8 @@ def judge(
     if show in ("auto", "plain"):
         where = "the environment, which exists once" if exists_once(options, objects) else "fresh environments"
         print(f"each player plays {episodes} episodes in {where}", flush=True)
+    secure_proof(directory)
     with hold_directory(directory):
-        secure_proof(directory)
         limits = VerdictLimits(steps=loaded.state["steps"], episodes=episodes, horizon=horizon)
         return Verdict.from_dict(conclude_run(directory, objects, summary, limits, show)["verdict"])
 

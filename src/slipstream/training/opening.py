@@ -429,7 +429,8 @@ def _reopen_population(
     check_resumed(old, new)
     if new.population != old.population:
         raise ConfigError(f"population: the run has {old.population} members, not {new.population}")
-    store_inputs(directory, new, objects)
+    with hold_directory(directory):
+        store_inputs(directory, new, objects)
     return Population(new, objects, directory, segments.show, segments.callbacks, resumed=True)
 
 

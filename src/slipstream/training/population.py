@@ -170,7 +170,7 @@ class Population:
         return add_verdict(result, limits, self.show)
 
     def _save_all(self) -> None:
-        for config in self.directory.glob("*/**/config.yaml"):
+        for config in self.directory.glob("members/**/config.yaml"):
             with suppress(OSError):
                 checkpoint.ask(config.parent)
 

@@ -16,10 +16,7 @@ from slipstream.verdict.statistics.metric_results import MetricResult
 
 Word = Literal["won", "lost", "undecided"]
 DeliveredPolicy = Literal["final", "clone", "peak", "proof", "tuned", "controller"]
-# `no effect` is the name that verdicts of release 0.9 have for `not tested`.
-StressOutcome = Literal[
-    "survived", "no loss seen", "lost", "infeasible", "undecided", "not tested", "not played", "no effect"
-]
+StressOutcome = Literal["survived", "no loss seen", "lost", "infeasible", "undecided", "not tested", "not played"]
 HELD: tuple[StressOutcome, ...] = ("survived", "no loss seen")
 LIMIT_NOT_SHOWN = "is not shown to meet its limit"
 

@@ -21,8 +21,8 @@ def list_losses(findings: Findings, weights: str, conditions: Conditions) -> lis
 
 
 def list_earlier_losses(earlier: Decision, conditions: Conditions) -> list[KnownLoss]:
-    """List those of a decision that hold under some conditions. One of release 0.9 has them only in its findings."""
-    losses = [*earlier.losses, *list_losses(earlier.findings, earlier.weights, earlier.conditions)]
+    """List those of a decision that hold under some conditions."""
+    losses = list(earlier.losses)
     if (proof := earlier.proof) is not None:
         losses += list_losses(proof.findings, proof.weights, proof.conditions)
     return drop_duplicates(each for each in losses if each.conditions.agree_with(conditions))

@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from dataclasses import asdict, dataclass, field, replace
 
-from slipstream import plugins
 from slipstream.digits import format_figure
 from slipstream.display import show_briefly
+from slipstream.migrations import FORMAT, lift_values
 from slipstream.verdict.decision import DeliveredPolicy, NextStep, StressResult, Word
 from slipstream.verdict.episode import Json
 from slipstream.verdict.perturbations import describe_ranges
@@ -249,15 +249,12 @@ class Verdict:
         plain["next_steps"] = [encode(vars(step)) for step in self.next_steps]
         if self.tuning is not None:
             plain |= {"tuning": encode(self.tuning), "parameters": self.tuning.to_install}
-        return plain | {"lines": str(self).splitlines()}
+        return plain | {"lines": str(self).splitlines(), "format": FORMAT}
 
     @classmethod
     def from_dict(cls, values: Json) -> Verdict:
-        """Read what `to_dict` of this or an earlier version has returned."""
-        verdict = decode(cls, values)
-        if "outcome" not in values:
-            verdict = plugins.load_module("former_names", "verdicts").add_decision(verdict)
-        return verdict
+        """Read what `to_dict` has returned."""
+        return decode(cls, lift_values("verdict", values, "the verdict"))
 
     def __str__(self) -> str:
         *first, advice = self._describe_returns().split("\n")
@@ -615,7 +612,7 @@ def describe_risks(verdict: Verdict) -> str:
 def describe_repeats(verdict: Verdict) -> str:
     """Tell of episodes that repeat each other."""
     risk = "if they replay data, the policy may have learned it by heart"
-    remedy = verdict.remedy or ORDERS[verdict.order]  # an earlier version has stored only the order
+    remedy = verdict.remedy or ORDERS[verdict.order]
     if verdict.is_one_episode:
         return join_sentences(f"All {verdict.played} episodes were the same one; {risk}.", verdict.remedy)
     if _has_few_distinct(verdict):

@@ -40,7 +40,7 @@ def _is_default(value: object, field: Field[object]) -> bool:
 
 
 def decode(kind: type[Value], stored: object) -> Value:
-    """Rebuild a value, without the fields of later versions; raises TypeError or ValueError if it is damaged."""
+    """Rebuild a value, without the keys that are no fields; raises TypeError or ValueError if it is damaged."""
     return cast(Value, _decode(kind, stored))
 
 

@@ -45,7 +45,7 @@ def _describe_opponent(
     if undecided := select_results(results, "undecided"):
         against = f" against {other}" if is_one_of_many and compares_returns else ""
         clauses.append(f"not decided{against} {_name_stresses(undecided)}")
-    if unaffected := select_results(results, "not tested", "no effect"):
+    if unaffected := select_results(results, "not tested"):
         clauses.append(f"not tested {' or '.join(str(each.stress) for each in unaffected)}, which changed nothing")
     if unplayed := select_results(results, "not played"):
         clauses.append(f"{len(unplayed)} not played")

@@ -27,7 +27,5 @@ def differentiate(
         y = batch.reward[:, None] + batch.discount[:, None] * (kept - np.float32(terms[-1]) * log_prob[:, None])
         net.library.quantile_loss(q, np.ascontiguousarray(y), batch.weight, batch.error, terms)
 
-    values = compute_gradient(
-        hyper, net, batch, target, critic_loss=compute_critic_loss, average=bool(hyper.mean_of_critics)
-    )
+    values = compute_gradient(hyper, net, batch, target, critic_loss=compute_critic_loss, average=True)
     return dict(zip(TERMS, values.tolist(), strict=True))

@@ -21,11 +21,6 @@ NOT_INHERITED = (
     "net.log_std",
     "net.orthogonal",
     "net.sparse",
-    "net.fast_lstm",
-    "net.fast_board",
-    "net.standardize_rnd",
-    "revised_adapters",
-    "autograd",
 )
 # With the same algorithm these are inherited too: they shape its networks, or set the scale of its values.
 OF_ALGORITHM = (
@@ -131,8 +126,6 @@ def _list_weight_options(theirs: Json, name: str, asked: Json) -> Json:
     kept = {key: value for key, value in theirs.items() if not key.startswith("algo.") and key not in NOT_INHERITED}
     if not theirs.get("base"):
         kept = {key: value for key, value in kept.items() if key != "base" and not key.startswith("residual.")}
-    switches = "net.parts", "net.background", "revised_traffic"
-    kept |= {key: False for key in switches if key in kept and kept[key] is None}
     if name == theirs["algorithm"]:
         kept |= {key: theirs[key] for key in (f"algo.{part}" for part in OF_ALGORITHM) if key in theirs}
     else:

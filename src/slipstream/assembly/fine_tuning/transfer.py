@@ -78,7 +78,7 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
     weights = source.weights
     if sb3_zip.NOTE in source.notes:
         extractor = sb3_zip.AS_ORIGINAL in source.notes[sb3_zip.NOTE].get("policy_kwargs", ())
-        weights = sb3_zip.scale_bytes_in_dict(weights, env) if run.revised_adapters and not extractor else weights
+        weights = weights if extractor else sb3_zip.scale_bytes_in_dict(weights, env)
         weights = sb3_zip.fit(weights, env, extractor)
     here = _group_parameters({piece.name: piece.shape for piece in network.pieces})
     there = _group_parameters({name: array.shape for name, array in weights.items()})

@@ -74,7 +74,7 @@ def _summarize_constant(value: object) -> Any:
 
 
 def _collect_settings(layer: object) -> list[Any]:
-    settings = []
+    settings = list(vars(type(layer)).get("FIXED_SETTINGS", ()))
     with suppress(ValueError, TypeError):  # no signature
         for name in inspect.signature(type(layer).__init__).parameters:
             if name not in ("self", "env", "render_mode", "env_index", "seed"):

@@ -29,7 +29,6 @@ def convert_old_gym(env: Any) -> Any:
     shimmy, seeded = importlib.import_module("shimmy"), "seed" in inspect.signature(env.unwrapped.reset).parameters
     if not (seeded or hasattr(env, "seed")):  # Shimmy calls it, and gym 0.26 has removed the default
         env.seed = lambda seed: None
-    vars(env.unwrapped).setdefault("gym_env", env)  # released programs reach it as `env.unwrapped.gym_env`
     return _derive_adapter(shimmy.GymV26CompatibilityV0 if seeded else shimmy.GymV21CompatibilityV0)(env=env)
 
 

@@ -40,12 +40,12 @@ class Parameter:
 
     def to_text(self) -> str:
         """Return it as `Residual.parameters` holds it."""
-        values = asdict(self)
-        if not self.is_class_constant:  # a configuration of release 0.9 is compared with this text
-            del values["is_class_constant"]
-        if self.step_factor == 1:
-            del values["step_factor"]
-        return json.dumps(values)
+        return json.dumps(asdict(self))
+
+    @staticmethod
+    def from_text(text: str) -> Parameter:
+        """Invert `to_text`; a field with a default may be left out."""
+        return Parameter(**json.loads(text))
 
     def shape_value(self, elements: Sequence[float] | Array) -> object:
         """Return a plain number, or nested lists."""
@@ -56,7 +56,7 @@ class Parameters:
     """All of them. *Elements* are their flat values, one after another; each that is not fixed has a coordinate."""
 
     def __init__(self, texts: Sequence[str]) -> None:
-        self.each = [Parameter(**json.loads(text)) for text in texts]
+        self.each = [Parameter.from_text(text) for text in texts]
         self.start = np.array([element for each in self.each for element in each.start], float)
         low = np.array([element for each in self.each for element in each.low], float)
         high = np.array([element for each in self.each for element in each.high], float)

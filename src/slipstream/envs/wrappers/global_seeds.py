@@ -17,12 +17,11 @@ GLOBAL_STREAM = 2**31 + 144
 class GlobalSeeds(Delegate):
     """Seeds `random` and `numpy.random` before each reset, so that two players can meet the same episodes."""
 
+    FIXED_SETTINGS = (("shares_seed", False),)  # part of the fingerprint, to which a proof is bound
     global_seed: int | None = None
 
-    def __init__(self, env: object, shares_seed: bool = False) -> None:
-        """With `shares_seed`, `numpy.random` gets the episode's own seed, as in the training of release 0.9."""
+    def __init__(self, env: object) -> None:
         super().__init__(env)
-        self._shares_seed = shares_seed
         self._chooser = next((layer for layer in list_layers(env) if isinstance(layer, ScenarioEnv)), None)
 
     def reset(self, **arguments: object) -> Reset:
@@ -30,7 +29,7 @@ class GlobalSeeds(Delegate):
         if isinstance(seed := arguments.get("seed"), int | np.integer):
             if self._chooser is not None:
                 _, seed = self._chooser.open_scenario(int(seed))  # first, as a constructor may draw too
-            self.global_seed = int(seed) if self._shares_seed else derive_global_seed(int(seed))
+            self.global_seed = derive_global_seed(int(seed))
             seed_globals(self.global_seed)
         return self.env.reset(**arguments)  # type: ignore[no-any-return]
 

@@ -70,18 +70,14 @@ class Perturber:
 
     Attributes:
         includes_unchanged: some episodes are of the unchanged plant, which draws from all ranges at once never give.
-        shares_errors: all actuators have the same sizes, as in the training of release 0.9.
         opposite: under a stress, the size that some of the actuators have instead.
     """
 
-    def __init__(
-        self, ranges: Ranges, scales: Sequence[float], includes_unchanged: bool = False, shares_errors: bool = False
-    ) -> None:
+    def __init__(self, ranges: Ranges, scales: Sequence[float], includes_unchanged: bool = False) -> None:
         """`scales` are those of `PlantScales.to_numbers`."""
         self.ranges = ranges
         self.scales = scales
         self.includes_unchanged = includes_unchanged
-        self.shares_errors = shares_errors
         self.opposite: float | None = None
 
     def apply_stress(self, stress: Stress, bounds: Ranges) -> None:
@@ -106,7 +102,7 @@ class Perturber:
         One actuator has the size of the episode. Under a stress all have it, or else some others have the opposite.
         """
         drawn = {name: np.full(count, sizes[name], np.float64) for name in OWN_ERRORS if name in sizes}
-        if self.shares_errors or count == 1:
+        if count == 1:
             return drawn
         rng = np.random.default_rng([ACTUATOR_STREAM, seed])
         for name, own in drawn.items():

@@ -25,7 +25,7 @@ def schedule_matches(finished: FinishedRun, seed: int, pairs: int) -> MatchSched
     run = finished.run
     assert finished.env is not None
     objects = replace(finished.objects, spare_index=find_spare_index(run, finished.directory))
-    is_deterministic = not has_mixed_strategy(run, finished.env)
+    is_deterministic = not has_mixed_strategy(run, finished.env, "has_pure_moves" in finished.state)
     policy = StoredPolicy(run, objects, finished.final_policy, is_deterministic)
     return MatchSchedule(run, objects, policy, list_opponents(run, objects), seed, pairs)
 

@@ -37,7 +37,7 @@ class StressedTest:
         scales = scheduler.run.plant_scales
         if scales is None:
             scales, _, _ = measure_plant(scheduler, test.makers[names[0]], affordable_steps)
-        run = replace(scheduler.run, robust={}, plant_scales=scales, independent_draws=True)
+        run = replace(scheduler.run, robust={}, plant_scales=scales)
         self.scheduler = replace(scheduler, run=run, reference=None, least_seconds=0.0)
         self.makers = {name: test.makers[name] for name in names}
         self.units = number_units(list_scenarios(finished.run, finished.objects, "test"))

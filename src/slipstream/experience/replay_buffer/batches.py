@@ -276,7 +276,7 @@ class ReplayBatches:
         beta = o.beta + (1 - o.beta) * done
         before = self.rng.bit_generator.state
         # early updates would otherwise all come from the buffer's first few transitions
-        together = min(self.together, 1 + version // UPDATES_PER_PRESAMPLE) if self.run.whole_signal else self.together
+        together = min(self.together, 1 + version // UPDATES_PER_PRESAMPLE)
         cells, weight = self.sampler.sample(self.each, self.rng, beta, together)
 
         def resample(at: Array) -> None:

@@ -317,7 +317,6 @@ class _Replayer:
         where = f"of {_describe_worker(e)}, computed from tick {c.tick} for update {int(e['version'])}"
         for name, was, now, cause in (
             ("rollout", int(e["rollout"]), c.rollout, "a damaged record"),
-            # not in records of older versions
             ("what was done and seen", int(e["fingerprint"]), c.fingerprint if e["fingerprint"] else 0, ENVIRONMENT),
             ("gradient finite", bool(e["kind"] == Kind.APPLIED), c.finite, ENVIRONMENT),
             ("loss", float(e["loss"]), c.loss, ARITHMETIC if e["fingerprint"] else f"{ENVIRONMENT}; {ARITHMETIC}"),
@@ -352,7 +351,7 @@ class _Replayer:
 
     def _compare_machines(self) -> str:
         """Begin a sentence on how this machine differs from the recording's; the text is empty if it does not."""
-        then, now = self.parts[self.part].get("machine", {}), describe_machine()
+        then, now = self.parts[self.part]["machine"], describe_machine()
         other = [f"{name} {was} (here: {now.get(name, 'none')})" for name, was in then.items() if was != now.get(name)]
         return f"the run was recorded with {', '.join(other)}, which can change its arithmetic: " if other else ""
 
@@ -362,9 +361,9 @@ class _Replayer:
             cause = f"state that the environment kept from before training (--no-keep-open avoids it); {cause}"
         if self._compare_machines():
             return f"these differences; otherwise {cause}"
-        if "machine" in self.parts[self.part]:
+        if self.parts[self.part]["machine"]:
             return cause
-        return f"another CPU or other library versions, which a run of this format has not stored; {cause}"
+        return f"another CPU or other library versions, which the run has not stored; {cause}"
 
     def _apply(self, begin: int, end: int) -> None:
         entries, offered = self.entries, []

@@ -24,7 +24,7 @@ from slipstream.learners.model_based.gradients import find_kernels
 from slipstream.learners.model_based.learner import Learner, learn
 from slipstream.learners.model_based.policy import SkipMLPKind
 from slipstream.learners.model_based.replayer import Replayer
-from slipstream.learners.model_based.state import clones_base, describe_transition, list_state_sizes
+from slipstream.learners.model_based.state import describe_transition, list_state_sizes
 from slipstream.rollout import Environment
 from slipstream.store.layout import Layout, pad_to_cache_line
 from slipstream.store.replay_result import Replay
@@ -47,7 +47,7 @@ class ModelBasedBuilder(Builder):
 
     def plan_layout(self, env: Environment, flat: FlatNetwork, traits: Traits, parts: RunParts) -> Layout:
         described = describe(env)
-        transition = describe_transition(described, clones_base(self.run))
+        transition = describe_transition(described, self.run.algo.clone_base)
         kernels = find_kernels(self.run)
         parts.path += f"; compiled kernels ({kernels.name}) learn" if kernels else "; torch learns"
         parts.unused["normalize_observations"] = "normalize_observations has no effect: the policy always standardizes"

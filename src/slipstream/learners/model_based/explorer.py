@@ -23,7 +23,7 @@ from slipstream.envs.own_values import OwnValues
 from slipstream.errors import ConfigError
 from slipstream.experience.lagrangian import describe_outcome
 from slipstream.learners.model_based.policy import PolicyNetwork
-from slipstream.learners.model_based.state import clones_base, describe_transition
+from slipstream.learners.model_based.state import describe_transition
 from slipstream.policies.corrected import find_base
 from slipstream.rollout import Array, Saved, Step
 
@@ -88,9 +88,9 @@ class Explorer:
         self.env = env
         self.description = describe(env)
         self.policy = PolicyNetwork(run, self.description)
-        self.transition = np.zeros(1, describe_transition(self.description, clones_base(run)))
+        self.transition = np.zeros(1, describe_transition(self.description, run.algo.clone_base))
         self.rng = np.random.default_rng(derive_seeds(run, Role.ACTIONS, worker, incarnation))
-        self.controller = Adviser(find_base(run, objects), env) if clones_base(run) else None
+        self.controller = Adviser(find_base(run, objects), env) if run.algo.clone_base else None
         self.noise = np.zeros(env.head.outputs)
         self.position = Position()
         self.unrecorded: tuple[float, int] | None = None  # the return and length of an episode without its last step

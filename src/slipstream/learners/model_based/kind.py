@@ -10,7 +10,6 @@ from slipstream.config.run import EXTERNAL, Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.learners.model_based.decisions import DECISIONS, MAX_ACTIONS
-from slipstream.learners.model_based.state import clones_base
 from slipstream.planning.gradient_options import ONLY_FOR_GRADIENTS
 from slipstream.planning.learner_kind import ExplorationNoise, LearnerKind, refuse_cheap_batch, require_seeded_episodes
 from slipstream.planning.plan import Plan
@@ -68,7 +67,7 @@ class Kind(LearnerKind):
             raise ConfigError(f"algorithm: {who} lacks a class `Losses`, as that of mbpg")
         if run.env == EXTERNAL:
             raise ConfigError(f"algorithm: {who} seeds its episodes, which an external environment cannot do")
-        if clones_base(run) and not (run.base and run.residual.form == "none"):
+        if run.algo.clone_base and not (run.base and run.residual.form == "none"):
             raise ConfigError("algo.clone_base: true needs your controller as base, and residual.form none")
         for name, value in changed.items():
             if name.startswith(ONLY_FOR_GRADIENTS) or (name == "device" and value != "auto"):
@@ -86,7 +85,7 @@ class Kind(LearnerKind):
         refuse_cheap_batch(facts)
         if facts.bytes or facts.features > MAX_RACED_FEATURES or facts.dimensions > MAX_ACTIONS:
             raise ConfigError("the spaces are too large for its model")
-        if plan.machine.missing_kernels or plan.run.kernels is False:
+        if plan.machine.missing_kernels or not plan.run.kernels:
             raise ConfigError("it is too slow without the compiled kernels")
         of_network = [name for name in ("net.hidden", "net.activation") if name in plan.request.fixed]
         if of_network or plan.access.own_torso:

@@ -16,7 +16,6 @@ from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.learners.model_based.channel import Channel
 from slipstream.learners.model_based.findings import describe_exogenous_features
 from slipstream.learners.model_based.shared_steps import read_shared_steps
-from slipstream.learners.model_based.state import clones_base
 from slipstream.learners.model_based.trainer import Trainer
 from slipstream.rollout import Array, Saved, Source
 from slipstream.store.counters import Counter, Phase
@@ -49,7 +48,7 @@ class Learner:
         self.env = get_description(context.run, context.objects)
         slot = store.current
         self.trainer = Trainer(context.run, self.env, slot.weights, slot.optimizer, slot.steps, slot.version)
-        self.trainer.shared = read_shared_steps(context.home, slot.steps, self.env, clones_base(context.run))
+        self.trainer.shared = read_shared_steps(context.home, slot.steps, self.env, context.run.algo.clone_base)
         self.trainer.on_update = HEARTBEAT.get()
         self.channel = Channel(store, self.trainer.state.transitions.dtype)
         self.taken_at = perf_counter()

@@ -12,7 +12,6 @@ from slipstream.assembly.recorded_run import RecordedRun
 from slipstream.errors import ConfigError
 from slipstream.learners.model_based.explorer import Explorer
 from slipstream.learners.model_based.shared_steps import read_shared_steps
-from slipstream.learners.model_based.state import clones_base
 from slipstream.learners.model_based.trainer import Trainer
 from slipstream.rollout import Array
 from slipstream.store import checkpoint
@@ -79,7 +78,7 @@ class Replayer:
         env = self.objects.description
         assert env is not None
         self.trainer: Trainer = Trainer(self.run, env, weights, arrays, steps, version)
-        self.trainer.shared = read_shared_steps(self.recorded.directory, steps, env, clones_base(self.trainer.run))
+        self.trainer.shared = read_shared_steps(self.recorded.directory, steps, env, self.trainer.run.algo.clone_base)
         for explorer in self.explorers.values():
             explorer.run = self.run
 

@@ -43,11 +43,6 @@ def describe_transition(env: Description, has_advice: bool = False) -> np.dtype[
     return np.dtype([*numbers, ("reward", "f4"), *((name, "i4") for name in counts), *constrained, *advice])
 
 
-def clones_base(run: Run) -> bool:
-    """Tell whether the controller plays the warm-up. A user's copy of the algorithm may lack the option."""
-    return bool(vars(run.algo).get("clone_base"))
-
-
 def size_networks(run: Run, env: Description) -> Networks[SkipMLP]:
     """Return the sizes of the networks."""
     features = math.prod(env.shape)
@@ -65,7 +60,7 @@ def list_state_sizes(run: Run, env: Description) -> dict[str, int]:
     """Count the float32 of each array of the state."""
     features = math.prod(env.shape)
     sizes = {
-        "transitions": run.algo.capacity * describe_transition(env, clones_base(run)).itemsize // 4,
+        "transitions": run.algo.capacity * describe_transition(env, run.algo.clone_base).itemsize // 4,
         "counts": 2 * len(Count),
         "change_scale": features,
         "reward_moments": 2,
@@ -93,7 +88,7 @@ class State:
 
     def __init__(self, run: Run, env: Description, arrays: Mapping[str, Array]) -> None:
         self.arrays = arrays
-        self.transitions = arrays["transitions"].view(describe_transition(env, clones_base(run)))
+        self.transitions = arrays["transitions"].view(describe_transition(env, run.algo.clone_base))
         self.counts = arrays["counts"].view(np.int64)
         self.change_scale = arrays["change_scale"]
         self.reward_moments = arrays["reward_moments"]

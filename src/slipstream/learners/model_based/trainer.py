@@ -29,7 +29,7 @@ from slipstream.learners.model_based.hazard import restrict_termination
 from slipstream.learners.model_based.muon import Muon
 from slipstream.learners.model_based.policy import IMAGINED_NOISE, PolicyNetwork
 from slipstream.learners.model_based.shared_steps import add_shared_steps
-from slipstream.learners.model_based.state import Count, State, clones_base, size_networks
+from slipstream.learners.model_based.state import Count, State, size_networks
 from slipstream.rollout import Array
 from slipstream.store.named_numbers import MULTIPLIER
 
@@ -119,12 +119,11 @@ class Trainer:
         data = self._prepare_data(rng)
         gradients = self.make_gradients(data.plant)
         metrics = self._test_model(data, rng) if self.version else {}
-        if clones_base(self.run) and not self.version:
+        if self.run.algo.clone_base and not self.version:
             self._clone_controller(gradients, rng)
         decay = FINAL_RATE + max(0.0, 1 - self.steps / self.run.total_steps)
         self._fit_models(data, gradients, rng, decay * self.hyper.model_learning_rate)
-        if self.run.uncaused_ends:
-            restrict_termination(data, self.state.exogenous, self.sizes.reward, self.weights.reward)
+        restrict_termination(data, self.state.exogenous, self.sizes.reward, self.weights.reward)
         predicted = gradients.predict_changes(data.states, data.actions[None, :-1], data.given[None, :-1])
         data.errors[:-1] = data.changes[:-1] - predicted[0]
         self._improve_policy(data, gradients, rng, decay)

@@ -42,7 +42,7 @@ class Kind(LearnerKind):
         if self.algorithm.SPLIT or run.split.schedule is not None:
             return ProcessLayout(TOPOLOGIES[run.split.schedule], list_hubs(run.replay.learners, run.split.inference))
         rule = run.update_rule
-        several = bool(run.whole_batch) and run.workers != 1
+        several = run.workers != 1
         if not rule.served:
             return ProcessLayout(Topology.WORKERS, joint_batch=several and rule.meets)
         waits_for_all = run.server_waits or (run.rule.quorum == run.workers and run.rule.max_staleness == 0)

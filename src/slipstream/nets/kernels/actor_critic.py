@@ -56,7 +56,7 @@ class CompiledActorCritic:
         self.beginnings = (0,)  # of each network in the flat vector
         self.resting = ((0, flat.places["weights.0"].offset),)
         actor = plan_of(flat, "torso.", net.activation) + plan_of(flat, "pi.")
-        self.actor = Layers(flat, [layer._replace(skip_zeros=bool(net.sparse)) for layer in actor])
+        self.actor = Layers(flat, [layer._replace(skip_zeros=net.sparse) for layer in actor])
         self.critics = [Layers(flat, self._plan_critic(c, net, critics.layer_norm)) for c in range(critics.count)]
 
     def _plan_critic(self, c: int, net: Net, layer_norm: bool) -> list[Layer]:
@@ -76,7 +76,7 @@ class CompiledActorCritic:
                 activation=ACTIVATIONS[net.activation if hidden else "none"],
                 layer_norm=hidden and layer_norm,
                 inputs_first=True,
-                skip_zeros=bool(net.sparse),
+                skip_zeros=net.sparse,
             )
             plan.append(layer)
         return plan

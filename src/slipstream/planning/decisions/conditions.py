@@ -77,7 +77,7 @@ def has_opponents(case: Case) -> bool:
 
 
 def _has_simultaneous_moves(case: Case) -> bool:
-    return has_opponents(case) and not case.facts.game and case.asked.get("mixed_moves") is not False
+    return has_opponents(case) and not case.facts.game
 
 
 def _has_mlp(case: Case) -> bool:

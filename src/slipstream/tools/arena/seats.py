@@ -31,7 +31,7 @@ def reject_search(spec: str) -> None:
 
 def locate_game(policy: Policy | None, env: object) -> tuple[Run, UserObjects]:
     """Return the options of the game `env`, or else of a policy's, with the arguments of that policy's run."""
-    run, objects = (Run().as_new(), UserObjects()) if policy is None else (policy.run, policy.objects)
+    run, objects = (Run(), UserObjects()) if policy is None else (policy.run, policy.objects)
     if env is None:
         return run, objects
     found = registry.find(env) if isinstance(env, str) else resolve_environment(env)

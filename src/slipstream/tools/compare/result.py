@@ -17,7 +17,7 @@ from slipstream.tools.compare.statistics import GridResult
 from slipstream.watch.reader import read_json
 
 INDEX = "comparison.json"  # it lists the files that are ours
-OF_EVERY_RELEASE = ("comparison.html", "comparison.md", "comparison.csv", INDEX)
+ALWAYS_WRITTEN = ("comparison.html", "comparison.md", "comparison.csv", INDEX)
 
 
 @dataclass(frozen=True, repr=False)
@@ -87,7 +87,7 @@ def publish_result(c: GridResult) -> ComparisonResult:
         contents |= {f"comparison.{kind}": data for kind, data in render_figure_files(c).items()}
     except ConfigError as error:
         notes.append(str(error))
-    ours = {*OF_EVERY_RELEASE, *read_json(out / INDEX).get("files", ())}
+    ours = {*ALWAYS_WRITTEN, *read_json(out / INDEX).get("files", ())}
     for name in list(contents):
         if name not in ours and (out / name).exists():
             notes.append(f"{out / name} is left as it is, as no comparison has written it; move it to get ours")

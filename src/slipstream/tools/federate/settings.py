@@ -71,7 +71,7 @@ def from_flower(config: Json) -> tuple[Run, Federation]:
     made = Federation(**provided)
     made.check()
     preset_run = run_from_dict({"env": env, **find_preset_for_options(env, options.get("algorithm"), options)})
-    return run_from_dict(options, preset_run).as_new(), made
+    return run_from_dict(options, preset_run), made
 
 
 def parse_yaml_value(name: str, text: object, kind: type) -> Any:

@@ -6,7 +6,6 @@ the same weights are compared too; a difference there comes from seeds, environm
 
 from __future__ import annotations
 
-import json
 import os
 from collections import defaultdict
 from dataclasses import asdict, dataclass
@@ -21,6 +20,7 @@ from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.store import recording
 from slipstream.store.recording import Kind, to_strict_json
+from slipstream.store.segments_file import read_segments
 
 Entries = NDArray[np.void]
 ORDER = ("tick", "worker", "incarnation", "rollout", "pulled")
@@ -81,7 +81,7 @@ def diff(a: str | os.PathLike[str], b: str | os.PathLike[str]) -> Diff:
     for run in runs:
         if not (run / "parts.json").exists():
             raise ConfigError(f"{run}: not a run directory")
-    parts = [json.loads((run / "parts.json").read_text(encoding="utf-8")) for run in runs]
+    parts = [read_segments(run) for run in runs]
     one, two = (recording.read(run / "schedule.bin") for run in runs)
     same = _count_equal_events(one, two)
     first = cause = None

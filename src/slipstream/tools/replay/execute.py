@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import json
 import os
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+
+import numpy as np
 
 from slipstream.assembly.builder import make_builder
 from slipstream.assembly.network_source import choose_own_code
@@ -19,12 +20,15 @@ from slipstream.config.files import read_config, run_from_dict
 from slipstream.config.machine import use_one_thread
 from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, quote_shell_word
+from slipstream.migrations.backup import find_backup
 from slipstream.policies.policy import announce_steps
 from slipstream.store import checkpoint, recording
 from slipstream.store.recording import Kind
 from slipstream.store.replay_result import Differs as Differs
 from slipstream.store.replay_result import Replay as Replay
+from slipstream.store.segments_file import read_segments
+from slipstream.version import describe_version
 
 
 def replay(
@@ -46,7 +50,7 @@ def replay(
         run: the run directory.
         until_update: stop after this version.
         begin: a checkpoint of the run, or its name, to begin with instead of the first weights. Under a
-            `split.schedule` the replay begins with the first weights all the same.
+            `split.schedule` only one from which the run was resumed has that effect.
         worker: stop at the last computation of this worker up to `until_update` and look at it (see `looked_at`): the
             first that was not finite there, if any was not.
         debug: look at it in a debugger, inside the loss.
@@ -77,19 +81,46 @@ def replay(
     while len(entries) and entries["kind"][-1] == Kind.TAKEN:  # its learner was killed as it wrote
         entries = entries[:-1]
     first = None if begin is None else checkpoint.Loaded(find_first_checkpoint(directory, begin))
-    if first is not None and run_from_dict(first.state["config"]).processes.is_scheduled:
+    resume_points = checkpoint.list_resume_points(directory)
+    if first and first.path.name not in resume_points and run_from_dict(first.state["config"]).processes.is_scheduled:
         first = None  # it has neither the rollouts in flight nor the earlier weights that the actors had
     recorded = RecordedRun(directory, parts, objects, entries, first, until_update)
     builder = make_builder(options)
     announce_steps(options, objects, "replay", "the actions of training")
     begun, spent = time.perf_counter(), time.process_time()
     compiled = all(part["parts"].get("compiled") for part in parts)
-    with use_one_thread(needs_torch=not compiled):
+    with use_one_thread(needs_torch=not compiled), _name_recording_version(recorded):
         if worker is None:
             done = builder.replay(recorded)
         else:
             done = builder.inspect(recorded, Inspection(worker, debug, None if dump is None else Path(dump)))
     return replace(done, seconds=time.perf_counter() - begun, cpu_seconds=time.process_time() - spent)
+
+
+@contextmanager
+def _name_recording_version(recorded: RecordedRun) -> Iterator[None]:
+    """Say which version repeats a segment that today's arithmetic does not."""
+    try:
+        yield
+    except Differs as error:
+        update = error.event.get("update")
+        at = int(np.searchsorted(recorded.entries["version"], update)) if isinstance(update, int) else 0
+        begun = recorded.first.state["entries"] if recorded.first else 0
+        index = recorded.find_segment(max(at, begun))
+        version = recorded.segments[index]["slipstream"]
+        if version == describe_version():
+            raise
+        directory = quote_shell_word(recorded.directory)
+        original = quote_shell_word(find_backup(recorded.directory) or recorded.directory)
+        lines = [
+            f"Slipstream {version} has recorded this, and its arithmetic may differ from today's. "
+            f"With that commit, `slipstream replay {original}` repeats it."
+        ]
+        later = [each for each in recorded.segments[index:] if each["slipstream"] == describe_version()]
+        if later and "checkpoint" in later[0]:
+            lines.append(f"`slipstream replay {directory} --from {later[0]['checkpoint']}` replays what has followed.")
+        error.args = (f"{' '.join(lines)}\nHere, {error}",)
+        raise
 
 
 def _list_segments(directory: Path) -> list[Json]:
@@ -101,7 +132,7 @@ def _list_segments(directory: Path) -> list[Json]:
     if not (directory / "parts.json").exists():
         raise ConfigError(f"{directory}: not a run directory")
     read_config(directory / "config.yaml")  # rejects a newer format
-    parts = [relocate_sources(part, directory) for part in json.loads((directory / "parts.json").read_bytes())]
+    parts = [relocate_sources(part, directory) for part in read_segments(directory)]
     for part in parts:
         if why_not := run_from_dict(part["config"]).unrepeatable:
             raise ConfigError(f"{directory}: {why_not}")

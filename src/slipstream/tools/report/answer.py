@@ -111,13 +111,10 @@ def _render_lines(lines: Sequence[str]) -> str:
 
 
 def _get_policy_figures(verdict: Verdict) -> Figures:
-    """An earlier version has stored only the interval of what it delivered."""
     if "policy" in verdict.intervals:
         return verdict.intervals["policy"]
     if verdict.learned_mean is not None:
         return verdict.learned_mean, None, None
-    if verdict.low is None and verdict.mean is not None and verdict.margin is not None:
-        return verdict.mean, verdict.mean - verdict.margin, verdict.mean + verdict.margin
     return verdict.mean, verdict.low, verdict.high
 
 

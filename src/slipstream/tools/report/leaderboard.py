@@ -20,7 +20,7 @@ HEAD = ["trial", "algorithm", "last validation", "95 % interval", "steps", "time
 
 def rank_trials(run: RunFiles) -> list[Json]:
     """List the trial of the best checkpoint, and then the others by their feasibility and their last validation."""
-    trials = [trial for trial in run.budget.get("attempts", []) if trial["steps"] or trial["failure"]]
+    trials = [trial for trial in run.budget.get("trials", []) if trial["steps"] or trial["failure"]]
 
     def rank(trial: Json) -> tuple[bool, bool, bool, float]:
         score = trial["score"]

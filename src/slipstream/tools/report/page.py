@@ -137,7 +137,7 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
         add_chart_section("scenarios", "Scenarios", [], _render_scenarios(first))
         add_chart_section("attempts", "Trials", [make_race_chart(budget, is_game)], render_leaderboard(first))
     add_chart_section("matches", "Matches", charts.make_match_charts(by_group))
-    learning = "Learning of the best trial" if len(budget.get("attempts", ())) > 1 else "Learning"
+    learning = "Learning of the best trial" if len(budget.get("trials", ())) > 1 else "Learning"
     curves = [] if is_game else [frame_returns(chart, runs) for chart in make_line_charts(charts.RETURNS)]
     curves += make_line_charts([*charts.LEARNING, *charts.list_metric_charts(runs)])
     add_chart_section("learning", learning, curves, figures if answer else "")
@@ -335,7 +335,7 @@ def _list_effort(left: RunFiles, budget: Json) -> list[tuple[str, str, str]]:
     m = left.metrics
     own_steps = m.get_last("steps")
     is_continued = budget.get("finished") and "attempts" not in left.summary
-    if is_continued or not budget.get("attempts") or not budget["used"]:
+    if is_continued or not budget.get("trials") or not budget["used"]:
         return [
             ("Steps", format_number(own_steps), f"of {format_number(left.options.get('total_steps'))}"),
             (
@@ -345,7 +345,7 @@ def _list_effort(left: RunFiles, budget: Json) -> list[tuple[str, str, str]]:
             ),
             ("Speed", format_number(m.speed), "steps a second"),
         ]
-    steps = sum(trial["steps"] for trial in budget["attempts"])
+    steps = sum(trial["steps"] for trial in budget["trials"])
     if budget["finished"] and "policy_steps" in left.summary:  # it counts the steps of a shared clone once
         steps = left.summary["steps"]
     return [

@@ -14,7 +14,7 @@ FLOOR_SPREADS = 3  # times the distance from the best score to the median, below
 
 def make_race_chart(budget: Json, is_game: bool = False) -> Chart | None:
     """Make the chart from the contents of budget.json; None if no trial was validated."""
-    validated = [trial for trial in budget.get("attempts", []) if trial.get("history")]
+    validated = [trial for trial in budget.get("trials", []) if trial.get("history")]
     if not validated:
         return None
     validated.sort(key=lambda each: (each["number"] == budget["best"], each["history"][-1][1]), reverse=True)
@@ -53,6 +53,6 @@ def _list_points(trial: Json, budget: Json) -> list[list[float]]:
     points: list[list[float]] = trial["history"]
     if not trial.get("parent"):
         return points
-    parent = budget["attempts"][trial["parent"] - 1]
+    parent = budget["trials"][trial["parent"] - 1]
     earlier = [point for point in parent["history"] if point[0] < points[0][0]]
     return earlier[-1:] + points

@@ -1,4 +1,4 @@
-"""The contents of a run directory, which may be incomplete, of an older format or still growing."""
+"""The contents of a run directory, which may be incomplete or still growing."""
 
 from __future__ import annotations
 
@@ -24,8 +24,10 @@ from slipstream.envs.controllers import is_controller
 from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, nearest
 from slipstream.evaluation.matches.games import is_competitive
+from slipstream.migrations import lift_values
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import find_trainer
+from slipstream.store.segments_file import read_segments
 from slipstream.system.desktop import join_command
 from slipstream.verdict.result import Verdict
 from slipstream.watch.python_advice import translate_command
@@ -73,7 +75,9 @@ class RunFiles:
     @cached_property
     def budget(self) -> Json:
         """The ledger of a time budget; empty for any other run."""
-        return read_json(self.directory / "budget.json")
+        with suppress(LookupError, TypeError, ConfigError):  # there is none, or it is damaged
+            return lift_values("ledger", read_json(self.directory / "budget.json"), self.directory)
+        return {}
 
     @cached_property
     def verdict(self) -> Verdict | None:
@@ -89,7 +93,7 @@ class RunFiles:
             return True
         description = None
         with suppress(OSError, ValueError, LookupError, TypeError, AttributeError, ConfigError):  # damaged files
-            description = read_description(json.loads((self.directory / "parts.json").read_bytes())[-1])
+            description = read_description(read_segments(self.directory)[-1])
         return is_competitive(Run(teams=self.format_option("teams")), description)
 
     def _read_policy_traits(self) -> PolicyTraits:
@@ -191,7 +195,7 @@ def read_run(directory: Path, metrics: Metrics | None = None) -> RunFiles:
 
 def _list_callables(directory: Path) -> list[str]:
     with suppress(OSError, ValueError, LookupError, TypeError):
-        return list(json.loads((directory / "parts.json").read_text(encoding="utf-8"))[-1]["callables"])
+        return list(read_segments(directory)[-1]["callables"])
     return []
 
 
@@ -219,7 +223,7 @@ def get_default_options(options: Options) -> tuple[Options, Options]:
         return {}, {}
     try:
         provided, default = (
-            flatten_options(run_to_dict(run_from_dict({**below, "env": env, "algorithm": algorithm}).as_new()))
+            flatten_options(run_to_dict(run_from_dict({**below, "env": env, "algorithm": algorithm})))
             for below in (find_preset_for_options(env, algorithm, options), {})
         )
     except ConfigError:

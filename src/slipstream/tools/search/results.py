@@ -15,6 +15,7 @@ from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.config.yaml_files import SEARCH_HEADING, to_yaml
 from slipstream.digits import format_figure
 from slipstream.errors import ConfigError, RunFailed
+from slipstream.migrations import FORMAT
 from slipstream.planning.search_ranges import Choice, SearchRange
 from slipstream.store.checkpoint import write_file
 from slipstream.tools.search.metrics import Metric
@@ -107,7 +108,7 @@ def write_preset(file: Path, template: Run, best: Checked, metric: Metric) -> No
     again = f", on fresh seeds {', '.join(f'{format_figure(v)}' for v in best.again)}" if best.again else ""
     head = f"{SEARCH_HEADING} {template.env}`: {metric.unit} {format_figure(best.value)}{again}.\n"
     try:
-        write_file(file, (head + to_yaml(nest_options(values))).encode())
+        write_file(file, (head + to_yaml({"format": FORMAT, **nest_options(values)})).encode())
     except OSError as e:
         raise RunFailed(f"{file}: {e.strerror}") from None
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from slipstream.config.files import write_file
 from slipstream.config.values import Json
+from slipstream.migrations import FORMAT, lift_values
 from slipstream.store.delivery import UNREADABLE
 from slipstream.verdict.decision import StressResult
 from slipstream.verdict.perturbations import ARGUMENTS, UNCHANGED, Stress, format_range, format_size
@@ -113,11 +114,11 @@ def _describe_edge(result: StressResult) -> str:
 def write_margins(directory: Path, margins: Margins) -> None:
     """On a full or read-only disk the caller still has them."""
     with suppress(OSError):
-        write_file(directory / FILE, json.dumps(margins.to_dict(), indent=1).encode())
+        write_file(directory / FILE, json.dumps(margins.to_dict() | {"format": FORMAT}, indent=1).encode())
 
 
 def read_margins(directory: Path) -> Margins | None:
     """Read the last ones of a run."""
     with suppress(*UNREADABLE):
-        return decode(Margins, json.loads((directory / FILE).read_bytes()))
+        return decode(Margins, lift_values("margins", json.loads((directory / FILE).read_bytes()), directory / FILE))
     return None

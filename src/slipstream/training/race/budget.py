@@ -214,7 +214,7 @@ class TimeBudget:
         """Plan by the costs of random play where steps are not negligible, and else by those of the first trial."""
         state = self.state
         ledger = self.ledger
-        if ledger.is_race:  # a ledger of an earlier version lacks these figures
+        if ledger.is_race:  # it is resumed
             self._describe_race(FinishedRun(self._find_any_trial(), self.objects, {}))
             return
         if exists_once(self.plan.run, self.objects):

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
-from inspect import signature
 from pathlib import Path
-from typing import TypeVar
 
 from slipstream.config.values import Json
+from slipstream.migrations import FORMAT, lift_values
 from slipstream.planning.race_profile import RaceProfile
 from slipstream.training.race.ledger_file import decode_ledger
 from slipstream.training.race.scheduling.messages import (
@@ -27,7 +26,6 @@ from slipstream.training.race.scheduling.messages import (
 from slipstream.training.race.scheduling.scheduler import Scheduler
 from slipstream.training.race.scheduling.timetable import Strategy
 
-Record = TypeVar("Record")
 FILE = "race.jsonl"
 EVENTS = {kind.__name__: kind for kind in (Trained, Validated, Failed, Stopped, Resized)}
 
@@ -40,7 +38,7 @@ class LoggedScheduler:
         self.file = directory / FILE
         self._drop_torn_line()
         ledger = replace(scheduler.ledger, request={}, facts=None)
-        self._append({"ledger": ledger, "setting": scheduler.setting, "strategy": scheduler.strategy})
+        self._append({"format": FORMAT, "ledger": ledger, "setting": scheduler.setting, "strategy": scheduler.strategy})
 
     def ask(self, now: float, idle_cores: int) -> Decision | None:
         """See `Scheduler.ask`."""
@@ -67,8 +65,9 @@ def repeat_decisions(directory: str | Path) -> Iterator[tuple[Json | None, Json 
     whole_lines = Path(directory, FILE).read_text(encoding="utf-8").split("\n")[:-1]
     for line in map(json.loads, whole_lines):
         if "ledger" in line:
-            setting = decode_setting(line["setting"])
-            scheduler = Scheduler(decode_ledger(line["ledger"]), setting, Strategy(**line["strategy"]))
+            call = lift_values("race", line, directory)
+            setting = decode_setting(call["setting"])
+            scheduler = Scheduler(decode_ledger(call["ledger"]), setting, Strategy(**call["strategy"]))
         elif "event" in line:
             kind = EVENTS[line["event"].pop("kind")]
             scheduler.tell(line["now"], kind(**line["event"]))
@@ -81,15 +80,10 @@ def decode_setting(values: Json) -> Setting:
     """Make a setting from its JSON."""
     records: Json = {
         "candidates": [Candidate(**candidate) for candidate in values["candidates"]],
-        "profiles": {name: _decode_record(RaceProfile, profile) for name, profile in values["profiles"].items()},
+        "profiles": {name: RaceProfile(**profile) for name, profile in values["profiles"].items()},
         "refiner": values["refiner"] and Candidate(**values["refiner"]),
     }
-    return _decode_record(Setting, values | records)
-
-
-def _decode_record(kind: Callable[..., Record], values: Json) -> Record:
-    """The log of an earlier version has further fields."""
-    return kind(**{name: value for name, value in values.items() if name in signature(kind).parameters})
+    return Setting(**(values | records))
 
 
 def _encode_message(message: Decision | Event | None) -> Json | None:

@@ -15,28 +15,18 @@ from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json
 from slipstream.errors import explain_read_errors
 from slipstream.evaluation.validation import ValidationSet
+from slipstream.migrations import FORMAT, lift_values
 from slipstream.planning.plan import Plan
 from slipstream.training.race.scheduling.ledger import BestCheckpoint, Bracket, Ledger, TrialRecord
 
-STORED_CONFIG = "base"  # the key of `Request.config` in a stored budget
 FILE = "budget.json"
-STORED_KEYS = {  # of the fields whose keys in the file differ from their names
-    "trials": "attempts",
-    "best_checkpoint": "champion",
-    "bracket": "heat",
-    "last_bracket_seconds": "last_heat_seconds",
-    "futile_brackets": "futile_heats",
-    "numbers": "members",
-    "survivors": "entrants",
-}
 _writing = threading.Lock()
 
 
 def begin_ledger(plan: Plan, seconds: float) -> Ledger:
     """Begin the ledger of a new budget."""
     request = dict(vars(plan.request))
-    config = request.pop("config")
-    request[STORED_CONFIG] = config and run_to_dict(config)
+    request["config"] = plan.request.config and run_to_dict(plan.request.config)
     return Ledger(arguments.encode(request), arguments.encode(plan.facts and asdict(plan.facts)), seconds)
 
 
@@ -44,9 +34,8 @@ def restore_inputs(ledger: Ledger) -> tuple[Request, Facts | None]:
     """Return the resolver's inputs."""
     request = arguments.decode(ledger.request)
     facts = arguments.decode(ledger.facts)
-    config = request[STORED_CONFIG]
-    others = {name: value for name, value in request.items() if name != STORED_CONFIG}
-    restored = Request(**others, config=config and run_from_dict(config))
+    config = request.pop("config")
+    restored = Request(**request, config=config and run_from_dict(config))
     if not facts:
         return restored, None
     return restored, Facts.from_dict(facts)
@@ -62,7 +51,7 @@ def can_use_more_time(ledger: Ledger) -> bool:
 def write_ledger(ledger: Ledger, directory: Path) -> None:
     """Write it atomically, from any thread."""
     with _writing:
-        write_file(directory / FILE, json.dumps(ledger, default=_to_stored_keys).encode())
+        write_file(directory / FILE, json.dumps({"format": FORMAT} | vars(ledger), default=vars).encode())
 
 
 def read_ledger(directory: Path) -> Ledger | None:
@@ -70,27 +59,14 @@ def read_ledger(directory: Path) -> Ledger | None:
     if not (directory / FILE).is_file():
         return None
     with explain_read_errors(f"{directory / FILE}: damaged"):
-        values = relocate_sources(json.loads((directory / FILE).read_bytes()), directory)
-        if "is_one_episode" not in values:
-            from slipstream.compat.budgets import migrate_ledger
-
-            values = migrate_ledger(values)
-        return decode_ledger(values)
+        values = lift_values("ledger", json.loads((directory / FILE).read_bytes()), directory / FILE)
+        del values["format"]
+        return decode_ledger(relocate_sources(values, directory))
 
 
 def decode_ledger(values: Json) -> Ledger:
     """Make a ledger from its JSON."""
-    values = _from_stored_keys(values)
-    values["trials"] = [TrialRecord(**trial) for trial in values["trials"]]
+    values = values | {"trials": [TrialRecord(**trial) for trial in values["trials"]]}
     for name, kind in (("best_checkpoint", BestCheckpoint), ("bracket", Bracket), ("validation", ValidationSet)):
-        values[name] = values.get(name) and kind(**_from_stored_keys(values[name]))
+        values[name] = values.get(name) and kind(**values[name])
     return Ledger(**values)
-
-
-def _to_stored_keys(record: object) -> Json:
-    return {STORED_KEYS.get(name, name): value for name, value in vars(record).items()}
-
-
-def _from_stored_keys(values: Json) -> Json:
-    names = {key: name for name, key in STORED_KEYS.items()}
-    return {names.get(key, key): value for key, value in values.items()}

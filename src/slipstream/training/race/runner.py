@@ -48,7 +48,7 @@ class RaceRunner:
         self.trainer = trainer
         self.keeper = keeper
         self.validator = Validator(state)
-        if ledger.best:  # a ledger of an earlier version lacks them
+        if ledger.best:
             ledger.trials[ledger.best - 1].burdens = self.validator.list_burdens(state.directory)
         self.scheduler = Scheduler(ledger, setting)
         self.logged = LoggedScheduler(self.scheduler, state.directory)

@@ -143,7 +143,7 @@ class BudgetState:
     @property
     def is_judged(self) -> bool:
         """Whether fresh episodes may be played."""
-        return bool(self.plan.run.verdict) and not exists_once(self.plan.run, self.objects)
+        return self.plan.run.verdict and not exists_once(self.plan.run, self.objects)
 
     @property
     def is_stopping(self) -> bool:

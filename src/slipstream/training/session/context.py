@@ -11,9 +11,10 @@ import numpy as np
 
 from slipstream.assembly.run_parts import RunParts
 from slipstream.config.facts import Facts
-from slipstream.config.files import FORMAT, run_to_dict
+from slipstream.config.files import run_to_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
+from slipstream.migrations import FORMAT
 from slipstream.processes.supervisor import Supervisor
 from slipstream.store.checkpoint import Loaded, SavedPolicy
 from slipstream.store.counters import Counter

@@ -67,7 +67,7 @@ def _may_open_game(run: Run, objects: UserObjects) -> bool:
     """Nobody has asked for a further environment, so it must be free."""
     if run.exclusive or run.max_envs or run.waits or run.keep_open or run.cluster or run.backend == "thread":
         return False
-    return bool(run.verdict) and not registry.takes_index(objects.env or run.env)
+    return run.verdict and not registry.takes_index(objects.env or run.env)
 
 
 class MatchProgress(Service):

@@ -88,7 +88,7 @@ def _is_better(run: Run, result: Json, best: Json) -> bool:
     """Compare two evaluations by their failures first, as their means are of the other episodes."""
     if result.get("matches"):
         return _is_stronger(result, best)
-    if best.get("failures"):  # one that an earlier version has stored has none
+    if best.get("failures"):
         own = Rate(**result["failures"])
         other = Rate(**best["failures"])
         if fails_more_often(own, other) or fails_more_often(other, own):

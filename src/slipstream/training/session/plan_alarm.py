@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from contextlib import suppress
 
 from slipstream.config.run import EXTERNAL
 from slipstream.config.step_cost import EXPENSIVE_SECONDS
+from slipstream.store.segments_file import read_segments
 from slipstream.training.session.context import Context, Service
 
 MAX_COST_RATIO = 4.0  # between the cost of a step in training and before it
@@ -27,7 +27,7 @@ class PlanAlarm(Service):
         if context.loaded is None or context.previous is not None or run.step_cost is None:  # the last: not derived
             return
         with suppress(OSError, ValueError, LookupError):
-            planned = json.loads((context.directory / "parts.json").read_bytes())[0]["config"]["total_steps"]
+            planned = read_segments(context.directory)[0]["config"]["total_steps"]
             if run.total_steps >= MAX_BUDGET_RATIO * planned:
                 context.warn(
                     f"this configuration was derived for a budget of {planned:,} steps, and stays as it is for "

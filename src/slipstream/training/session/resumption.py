@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,8 +18,10 @@ from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ConfigError
 from slipstream.evaluation.earlier_decision import suspend_outdated_proof
 from slipstream.experience.replay_buffer.buffer import refill
+from slipstream.migrations.backup import describe_migration
 from slipstream.store import checkpoint, step_size
 from slipstream.store.checkpoint import Loaded
+from slipstream.store.segments_file import read_segments
 from slipstream.system.files import replace_path
 from slipstream.training.session.context import Context
 from slipstream.training.session.start import Start, begin_recording
@@ -52,11 +53,7 @@ class Resumption(Start):
         self.has_suspended = suspend_outdated_proof(context.directory, context.run, context.objects, parts)
         save_config(context.run, context.directory / "config.yaml")  # only now are these options known to work
         write_user_objects(context.directory, context.objects, context.run)
-        earlier = []
-        file = context.directory / "parts.json"
-        if file.exists():
-            earlier = json.loads(file.read_text(encoding="utf-8"))
-        begin_recording(context, earlier, self._describe_for_replay() | warm_up)
+        begin_recording(context, read_segments(context.directory), self._describe_for_replay() | warm_up)
 
     def announce(self) -> None:
         quiet = self.context.previous is not None and not self.changes  # it has only taken turns with a service
@@ -65,6 +62,8 @@ class Resumption(Start):
             self.show_warnings()
         for change in self.changes:
             self.context.say(f"changed: {change}")
+        if release := self.loaded.state.get("stored_by"):
+            self.context.say(describe_migration(self.context.directory, release))
         if self.has_suspended:
             self.context.say("the proof is of other conditions, so the controller is delivered until a new win")
         continue_from(self.context, self.loaded, quiet)
@@ -98,7 +97,9 @@ class Resumption(Start):
         return values
 
     def _needs_checkpoint(self) -> bool:
-        """Only the checkpoint has a learner's last rollouts, or each worker's own weights."""
+        """Only the checkpoint has a learner's last rollouts, each worker's own weights, or the result of other arithmetic."""
+        if "stored_by" in self.loaded.state:
+            return True
         runs = self.context.run, run_from_dict(self.loaded.state["config"])
         if any(run.processes.has_learner for run in runs):
             return True

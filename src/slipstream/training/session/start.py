@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 from slipstream.assembly import compute_path
 from slipstream.assembly.user_objects import locate_callables
-from slipstream.config.files import run_to_dict, write_file
+from slipstream.config.files import run_to_dict
 from slipstream.config.machine import describe_machine
 from slipstream.config.values import Json
 from slipstream.planning.plan import GIVEN, Plan
 from slipstream.store import recording
 from slipstream.store.layout import Header
+from slipstream.store.segments_file import write_segments
 from slipstream.training.session.context import Context
 from slipstream.version import describe_version
 
@@ -88,7 +88,7 @@ def begin_recording(context: Context, earlier: list[Json], more: Json) -> None:
         "slipstream": describe_version(),
     }
     segments = [*(each for each in earlier if each["entry"] <= entries), segment | more]
-    write_file(context.directory / "parts.json", json.dumps(segments, indent=1).encode())
+    write_segments(context.directory, segments)
     if context.run.recorded:
         recorder = recording.Recorder(context.directory / "schedule.bin")
         recorder.truncate(entries)

@@ -74,7 +74,7 @@ def estimate_joint_margin(samples: Sequence[Array], tail: float = TAIL) -> float
 @lru_cache(maxsize=1024)
 def find_student_quantile(degrees: int, tail: float) -> float:
     """Find the t with P(T > t) = tail. With t = sqrt(degrees) / tan(x), the density of x is sin(x)^(degrees - 1)."""
-    if tail == TAIL:  # the recorded decisions of a race rest on these values
+    if tail == TAIL:  # the usual case, which a table answers at once
         return STUDENT_T[degrees - 1] if degrees <= len(STUDENT_T) else 1.96 + 2.372 / degrees + 3.2 / degrees**2
     edges = np.linspace(0, math.pi / 2, QUADRATURE_POINTS)
     masses = np.append(0, np.cumsum(np.sin((edges[1:] + edges[:-1]) / 2) ** (degrees - 1)))

@@ -5,46 +5,24 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from dataclasses import replace
-from typing import Any, cast
+from typing import cast
 
 import numpy as np
 import torch
 
 from slipstream.algos._tensor_loss import TensorLoss
-from slipstream.assembly.pipeline import replays_rollouts
-from slipstream.config.contracts import Algorithm
-from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
-from slipstream.exploration.interface import Predictor
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.device import DeviceCopy, check_views, find_device
 from slipstream.nets.frozen import is_frozen
-from slipstream.nets.kernels.definitions import find_edited_file
 from slipstream.nets.multi_policy import MultiPolicy, Network
-from slipstream.nets.novelty import Novelty
 from slipstream.nets.precision import configure
 from slipstream.nets.tensors import Tensors, Terms, convert_to_tensors
 from slipstream.nets.torch_defaults import GENERATOR
 from slipstream.nets.transfers import CPU, download, read_terms
 from slipstream.rollout import Array, Batch
-
-
-def _resolve_algorithm(run: Run) -> Algorithm:
-    """Return the algorithm with the user's own `differentiate`, or in a stored run with the one that it began with."""
-    algorithm = find_algorithm(run.algorithm)
-    own = algorithm.differentiate
-    if run.autograd:  # one that is imported from Slipstream was written for another loss
-        return replace(algorithm, differentiate=None) if own and own.__module__.startswith("slipstream.") else algorithm
-    from slipstream.compat.algorithms import GRADIENTS
-
-    return (
-        algorithm
-        if own or find_edited_file(run.algorithm)
-        else replace(algorithm, differentiate=GRADIENTS.get(run.algorithm))
-    )
 
 
 class Backward:
@@ -62,7 +40,8 @@ class Backward:
         if is_frozen(policy):
             raise ConfigError("net.frozen: all parameters are frozen, so there is nothing to train")
         self.policy = policy
-        self.run, self.algorithm, self.log, self.batches = run, _resolve_algorithm(run), log, 0
+        self.run = run
+        self.algorithm = find_algorithm(run.algorithm)
         networks = [n for n in (policy, target) if n is not None]
         self.twins: list[DeviceCopy] = []
         self.networks = networks if run.device == "cpu" else [self.copy_to_device(network) for network in networks]
@@ -81,38 +60,11 @@ class Backward:
         if self.team is not None:
             members = [n.each for n in self.networks if isinstance(n, MultiPolicy)]
             self.each = list(zip(*members, strict=True))
-        # Each network's hand-written backward pass; empty where autograd is needed.
-        self.derivatives: list[list[Any]] = [[] for _ in self.each]
-        plain = run.precision == "float32" and not run.compile and not self.twins
-        self.autograd = run.autograd or not plain or run.split.threads > 1  # for an auxiliary loss
-        # The NumPy derivatives have no importance weights.
-        corrected = run.learns_with_newer_weights or run.processes.topology is Topology.INDEPENDENT
-        if plain and self.algorithm.differentiate is not None and not (corrected or replays_rollouts(run)):
-            from slipstream.compat import by_hand
-
-            self.derivatives = [by_hand.make_derivatives(run, own, log) for own in self.each]
 
     def copy_to_device(self, network: Network) -> Network:
         """Return a network's copy on the run's device."""
         self.twins.append(DeviceCopy(network, find_device(self.run.device)))
         return self.twins[-1].network
-
-    def choose_predictor(self) -> Predictor:
-        """Return the learning network's part for RND, with NumPy derivatives where a stored run had them."""
-        novelty = cast(Novelty, self.networks[0].novelty)
-        if self.autograd:
-            return novelty
-        from slipstream.compat.novelty_backprop import make_derivative
-
-        return make_derivative(novelty) or novelty
-
-    def _verify(self, g: int, batch: object, steps: int) -> None:
-        """Change to autograd if the user's `differentiate` is not the gradient of their `loss`."""
-        from slipstream.compat import by_hand
-
-        if how := by_hand.compare_with_autograd(self.run, self.each[g], self.derivatives[g], batch, steps):
-            self.log("warning", f"autograd takes the place of `differentiate` from batch {self.batches} on, as {how}")
-            self.derivatives[g] = []
 
     def training_mode(self, *key: int) -> AbstractContextManager[None]:
         """Keep a user's torso in `train()` mode while a gradient is computed; `key` seeds its dropout."""
@@ -170,7 +122,6 @@ class Backward:
 
     def accumulate_gradient(self, batch: object, steps: int) -> Terms:
         """Add the gradient of the loss to that of the learning network; the terms may be tensors on its device."""
-        self.batches += 1
         if self.team is None:
             return self._learn(0, batch, steps)
         return self._learn_each(self.team, cast(Batch, batch.host if isinstance(batch, Tensors) else batch), steps)
@@ -178,12 +129,6 @@ class Backward:
     def _learn(self, g: int, batch: object, steps: int) -> Terms:
         """Accumulate the gradient of one of the networks that learn by themselves."""
         run, algorithm = self.run, self.algorithm
-        # Batches 1, 2, 4, ...: a clipped objective shows nothing of its clipping on the first.
-        if self.derivatives[g] and run.autograd and self.batches.bit_count() == 1:
-            self._verify(g, batch, steps)
-        if self.derivatives[g] and algorithm.differentiate is not None:
-            net, *target = self.derivatives[g]
-            return dict(algorithm.differentiate(run.algo, net, batch, steps, run.total_steps, *target))
         net, *target = self.each[g]
         compute_loss, experience = algorithm.loss, batch
         if isinstance(compute_loss, TensorLoss):

@@ -36,6 +36,7 @@ from slipstream.workers.updates.shards import ShardedBackward
 
 if TYPE_CHECKING:
     from slipstream.nets.multi_policy import Network
+    from slipstream.nets.novelty import Novelty
 
 NO_MOMENTS = np.zeros(0)
 
@@ -60,7 +61,7 @@ def make_backward(context: WorkerContext, policy: PolicyCopy) -> Differentiator:
     if run.stays_on_device and policy.magnets:
         policy.magnets = (backward.copy_to_device(cast("Network", policy.magnets[0])),)
     if policy.exploration.has_loss:
-        policy.exploration.attach(backward.choose_predictor())
+        policy.exploration.attach(cast("Novelty", backward.networks[0].novelty))
     return backward
 
 

@@ -30,7 +30,6 @@ class CompiledBackward:
         self, batch: object, steps: int, auxiliary: Callable[[], dict[str, float]], key: tuple[int, ...]
     ) -> dict[str, float]:
         """Set the gradient of the loss; returns its terms. Compiled networks have no auxiliary loss or dropout."""
-        assert self.algorithm.differentiate is not None
         return self.algorithm.differentiate(
             self.run.algo, self.policy, batch, steps, self.run.total_steps, *self.targets
         )

@@ -22,7 +22,7 @@ STATE = "world_state"  # JaxMARL's key of the global state among the observation
 BRAX = ("ant_4x2", "halfcheetah_6x1", "hopper_3x1", "humanoid_9|8", "walker2d_2x3")
 
 
-def _make_jaxmarl_env(env: str, kwargs: dict[str, Any], revised: bool) -> Any:
+def _make_jaxmarl_env(env: str, kwargs: dict[str, Any]) -> Any:
     jaxmarl, name = import_library("jaxmarl"), env.partition(":")[2]
     known = [*jaxmarl.registered_envs, *smax.list_names()]
     if name not in known:
@@ -31,7 +31,7 @@ def _make_jaxmarl_env(env: str, kwargs: dict[str, Any], revised: bool) -> Any:
     if name.startswith("storm"):
         raise ConfigError(f"env: {env} does not follow JaxMARL's interface of observations and rewards by agent")
     name, arguments = smax.translate_request(name, kwargs)
-    if revised and name in BRAX:  # else the final observation is the next episode's first
+    if name in BRAX:  # else the final observation is the next episode's first
         arguments = {"auto_reset": False} | arguments
     try:
         return jaxmarl.make(name, **arguments)
@@ -41,22 +41,22 @@ def _make_jaxmarl_env(env: str, kwargs: dict[str, Any], revised: bool) -> Any:
         raise ConfigError(f"env: JaxMARL cannot make {name}: {format_one_line(e)}") from None
 
 
-def _find_mask_function(made: Any, revised: bool) -> Callable[[Any], dict[str, Any]] | None:
+def _find_mask_function(made: Any, has_legal_moves: bool) -> Callable[[Any], dict[str, Any]] | None:
     """The function from a state to each agent's action mask, where the environment has one."""
-    if revised and hasattr(made, "get_legal_moves"):
+    if has_legal_moves and hasattr(made, "get_legal_moves"):
         return made.get_legal_moves  # type: ignore[no-any-return]
     own = type(made).get_avail_actions is not import_library("jaxmarl.environments").MultiAgentEnv.get_avail_actions
-    placeholder = revised and type(made).__name__ == "JaxNav"  # always two ones, whatever its actions are
+    placeholder = type(made).__name__ == "JaxNav"  # always two ones, whatever its actions are
     return made.get_avail_actions if own and not placeholder else None
 
 
-def _has_timed_out(made: Any, state: Any, info: dict[str, Any], revised: bool) -> Any:
+def _has_timed_out(made: Any, state: Any, info: dict[str, Any]) -> Any:
     """Whether an episode that is over has reached a time limit; JaxMARL has one flag for both kinds of end."""
-    if revised and "truncation" in info:  # Brax
+    if "truncation" in info:  # Brax
         return info["truncation"] > 0
-    if revised and hasattr(state, "outer_t"):  # the coin game ends by its clock alone
+    if hasattr(state, "outer_t"):  # the coin game ends by its clock alone
         return True
-    if revised and type(made).__name__ == "SwitchRiddle":  # its deadline is a rule of the game
+    if type(made).__name__ == "SwitchRiddle":  # its deadline is a rule of the game
         return False
     return getattr(state, "step", -1) >= getattr(made, "max_steps", np.inf)
 
@@ -106,15 +106,14 @@ class JaxAgents(Agents):
         kwargs: dict[str, Any],
         failures: int,
         seen: InputOptions,
-        revised: bool = True,
-        make_batch: Callable[[Functions, int, np.random.SeedSequence], Any] = JaxBatch,
+        has_legal_moves: bool = True,
     ) -> None:
-        """`revised`: see `Run.revised_adapters`. Raises ConfigError where there is no such environment or argument."""
-        self.made = made = _make_jaxmarl_env(env, kwargs, revised)
+        """See `Run.adapter_omits` for `has_legal_moves`. Raises ConfigError for an unknown environment or argument."""
+        self.made = made = _make_jaxmarl_env(env, kwargs)
         form, jnp = JaxSpaces(made), import_library("jax.numpy")
         super().__init__(lambda: form, copies, seeds, failures, seen, made=1)
         form.rows, self.battle = self, smax.is_battle(made)
-        legal = _find_mask_function(made, revised) if self.head.kind == "categorical" else None
+        legal = _find_mask_function(made, has_legal_moves) if self.head.kind == "categorical" else None
         self.has_masks = legal is not None
         self.masked = self.masked or self.has_masks
 
@@ -133,11 +132,11 @@ class JaxAgents(Agents):
                 decided, info["is_success"] = smax.get_battle_result(made, state)
                 late = ~decided
             else:
-                late = _has_timed_out(made, state, info, revised)
+                late = _has_timed_out(made, state, info)
             reward = jnp.stack([jnp.reshape(rewards[agent], ()) for agent in self.ids])
             return state, Outcome(observe_state(obs, state), reward, over & jnp.logical_not(late), over & late, info)
 
-        self.batch = make_batch(Functions(reset, step), copies, seeds)
+        self.batch = JaxBatch(Functions(reset, step), copies, seeds)
 
     def _update_observations(self, seen: dict[str, Any]) -> None:
         n, offsets = self.copies, self.view.offsets

@@ -141,7 +141,7 @@ class Agents:
         turns, mixed_strategies: see `TurnGame`.
         success: `[copies]`, what the environment has said last of the episode; NaN if nothing.
         late: `[copies, agents]`, this step's rewards of agents that had left before it.
-        counts_late: see `Run.revised_adapters`.
+        counts_late: whether `late` is filled.
         warnings: what the adapter leaves out of the environment.
     """
 

@@ -20,14 +20,10 @@ def make(
     kwargs: dict[str, Any],
     failures: int,
     seen: InputOptions,
-    former_signals: Callable[..., AgentKind] | None = None,
     outputs: Path | None = None,
-    all_controllers: bool = True,
+    omits: tuple[str, ...] = (),
 ) -> Agents:
-    """The rows of a scenario. `outputs`: see `Simulation`.
-
-    `former_signals` makes the signals of a stored run without `Run.revised_traffic`, and marks such a run.
-    `all_controllers`: see `Run.revised_adapters`.
+    """The rows of a scenario. `outputs`: see `Simulation`. `omits`: see `Run.adapter_omits`.
 
     Raises:
         ConfigError: SUMO or a file is missing or damaged, or there is no such option.
@@ -36,21 +32,22 @@ def make(
     from slipstream.envs.families.traffic.leaders import Leaders
     from slipstream.envs.families.traffic.options import parse_options
     from slipstream.envs.families.traffic.signals import Signals
+    from slipstream.envs.families.traffic.signals_by_lane import SignalsByLane
     from slipstream.envs.families.traffic.simulation import Simulation
     from slipstream.envs.families.traffic.vehicles import Vehicles
 
-    revised = former_signals is None
-    scene, rest = scenes.load(env, kwargs, revised)
-    chosen = parse_options(scene, rest, scenes.list_scenario_options(env), revised)
+    has_details = "traffic_details" not in omits
+    scene, rest = scenes.load(env, kwargs, has_details)
+    chosen = parse_options(scene, rest, scenes.list_scenario_options(env), has_details)
     if Simulation.is_taken():
-        return Elsewhere(partial(make, env, seeds, kwargs, failures, seen, former_signals, outputs, all_controllers))
+        return Elsewhere(partial(make, env, seeds, kwargs, failures, seen, outputs, omits))
     simulation = Simulation(scene, chosen, outputs)
     try:
         kind: AgentKind
         if chosen.agents == "signals":
-            kind = former_signals(simulation) if former_signals else Signals(simulation, all_controllers)
+            kind = Signals(simulation, "signal_programs" not in omits) if has_details else SignalsByLane(simulation)
         else:
-            kind = Leaders(simulation) if chosen.agents == "leaders" else Vehicles(simulation, seen, revised)
+            kind = Leaders(simulation) if chosen.agents == "leaders" else Vehicles(simulation, seen, has_details)
         return Traffic(kind, simulation, seeds, failures, seen)
     except BaseException:
         simulation.close()

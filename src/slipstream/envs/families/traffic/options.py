@@ -74,13 +74,13 @@ EVERY = {"vehicles": 0.0, "signals": 5.0, "leaders": 2.0}
 
 
 def parse_options(
-    scene: Scene, provided: dict[str, Any], others: Sequence[str] = (), revised: bool = True
+    scene: Scene, provided: dict[str, Any], others: Sequence[str] = (), has_details: bool = True
 ) -> TrafficOptions:
     """The options of a scenario with those given over them.
 
     Args:
         others: the scenario's own options, for the message about an unknown one.
-        revised: see `Run.revised_traffic`.
+        has_details: see `Run.adapter_omits`.
 
     Raises:
         ConfigError: there is no such option, or its value is not allowed.
@@ -97,7 +97,7 @@ def parse_options(
             raise ConfigError(f"env_kwargs: {name} is for {meant} as agents, but the agents are {made.agents}")
     if made.agents != "vehicles" and "gentle" in made.reward:
         raise ConfigError(f"env_kwargs: reward: gentle is for vehicles, not for {made.agents}")
-    by_lane = made.agents == "signals" and not revised
+    by_lane = made.agents == "signals" and not has_details
     made = replace(
         made,
         every=made.every or EVERY[made.agents],

@@ -49,7 +49,7 @@ def list_scenario_options(env: str) -> list[str]:
     return list(SCENES[name][1] if name in SCENES else user_files.OPTIONS)
 
 
-def load(env: str, kwargs: dict[str, Any], revised: bool = True) -> tuple[Scene, Json]:
+def load(env: str, kwargs: dict[str, Any], has_details: bool = True) -> tuple[Scene, Json]:
     """The scenario of a name, and those of `kwargs` that are not its own options.
 
     Raises:
@@ -58,7 +58,7 @@ def load(env: str, kwargs: dict[str, Any], revised: bool = True) -> tuple[Scene,
     name = find(env).removeprefix(PREFIX)
     rest = {key: value for key, value in kwargs.items() if key not in list_scenario_options(env)}
     if name not in SCENES:
-        return user_files.load(name, kwargs, revised), rest
+        return user_files.load(name, kwargs, has_details), rest
     build, known = SCENES[name]
     return build(
         **{key: check_number(key, kwargs.get(key, usual), *ends) for key, (usual, *ends) in known.items()}

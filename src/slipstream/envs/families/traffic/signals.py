@@ -34,7 +34,7 @@ ONLINE = "online"  # SUMO's name of the program whose states are set from outsid
 
 
 def read_active_plans(sumo: Any, yellow: float | None, all_controllers: bool = True) -> dict[str, SignalPlan]:
-    """The plans of the signals that have stages to choose from; `all_controllers`: see `Run.revised_adapters`."""
+    """The plans of the signals that have stages to choose from; `all_controllers`: see `Run.adapter_omits`."""
     plans, dual_rings = {}, None
     for light in sumo.trafficlight.getIDList():
         program = sumo.trafficlight.getProgram(light)

@@ -24,11 +24,11 @@ INPUTS = ("net-file", "net", "n", "route-files", "routes", "r", "additional-file
 MAX_EMPTY_SECONDS = 60.0  # seconds without traffic at the beginning from which episodes start at the first departure
 
 
-def load(name: str, kwargs: dict[str, Any], revised: bool) -> Scene:
+def load(name: str, kwargs: dict[str, Any], has_details: bool) -> Scene:
     """The scenario of a file with the `routes` and `additional` of `kwargs`.
 
     Args:
-        revised: see `Run.revised_traffic`; without it the scenario's times are not used.
+        has_details: see `Run.adapter_omits`; without it the scenario's times are not used.
 
     Raises:
         ConfigError: a file is missing or damaged, SUMO rejects it, or no vehicle departs.
@@ -47,7 +47,7 @@ def load(name: str, kwargs: dict[str, Any], revised: bool) -> Scene:
     if first is None:
         until = f"until its end at {end:g} s" if end >= 0 else "on"
         raise ConfigError(f"env: no vehicle departs in {name} from its begin at {begin:g} s {until}")
-    if not revised:
+    if not has_details:
         return scene
     start = first if first - begin > MAX_EMPTY_SECONDS else begin
     options: Json = {"step": facts["step"]} | ({"seconds": end - start} if end >= 0 else {})

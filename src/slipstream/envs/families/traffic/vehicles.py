@@ -66,15 +66,15 @@ class Vehicles:
 
     baselines = ("SUMO's drivers",)
 
-    def __init__(self, simulation: Simulation, seen: InputOptions, revised: bool) -> None:
-        """`revised`: see `Run.revised_traffic`."""
+    def __init__(self, simulation: Simulation, seen: InputOptions, has_details: bool) -> None:
+        """`has_details`: see `Run.adapter_omits`."""
         o, n = simulation.options, simulation.options.vehicles
         if seen != InputOptions():
             raise ConfigError("policies: vehicles come and go, so all share one network with local observations")
         simulation.possible_agents = [f"vehicle_{i}" for i in range(n)]
-        self.revised, self.changes_alone = revised, revised and o.lanes
+        self.has_details, self.changes_alone = has_details, has_details and o.lanes
         simulation.begin(0)
-        self.conflicts = crossing if revised and (crossing := Conflicts(simulation.sumo)).lanes else None
+        self.conflicts = crossing if has_details and (crossing := Conflicts(simulation.sumo)).lanes else None
         size = len(FEATURES) + self.changes_alone + (OF_FOES if self.conflicts else 0)
         simulation.observed = spaces.Box(-10, 10, (size,), np.float32)
         lanes = [spaces.Discrete(3)] if o.lanes else []  # right, stay, left
@@ -206,7 +206,7 @@ class Vehicles:
             self.rows.infos.add(0, {"travel_seconds": self.simulation.time - self.departed[i]})
         taken = [self.row.pop(name) for name in s.getStartingTeleportIDList() if name in self.row]
         self.taken += taken
-        if self.revised:
+        if self.has_details:
             self.teleported |= {self.who[i]: bool(self.steered[i]) for i in taken}
         self.vacated += (left := [*arrived, *taken])
         for i in left:
@@ -221,13 +221,13 @@ class Vehicles:
         for name in names:
             if name in self.row or not self.free:
                 continue
-            kind = vehicle.getVehicleClass(name) if self.revised else ""
+            kind = vehicle.getVehicleClass(name) if self.has_details else ""
             self.share += 0 if kind.startswith(UNMOTORIZED) or name in self.teleported else o.controlled
             ours, self.share = self.teleported.pop(name, self.share >= 1), self.share % 1
             i = self.free.pop()
             self.row[name], self.who[i], self.driving[i], self.steered[i] = i, name, True, ours
             self.waited[i], self.departed[i], self.classes[i] = 0.0, self.simulation.time, kind
-            self.top_speed[i] = vehicle.getMaxSpeed(name) if self.revised else np.inf
+            self.top_speed[i] = vehicle.getMaxSpeed(name) if self.has_details else np.inf
             self.rows.there += ours
             self.held[i] = False
             if ours:
@@ -248,7 +248,7 @@ class Vehicles:
         self.halted[rows] = parked
         if parked.any():  # they are on no lane, and keep their last one
             lane[parked], speed[parked] = np.maximum(self.lane[rows[parked]], 0), 0.0
-        if self.simulation.scene.users and self.revised:
+        if self.simulation.scene.users and self.has_details:
             for k in np.flatnonzero(standing & ~parked).tolist():
                 self.halted[rows[k]] = vehicle.isStopped(names[k])
         self.speed[rows], self.allowed[rows] = speed, np.minimum(self.limit[lane], self.top_speed[rows])
@@ -266,7 +266,9 @@ class Vehicles:
             return
         n, speed = len(rows), self.speed[rows]
         at = np.fromiter(map(vehicle.getLanePosition, names), float, n)
-        at = np.where(at < 0, self.at[rows], at) if self.revised else at  # SUMO has no position for some parked ones
+        at = (
+            np.where(at < 0, self.at[rows], at) if self.has_details else at
+        )  # SUMO has no position for some parked ones
         ahead = [vehicle.getLeader(name, SIGHT_METRES) for name in names]
         self.at[rows] = at
         for k in np.flatnonzero(lane != self.lane[rows]).tolist():
@@ -277,7 +279,7 @@ class Vehicles:
         seen[:, 0], seen[:, 1] = speed / self.allowed[rows], self.allowed[rows] / 30
         seen[:, [2, 4]] = 1.0
         place = dict(zip(names, range(n), strict=True))
-        if self.revised:  # SUMO may report a leader beyond the distance that is asked for
+        if self.has_details:  # SUMO may report a leader beyond the distance that is asked for
             ahead = [leader if leader and leader[1] < SIGHT_METRES else None for leader in ahead]
             for k, leader in enumerate(ahead):
                 if leader and leader[0] not in place:  # there are more vehicles than rows

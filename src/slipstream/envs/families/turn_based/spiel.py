@@ -98,12 +98,11 @@ class SpielGame:
     turns = True
     render_mode = "rgb_array"
 
-    def __init__(self, env: str, reseeds: bool = True) -> None:
-        """`reseeds`: see `Run.revised_adapters`."""
+    def __init__(self, env: str) -> None:
         self.game = game = load(env)
         self.pyspiel = importlib.import_module("pyspiel")
         self.parameters = self.pyspiel.game_parameters_from_string(env.partition(":")[2])
-        self.reseeds = reseeds and _add_seed_parameter(self.parameters, 0) != _add_seed_parameter(self.parameters, 1)
+        self.reseeds = _add_seed_parameter(self.parameters, 0) != _add_seed_parameter(self.parameters, 1)
         kind, self.players = game.get_type(), game.num_players()
         self.hidden = kind.information != type(kind.information).PERFECT_INFORMATION
         self.mixed_strategies = self.hidden and self.players > 1 and kind.utility != type(kind.utility).IDENTICAL

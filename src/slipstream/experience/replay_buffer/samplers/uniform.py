@@ -20,7 +20,6 @@ class Sampler:
 
     def __init__(self, cells: int, options: Any) -> None:
         self.valid = np.zeros(cells, bool)
-        self.may_list = bool(options.list_cells)
         self.size = 0  # cells that hold a transition
         self.filled = 0  # none from here on has been named
 
@@ -39,7 +38,7 @@ class Sampler:
         missing = count = count * batches
         # Each actor fills its own part of the cells, so at first nearly every random cell would be rejected.
         rejected = count * (self.filled / self.size - 1)
-        if self.may_list and rejected > count + self.size + self.filled / SCANS_PER_DRAW:
+        if rejected > count + self.size + self.filled / SCANS_PER_DRAW:
             held = np.flatnonzero(self.valid[: self.filled])
             return held[rng.integers(0, len(held), count)], np.ones(count, np.float32)
         while missing:

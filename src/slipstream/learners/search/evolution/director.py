@@ -238,5 +238,5 @@ class Director(ABC):
         run = self.run
         episodes = min(run.target_window, MAX_SEEDS)
         has_met_target = run.target_return is not None and returns.mean() >= run.target_return
-        if run.revised_search and has_met_target and len(returns) < episodes:
+        if has_met_target and len(returns) < episodes:
             self.test = self._make_batch(Purpose.TEST, self.incumbent.weights[None].copy(), episodes)

@@ -77,7 +77,7 @@ class PopulationPlayer:
         self.acting_seconds = 0.0  # the rest of its time is the environments'
         self.next_cut = run.algo.episode_steps
         self.measured = 0  # open episodes with a measurement
-        kernels = get_kernels(run) if run.revised_search and not find_edited_file() else None
+        kernels = None if find_edited_file() else get_kernels(run)
         self.compiled: CompiledSmallPolicy | None = None
         if kernels is not None and CompiledSmallPolicy.covers(self.network):
             self.compiled = CompiledSmallPolicy(kernels, self.network)

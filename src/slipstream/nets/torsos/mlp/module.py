@@ -5,14 +5,12 @@ from __future__ import annotations
 import math
 from itertools import pairwise
 
-import numpy as np
 import torch
 from torch import Tensor, nn
 
 from slipstream.nets.activations import IN_TORCH
 from slipstream.nets.relative_goals import RelativeGoals
 from slipstream.nets.torsos.module import TorsoModule
-from slipstream.rollout import Array
 from slipstream.twins import compiled_twin
 
 
@@ -42,11 +40,3 @@ class MLP(TorsoModule):
         """Observations `[N, *shape]` as the first layer takes them, `[N, width]`."""
         x = x.flatten(1).float() / 255.0 if x.dtype == torch.uint8 else x.flatten(1)
         return x if self.relative is None else self.relative.transform_tensor(x)
-
-    def prepare_numpy_inputs(self, x: Array) -> Array:
-        """Prepare observations for the first layer in NumPy."""
-        if x.ndim != 2:
-            x = x.reshape(len(x), -1)
-        if x.dtype == np.uint8:
-            x = x.astype(np.float32) / np.float32(255)
-        return x if self.relative is None else self.relative.transform_array(x)

@@ -15,13 +15,14 @@ from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.normalization import get_moment_sizes, make_normalizer
 from slipstream.assembly.policy_contents import collect_policy_contents
 from slipstream.assembly.torch_network import make_network, show_first
-from slipstream.config.files import FORMAT, run_to_dict
+from slipstream.config.files import run_to_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.description import Description
 from slipstream.experience.normalizer import Normalizer
+from slipstream.migrations import FORMAT
 from slipstream.nets.distributions import compute_mode
 from slipstream.nets.policy import Policy as Network
 from slipstream.nets.policy import flatten, locate_parameters

@@ -39,8 +39,6 @@ class Hooks(Feature):
         self.make_rollout_transforms(env)
         if self.run.network and setup.has_state:
             raise ConfigError("network: a recurrent one is incompatible with HER, which changes the observations")
-        if not self.run.hindsight_info:
-            return
         if isinstance(env, Levels) and find_needed_info(env.level.env):
             setup.messages.append(
                 "compute_reward reads info, which is empty when HER relabels the steps of a hierarchical agent"

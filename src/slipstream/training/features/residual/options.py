@@ -125,7 +125,7 @@ def _sees_errors(run: Run, facts: Facts, own_torso: bool) -> bool:
         raise ConfigError(f"error_features: true is incompatible with {obstacle}")
     if run.error_features is not None:
         return run.error_features and not obstacle
-    is_built_in = run.algorithm in list_built_in_names("algorithm")  # an earlier copy of MBPG cannot derive them
+    is_built_in = run.algorithm in list_built_in_names("algorithm")  # a model of the user's may not derive them
     return is_built_in and not (obstacle or facts.discrete)
 
 

@@ -135,7 +135,8 @@ def examine_parameters(
             set_episode_seeds(env, derive_seeds(run, Role.CLONING, 5, number))
             list(play_episodes(examiner, env, np.ones(1, int), STEPS - examiner.steps, should_stop=is_over))
     texts = tuple(each.to_text() for each in examiner.found)
-    if run.residual.parameters not in ((), texts):
+    stored = tuple(Parameter.from_text(text).to_text() for text in run.residual.parameters)
+    if stored not in ((), texts):
         raise ConfigError("tune: the controller has other values than the configuration has stored; start without that")
     warnings = examiner.warnings + [
         f"tune: {each.name} has changed no action in {examiner.steps:,} steps, so its tuned value may mean nothing"

@@ -128,7 +128,6 @@ class Ledger:
         overhead: the seconds that a run needs to start and to stop.
         step_seconds: of choosing an action and making a step among many environments.
         episode_steps: the usual length of a whole episode; 0 if none has ended.
-        max_steps: unused; a ledger of version 0.5 has it.
         is_race: else one trial has all the time.
         is_satisfied: a target is reached, or a callback has asked to stop.
         last_bracket_seconds, futile_brackets: of the last finished one; and how many in a row have improved nothing.
@@ -154,7 +153,6 @@ class Ledger:
     slots: int = 1
     speed: float = 0.0
     overhead: float = 0.5
-    max_steps: int = 0
     speed_cores: int = 0
     step_seconds: float = 0.0
     episode_steps: int = 0

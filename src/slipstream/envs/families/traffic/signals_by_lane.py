@@ -1,4 +1,4 @@
-"""Traffic signals as agents in runs without `revised_traffic`, whose policies observe lanes; see `signals.py`."""
+"""Traffic signals as agents that observe lanes, without `traffic_details`; see `signals.py`."""
 
 from __future__ import annotations
 

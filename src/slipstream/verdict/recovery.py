@@ -1,36 +1,16 @@
-"""Recovers the decision from a verdict that was stored as figures and sentences alone."""
+"""Recovers the findings of a test from its verdict, where the record of that test is missing."""
 
 from __future__ import annotations
 
-import re
-from dataclasses import replace
-
-from slipstream.verdict.decide import decide_outcome
-from slipstream.verdict.decision import DeliveredPolicy, Findings
+from slipstream.verdict.decision import Findings
 from slipstream.verdict.record import CLONE, FINAL, PEAK, SAMPLED, PlayerId, Role
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.statistics.claims import TOLERATED_FAILURES
 from slipstream.verdict.statistics.comparison import Outcome
-from slipstream.verdict.wording import describe_outcome
-
-
-def add_decision(verdict: Verdict) -> Verdict:
-    """Add the outcome, the delivery and the next step."""
-    compared = [each.name for each in verdict.comparisons if each.name.startswith(("the controller ", "the policy "))]
-    verdict = replace(verdict, rules=verdict.rules or tuple(compared))
-    findings = recover_findings(verdict)
-    outcome = decide_outcome(findings)
-    return replace(
-        verdict,
-        outcome=outcome.word,
-        outcome_reason=describe_outcome(outcome, findings, verdict.target),
-        delivery=_recover_delivery(verdict),
-        next_step=_recover_next_step(verdict),
-    )
 
 
 def recover_findings(verdict: Verdict) -> Findings:
-    """Such a verdict knows its players only by their names."""
+    """A verdict knows its players only by their names."""
     infeasible = tuple(_identify_player(name, verdict) for name in verdict.infeasible_players)
     own = {CLONE: verdict.delivers_clone, PEAK: verdict.peak_steps, SAMPLED: not verdict.deterministic}
     return Findings(
@@ -66,21 +46,3 @@ def _compare_with_target(verdict: Verdict) -> Outcome | None:
     if verdict.high < verdict.target:
         return "worse"
     return "better" if verdict.low >= verdict.target else "not distinguishable"
-
-
-def _recover_delivery(verdict: Verdict) -> DeliveredPolicy:
-    if verdict.delivers_base:
-        return "controller"
-    if verdict.proven_steps:
-        return "proof"
-    if verdict.delivers_clone:
-        return "clone"
-    return "peak" if verdict.peak_steps else "final"
-
-
-def _recover_next_step(verdict: Verdict) -> str:
-    """Choose one part of the advice: the export, if that is advised. A part that only gives a reason keeps the next."""
-    steps = re.split(r"; (?=`)", verdict.advice.removesuffix("."))
-    if export := next((step for step in steps if re.match(r"`(slipstream |ss\.)export", step)), ""):
-        return export
-    return "; ".join(steps) if verdict.better_checkpoint else steps[0]

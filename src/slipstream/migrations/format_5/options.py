@@ -1,0 +1,127 @@
+"""Configurations. Up to 0.10, a switch turned on each change of arithmetic, and a run that lacked it had it off."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+
+from slipstream.migrations import Json, Stored
+
+SWITCHES = {  # by section
+    "": (
+        "hindsight_info",
+        "revised_traffic",
+        "whole_batch",
+        "whole_signal",
+        "revised_adapters",
+        "revised_search",
+        "uncaused_ends",
+        "autograd",
+        "independent_draws",
+        "revised_batches",
+        "mixed_moves",
+        "openings_in_turns",
+    ),
+    "net": ("parts", "fixed_modules", "standardize_rnd", "fast_board", "fast_lstm"),
+    "replay": ("clip_demonstrations", "list_cells"),
+    "algo": ("mean_of_critics",),
+}
+BOOLEANS = {"": ("verdict", "stress", "kernels"), "net": ("background", "sparse"), "algo": ("active",)}  # once None
+RELEASES = {  # by an option that each has introduced, the newest first
+    "revised_batches": "0.10.0 (commit c87402c8)",
+    "teams": "0.9.0 (commit f77d5474)",
+    "scenarios": "0.8 (commit 9d0c2f5b)",
+    "base": "0.7 (commit 9f22c60e)",
+    "against": "0.6 (commit 031af882)",
+    "time_budget": "0.5 (commit 92be953e)",
+    "whole_batch": "0.4 (commit 08393bc)",
+    "init": "0.3 (commit 4956add)",
+    "explore": "0.2 (commit 13d0cc3)",
+    "env": "0.1 (commit b0a9f86)",
+}
+MAX_CHANNELS = 16  # of what 0.1 took for an image
+MIN_IMAGE_SIDE = 36
+
+
+def name_release(config: Json) -> str:
+    """Name the release that has written a whole configuration."""
+    return next(release for option, release in RELEASES.items() if option in config)
+
+
+def lift_options(stored: Stored) -> None:
+    """Lift options for a new run, which gets today's defaults."""
+    drop_switches(stored.values)
+
+
+def lift_config(stored: Stored) -> None:
+    """Lift the config.yaml of a run."""
+    lift_run(stored.values, stored.related.get("shape", ()))
+
+
+def lift_run(config: Json, shape: Sequence[int]) -> None:
+    """Lift the whole configuration of a stored run, whose observations have this shape."""
+    for name in ("verdict", "stress"):  # a test plays the user's environment, which nobody had asked for
+        config[name] = bool(config.get(name))
+    lift_policy_options(config, str(config.get("env")), shape)
+
+
+def lift_policy_options(options: Json, env: str, shape: Sequence[int]) -> None:
+    """Keep what a policy observes, and the layout of its weights."""
+    net = options.setdefault("net", {})
+    net["background"] = bool(net.get("background"))
+    if not net.get("parts") and net.get("torso", "auto") == "auto":
+        net["torso"] = "nature" if _is_image(shape) else "mlp"
+    algo = options.get("algo") or {}
+    if "full_covariance" in algo and (options.get("algorithm") == "cmaes" or "active" in algo):
+        algo["active"] = bool(algo.get("active"))
+    if omitted := _list_omitted(options, env):
+        options["adapter_omits"] = omitted
+    drop_switches(options)
+
+
+def _is_image(shape: Sequence[int]) -> bool:
+    if len(shape) != 3:
+        return False
+    layouts = (shape[0], shape[1:]), (shape[2], shape[:2])
+    return any(channels <= MAX_CHANNELS and min(sides) >= MIN_IMAGE_SIDE for channels, sides in layouts)
+
+
+def _list_omitted(options: Json, env: str) -> list[str]:
+    omitted = []
+    if env.startswith("sumo:") and not options.get("revised_traffic"):
+        omitted.append("traffic_details")
+    if env.startswith("sumo:") and not options.get("revised_adapters"):
+        omitted.append("signal_programs")
+    if env.startswith("jaxmarl:") and not options.get("revised_adapters"):
+        omitted.append("legal_moves")
+    return omitted
+
+
+def drop_switches(options: Json) -> None:
+    """Remove the switches, and the booleans that are left open, from nested options or from dotted ones."""
+    for section, switches in SWITCHES.items():
+        nested = options.get(section) if section else options
+        places = [(options, f"{section}.")]
+        if isinstance(nested, dict):
+            places.append((nested, ""))
+        for values, prefix in places:
+            unset = [name for name in BOOLEANS.get(section, ()) if values.get(prefix + name) is None]
+            for name in (*switches, *unset):
+                values.pop(prefix + name, None)
+
+
+def restore_keys(config: Json, typed: Json) -> None:
+    """The JSON of formats 1 and 2 turned the keys in `env_kwargs` into text. `typed` are those of config.yaml."""
+    if _convert_as_json(typed) == config["env_kwargs"]:
+        config["env_kwargs"] = typed
+
+
+def _convert_as_json(value: object) -> object:
+    if isinstance(value, list):
+        return [_convert_as_json(each) for each in value]
+    if not isinstance(value, dict):
+        return value
+    items = value["items"] if value.get("$type") == "dict" else value.items()
+    return {
+        key if isinstance(key, str) else json.dumps(key, default=str): _convert_as_json(each) for key, each in items
+    }

@@ -1,0 +1,25 @@
+"""parts.json: the options, the environment and the network of a run's first start and of each resume."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from slipstream.config.files import write_file
+from slipstream.config.values import Json
+from slipstream.migrations import FORMAT, lift_values
+
+FILE = "parts.json"
+
+
+def read_segments(directory: Path) -> list[Json]:
+    """Read them in their order. A run that has not begun has none; a damaged file raises ValueError."""
+    path = directory / FILE
+    if not path.exists():
+        return []
+    return [lift_values("segment", each, path) for each in json.loads(path.read_bytes())]
+
+
+def write_segments(directory: Path, segments: list[Json]) -> None:
+    """Write them atomically; raises OSError."""
+    write_file(directory / FILE, json.dumps([{"format": FORMAT} | each for each in segments], indent=1).encode())
