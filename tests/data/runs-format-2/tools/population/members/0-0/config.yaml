@@ -1,0 +1,139 @@
+format: 2
+env: CartPole-v1
+env_kwargs: {}
+algorithm: a3c
+update: lock
+compress: none
+workers: 1
+copies: 2
+backend: process
+cluster: ''
+self_play: mirror
+policies: shared
+agent_id: false
+seed: 1
+total_steps: 400
+time_limit: 0
+target_return: 475.0
+target_window: 100
+population: 1
+population_every: 200
+evaluate_every: 0
+evaluate_episodes: 10
+evaluate_target: null
+evaluate_patience: 0
+normalize_observations: false
+normalize_epsilon: 0.0
+normalize_rewards: false
+reward_scale: 0.2
+explore: none
+explore_bonus: 0.0
+record: false
+trace: false
+check_reads: false
+precision: float32
+compile: false
+device: cpu
+net:
+  torso: auto
+  parts: true
+  centre: true
+  background: true
+  hidden:
+  - 8
+  activation: tanh
+  sparse: true
+  relative_goals: false
+  core: none
+  core_size: 64
+  fast_lstm: true
+  window: 16
+  heads: 4
+  critic: auto
+  log_std: 0.0
+algo:
+  rollout_steps: 16
+  gamma: 0.99
+  gae_lambda: 1.0
+  optimizer: adam
+  learning_rate: 0.003
+  learning_rate_schedule: linear
+  epsilon: 1.0e-05
+  rmsprop_decay: 0.99
+  entropy: 0.0
+  entropy_schedule: constant
+  schedule_steps: 400000
+  value_coefficient: 3.0
+  max_gradient_norm: 1.0
+  normalize_advantages: false
+  hindsight: 0
+rule:
+  quorum: 1
+  max_staleness: null
+  stale: accept
+  pipeline: 0
+  neighbours: random
+  every: 1
+  staleness_scaling: false
+  delay_compensation: none
+  delay_lambda: 0.04
+  delay_momentum: 0.95
+split:
+  queue: 1
+  batch: 1
+  max_lag: 64
+  threads: 1
+  double_buffer: false
+  inference: local
+  inference_batch: 0
+  inference_wait: 0.001
+replay:
+  kind: prioritized
+  capacity: 100000
+  place: ''
+  batch: 64
+  sequence: 16
+  burn_in: 4
+  start: 1000
+  samples_per_insert: 8.0
+  updates_per_step: 0.0
+  alpha: 0.6
+  beta: 0.4
+  hindsight: none
+  relabelled: 0.8
+  moved: false
+  filtered: false
+  demonstrations: ''
+  demonstrated: 0.25
+  learners: 1
+  save_mib: 1024
+pool:
+  every: 0
+  share: 0.5
+  weighting: hard
+  anchors:
+  - random
+  epsilon: 0.05
+hierarchy:
+  every: 0
+  reach: 1.0
+  lower: ''
+  frozen: false
+limits:
+  max_restarts: 5
+  max_env_failures: 20
+  max_nonfinite: 20
+  hang_seconds: 120.0
+  lock_seconds: 5.0
+  max_seconds: 0.0
+  stop_seconds: 6.0
+watch:
+  every: 1.0
+  tensorboard: false
+  wandb: ''
+  mlflow: ''
+  histograms_every: 30.0
+  checkpoint_every: 60.0
+  keep_checkpoints: 1
+  video_every: 0
+  max_staleness: 0.0
