@@ -13,7 +13,8 @@ from hypothesis import strategies as st
 
 from slipstream.cli import main as cli
 from slipstream.config.files import read_config
-from slipstream.config.yaml_files import MAX_BYTES, MAX_DEPTH, parse_yaml, read_yaml
+from slipstream.config.yaml_files import MAX_BYTES, parse_yaml, read_yaml
+from slipstream.config.yaml_values import MAX_DEPTH
 from slipstream.errors import ConfigError
 
 
@@ -25,13 +26,13 @@ def chain(item: str, levels: int) -> str:
 PAST = {
     "size": ("a: [" + "1," * MAX_BYTES + "]", "larger than 1 MiB"),
     "nesting": ("a: " + "[" * 5000 + "]" * 5000, "line 1: nesting is deeper than 50"),
-    "nesting by aliases": (chain("[@]", 100), "line 50: nesting is deeper than 50"),
+    "nesting by aliases": (chain("[@]", 100), "line 1: nesting is deeper than 50"),
     "aliases that multiply": (chain("[@, @, @, @, @, @, @, @, @]", 10), "aliases expand to more than"),
     "merges that multiply": (chain("{<<: [@, @, @, @, @, @, @, @, @]}", 10), "aliases expand to more than"),
     "a long text many times": (f"a: &a {'x' * 10_000}\nb: [{'*a, ' * 1000}]", "aliases expand to more than"),
-    "an alias inside itself": ("a: &a [*a]", "aliases expand to more than"),
+    "an alias inside itself": ("a: &a [*a]", "line 1: nesting is deeper than 50"),
     "a number of 5,000 digits": ("a: " + "1" * 5000, "not what it looks like"),
-    "no such date": ("a: 2026-13-01", "not what it looks like"),
+    "no such date": ("a: 2026-13-01", "line 1: '2026-13-01' in a is not what it looks like"),
 }
 
 
@@ -52,11 +53,13 @@ def test_the_command_line_has_the_same_limits(capsys: pytest.CaptureFixture[str]
     except SystemExit as e:
         code = e.code
     assert code == 2
-    assert "aliases" in capsys.readouterr().err
+    assert "nesting" in capsys.readouterr().err
 
 
 def test_at_the_limit_of_nesting() -> None:
-    assert parse_yaml("[" * MAX_DEPTH + "]" * MAX_DEPTH, "text")
+    assert parse_yaml("[" * MAX_DEPTH + "1" + "]" * MAX_DEPTH, "text")
+    with pytest.raises(ConfigError, match="nesting"):
+        parse_yaml("[" * (MAX_DEPTH + 1) + "]" * (MAX_DEPTH + 1), "text")
 
 
 def test_the_configuration_of_a_stored_run_may_be_larger(tmp_path: Path) -> None:

@@ -30,8 +30,8 @@ def said(capsys: pytest.CaptureFixture[str], *arguments: object) -> str:
 # -- configuration files ---------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
-def test_a_configuration_in_any_encoding_that_it_names(encoding: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_a_configuration_with_or_without_a_byte_order_mark(encoding: str, tmp_path: Path) -> None:
     file = tmp_path / "größe.yaml"
     file.write_bytes("env: CartPole-v1\r\nseed: 7  # für später\r\n".encode(encoding))
     assert load_config(file).seed == 7
@@ -44,8 +44,10 @@ def test_a_configuration_in_any_encoding_that_it_names(encoding: str, tmp_path: 
         (b"env: CartPole-v1\nseed: [1\n", "line 3"),
         (b"env: CartPole-v1\nseed: 1\nseed: 2\n", "line 3"),
         (b"env: CartPole-v1\n\tseed: 1\n", "indent with spaces"),
+        ("env: CartPole-v1\n".encode("utf-16"), "line 1: byte 0xff is not UTF-8; save the file as UTF-8"),
+        ("env: CartPole-v1\n".encode("utf-16-le"), "line 1: has a control character; save the text as UTF-8"),
     ],
-    ids=["code page", "no end", "twice", "tab"],
+    ids=["code page", "no end", "twice", "tab", "UTF-16", "UTF-16 without a mark"],
 )
 def test_what_is_wrong_in_a_file_is_named_by_its_line(
     text: bytes, named: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]

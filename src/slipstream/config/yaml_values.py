@@ -1,39 +1,109 @@
-"""The values of a YAML document. PyYAML follows YAML 1.1, in which 17:30 is 1050 and 010 is 8; `read_scalar` does not.
-
-| place | a form that has two meanings |
-| --- | --- |
-| Slipstream's own options | has the one that their types allow |
-| `env_kwargs` | keeps the meaning that released versions gave it, with a warning |
-| `scenarios` | is read as in a table, with a warning; dates, `yes`, `no`, `on` and `off` keep their types |
-"""
+"""Reads a user's YAML 1.2, and refuses what the library would misread in silence, or expand without end."""
 
 from __future__ import annotations
 
-import warnings
-from dataclasses import dataclass, field
+import re
+from typing import Any
 
-import yaml
+from ruamel.yaml import YAML, MappingNode, Node, ScalarNode, SequenceNode, YAMLError
+from ruamel.yaml.composer import MaxDepthExceededError
+from ruamel.yaml.error import MarkedYAMLError
+from ruamel.yaml.reader import ReaderError
 
-from slipstream.config.scalars import NOT_FINITE, describe_reading, may_be_label_or_number, read_scalar
 from slipstream.config.values import KWARGS
+from slipstream.errors import ConfigError, abbreviate_value
 
-UNQUOTED = "!unquoted"  # the tag of a scalar without quotes or a tag of its own
-YAML_TAG = "tag:yaml.org,2002:"
-MERGE_KEY = "<<"
-SWITCHES = ("yes", "on", "no", "off")
-FORMER_RESOLVER = yaml.resolver.Resolver()
+MAX_DEPTH = 50
+MAX_ALIASED_CHARACTERS = 200_000  # characters that all aliases together stand for
+TOO_DEEP = f"nesting is deeper than {MAX_DEPTH} levels, the limit of a configuration"
+TAG = "tag:yaml.org,2002:"
+LABEL = re.compile(r"[-+]?0[0-9_].*|[0-9_]*_([0-9]{0,2}|[0-9]{4,})|[0-9]{2,}E[0-9]+")  # 010, 2024_01 and 12E4
+NOT_FINITE = re.compile(r"[-+]?(inf|Inf|INF|Infinity)|nan|NaN")  # as JSON and tables spell them
 Keys = tuple[str, ...]  # that lead to a node
 
 
-def find_former_type(text: str) -> str:
-    """Name the type of an unquoted scalar in YAML 1.1, such as `str` or `timestamp`."""
-    tag = FORMER_RESOLVER.resolve(yaml.ScalarNode, text, (True, False))  # type: ignore[no-untyped-call]
-    return str(tag).removeprefix(YAML_TAG)
+class Document:
+    """A YAML text; `where` names it in messages."""
 
+    def __init__(self, text: str, where: str) -> None:
+        self.text = text
+        self.where = where
+        self.characters_left = len(text) + MAX_ALIASED_CHARACTERS
+        self.reader = YAML(typ="safe", pure=True)
+        self.reader.max_depth = MAX_DEPTH + 1
+        self.reader.composer.warn_double_anchors = False  # YAML allows them
 
-def _read_as_formerly(node: yaml.ScalarNode) -> object:
-    typed = yaml.ScalarNode(YAML_TAG + find_former_type(node.value), node.value)
-    return yaml.constructor.SafeConstructor().construct_object(typed)  # type: ignore[no-untyped-call]
+    def load(self, option: str) -> Any:
+        """Return the value of `option`, or without one a mapping of options; raises ConfigError."""
+        try:
+            root = self.reader.compose(self.text)
+            if root is None:
+                return None
+            if self.reader.version == (1, 1):
+                raise ConfigError(f"{self.where}: only YAML 1.2 is read; delete the line `%YAML 1.1`")
+            self._check_node(root, (option,), 0)
+            return self.reader.constructor.construct_document(root)
+        except MaxDepthExceededError as e:
+            raise ConfigError(f"{self.where}, line {e.problem_mark.line + 1}: {TOO_DEEP}") from None
+        except MarkedYAMLError as e:
+            place = f"{self.where}, line {e.problem_mark.line + 1}, column {e.problem_mark.column + 1}"
+            hint = " (indent with spaces, and use no tabs)" if "\\t" in e.problem else ""
+            raise ConfigError(f"{place}: not YAML: {e.problem}{hint}") from None
+        except ReaderError as e:
+            line = self.text.count("\n", 0, e.position) + 1
+            raise ConfigError(f"{self.where}, line {line}: has a control character; save the text as UTF-8") from None
+        except (AssertionError, ValueError, OverflowError, TypeError) as e:  # as `%YAML 1.3`, or "\UFFFFFFFF"
+            raise ConfigError(f"{self.where}: not YAML: {e}") from None
+
+    def _check_node(self, node: Node, keys: Keys, depth: int) -> None:
+        """Visit a node once for each alias of it, since whoever copies or stores the values will do so too."""
+        self.characters_left -= len(node.value) + 1
+        if self.characters_left < 0:
+            limit = f"{MAX_ALIASED_CHARACTERS:,} characters, the limit of a configuration"
+            raise self._make_error(node, f"aliases expand to more than {limit}")
+        if isinstance(node, ScalarNode):
+            self._check_scalar(node, keys)
+        elif depth >= MAX_DEPTH:
+            raise self._make_error(node, TOO_DEEP)
+        elif isinstance(node, SequenceNode):
+            for item in node.value:
+                self._check_node(item, keys, depth + 1)
+        elif isinstance(node, MappingNode):
+            self._check_keys(node, keys)
+            for key, value in node.value:
+                if key.tag != TAG + "merge":
+                    self._check_node(key, ("a key",), depth + 1)
+                self._check_node(value, (*keys, key.value), depth + 1)
+
+    def _check_keys(self, node: MappingNode, keys: Keys) -> None:
+        """The library misses duplicates beside `<<`, and takes `{x:2}` and `{x: 1,5}` for keys without values."""
+        lines: dict[object, int] = {}
+        are_options = not _find_user_option(keys)  # the user's T and t are two names
+        for key, value in node.value:
+            if not isinstance(key, ScalarNode):
+                raise self._make_error(key, "a list or a mapping is an unhashable key; put a text in quotes")
+            if node.flow_style and value.start_mark.index == value.end_mark.index:
+                remedy = "write a space after a colon, a point in a number, and null for no value"
+                raise self._make_error(key, f"{abbreviate_value(key.value)} is a key without a value; {remedy}")
+            name = key.value.replace("-", "_").lower() if are_options else key.value
+            if first := lines.get((key.tag, name)):
+                raise self._make_error(key, f"{abbreviate_value(key.value)} appears twice, first in line {first}")
+            lines[key.tag, name] = key.start_mark.line + 1
+
+    def _check_scalar(self, node: ScalarNode, keys: Keys) -> None:
+        if node.style is None and _find_user_option(keys) == "scenarios":
+            node.tag = _choose_scenario_tag(node, keys)
+        if node.tag in (TAG + "int", TAG + "float") and LABEL.fullmatch(node.value):
+            remedy = "put a label in quotes, and write a number without leading zeros, `_` or `E`"
+            raise self._make_error(node, f"{node.value} in {keys[-1]} may be a label or a number; {remedy}")
+        try:
+            self.reader.constructor.construct_object(node)  # here, since the library's errors name no line
+        except (YAMLError, ValueError, LookupError):  # as 2026-13-01, or `!!bool maybe`
+            problem = f"{abbreviate_value(node.value)} in {keys[-1]} is not what it looks like; put a text in quotes"
+            raise self._make_error(node, problem) from None
+
+    def _make_error(self, node: Node, problem: str) -> ConfigError:
+        return ConfigError(f"{self.where}, line {node.start_mark.line + 1}: {problem}")
 
 
 def _find_user_option(keys: Keys) -> str:
@@ -42,105 +112,11 @@ def _find_user_option(keys: Keys) -> str:
     return next((name for name in names if name in KWARGS), "")
 
 
-@dataclass
-class ScalarReader:
-    """Reads the unquoted scalars of one document, and rejects duplicate keys, of which YAML would keep the last.
-
-    Attributes:
-        where: names the document in messages.
-        is_stored: Slipstream has written it, and earlier releases left a text such as 1e-3 without quotes.
-        doubts: the first message about each key.
-    """
-
-    where: str
-    is_stored: bool
-    values: dict[yaml.Node, object] = field(default_factory=dict)
-    doubts: dict[Keys, str] = field(default_factory=dict)
-
-    def read_document(self, root: yaml.Node, option: str) -> None:
-        """Fill `values` for a document that is the value of `option`, or a mapping of options."""
-        self._read_node(root, (option,), _find_user_option((option,)))
-        for doubt in self.doubts.values():
-            warnings.warn(doubt, stacklevel=1)
-
-    def _read_node(self, node: yaml.Node, keys: Keys, option: str) -> None:
-        if isinstance(node, yaml.MappingNode):
-            self._read_mapping(node, keys, option)
-        elif isinstance(node, yaml.SequenceNode):
-            for item in node.value:
-                self._read_node(item, keys, option)
-        elif isinstance(node, yaml.ScalarNode) and node.tag == UNQUOTED and node not in self.values:
-            self.values[node] = self._read_value(node, keys, option)
-
-    def _read_mapping(self, node: yaml.MappingNode, keys: Keys, option: str) -> None:
-        lines: dict[object, int] = {}
-        for key, value in node.value:
-            if key.tag == UNQUOTED and key.value == MERGE_KEY:
-                key.tag = YAML_TAG + "merge"
-            if not isinstance(key, yaml.ScalarNode) or key.tag == YAML_TAG + "merge":
-                self._read_node(key, keys, option)
-                self._read_node(value, keys, option)
-                continue
-            name = self._read_key(key, keys, option)
-            if isinstance(name, str) and not option:  # the user's T and t are two names
-                name = name.replace("-", "_").lower()
-            if name in lines:
-                problem = f"{key.value!r} appears twice, first in line {lines[name]}"
-                raise yaml.constructor.ConstructorError(None, None, problem, key.start_mark)
-            lines[name] = key.start_mark.line + 1
-            if option and node.flow_style and value.start_mark.index == value.end_mark.index:
-                self._note_bare_key(key, (*keys, key.value))
-            self._read_node(value, (*keys, key.value), option or _find_user_option((key.value,)))
-
-    def _note_bare_key(self, key: yaml.Node, keys: Keys) -> None:
-        """`{x:2}` has the key `x:2`, and `{x: 1,5}` the key 5."""
-        advice = "write a space after a colon, and decimal points"
-        self.doubts.setdefault(keys, f"{self._locate(key, keys)}: is read as a key without a value; {advice}")
-
-    def _read_key(self, key: yaml.ScalarNode, keys: Keys, option: str) -> object:
-        if key.tag == UNQUOTED and key.value.isalpha() and isinstance(read_scalar(key.value), str | float):
-            self.values[key] = key.value  # such as `on` or `inf`
-        self._read_node(key, (*keys, key.value), option)
-        return self.values.get(key, key.value)
-
-    def _read_value(self, node: yaml.ScalarNode, keys: Keys, option: str) -> object:
-        text = node.value
-        if self.is_stored and find_former_type(text) == "str":
-            return text
-        if option == "scenarios":
-            return self._read_in_scenario(node, keys)
-        value, is_ambiguous = _read_in_options(node)
-        if is_ambiguous and option:
-            self.doubts.setdefault(keys, f"{self._locate(node, keys)}: {describe_reading(text, value)}")
-        return value
-
-    def _read_in_scenario(self, node: yaml.ScalarNode, keys: Keys) -> object:
-        text = node.value
-        value: object = read_scalar(text)
-        if keys[-1] == "name" and not {"options", "env_kwargs"} & set(keys):
-            return None if value is None else text
-        former_type = find_former_type(text)
-        if former_type == "timestamp" or (former_type == "bool" and text.lower() in SWITCHES):
-            value = _read_as_formerly(node)  # released programs rely on it
-            self.doubts.setdefault(keys, f"{self._locate(node, keys)}: {describe_reading(text, value)}")
-        elif may_be_label_or_number(text):
-            self.doubts.setdefault(keys, f"{self._locate(node, keys)}: {describe_reading(text, value)}")
-        return value
-
-    def _locate(self, node: yaml.Node, keys: Keys) -> str:
-        return f"{self.where}, line {node.start_mark.line + 1}, {keys[-1]}"
-
-
-def _read_in_options(node: yaml.ScalarNode) -> tuple[object, bool]:
-    """Return a scalar's value outside of scenarios, and whether it has another meaning too."""
-    text = node.value
-    former_type = find_former_type(text)
-    if former_type in ("timestamp", "bool"):
-        return _read_as_formerly(node), text.lower() in SWITCHES
-    if former_type == "str" and NOT_FINITE.fullmatch(text):
-        return text, True
-    if not may_be_label_or_number(text):
-        return read_scalar(text), False
-    if former_type != "str" and (former := _read_as_formerly(node)) == float(text.replace("_", "")):
-        return former, True  # 07 has always been 7, whereas 010 was 8
-    return read_scalar(text), True
+def _choose_scenario_tag(node: ScalarNode, keys: Keys) -> str | None:
+    """Read an unquoted value as in a table: the name 1.10 is a text, and inf is a number."""
+    is_name = keys[-1] == "name" and not {"options", "env_kwargs"} & set(keys)
+    if is_name and node.tag != TAG + "null":
+        return TAG + "str"
+    if NOT_FINITE.fullmatch(node.value):
+        return TAG + "float"
+    return node.tag

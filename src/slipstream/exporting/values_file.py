@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-import yaml
-
 from slipstream.config.files import write_file
+from slipstream.config.yaml_files import to_yaml
 from slipstream.errors import ConfigError
 from slipstream.policies.policy import Policy
 
@@ -28,7 +27,7 @@ def write_values(policy: Policy, format: str, file: Path) -> None:
         raise ConfigError(f"format: {format} holds the values of `tune`, and this policy acts with none")
     text = json.dumps(values, indent=1) + "\n"
     if format == "yaml":
-        text = yaml.safe_dump(values, sort_keys=False, default_flow_style=False)
+        text = to_yaml(values)
     try:
         if file.is_dir() or (file.exists() and file.read_bytes() not in (b"", text.encode())):
             raise ConfigError(f"out: {file} exists and has other contents, so it is not overwritten")
