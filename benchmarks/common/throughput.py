@@ -108,7 +108,7 @@ def parts(options: tuple[str, ...], game: str = GAME, seconds: float = 4.0) -> d
     from slipstream.workers.updates.gradients import make_backward
 
     torch.set_num_threads(1)
-    run = complete_run(train_options([game, *options])[0].as_new())
+    run = complete_run(train_options([game, *options])[0])
     env = make_environment(run, UserObjects(), run.columns, derive_seeds(run, Role.ENVIRONMENT, 0, 0))
     policy = PolicyCopy(run, UserObjects(), env, learns=True)
     gradient = policy.gradient

@@ -281,7 +281,7 @@ class Depot(Small):
 def recognize_tables(make: Callable[[], Any], steps: int, seed: int) -> tuple[str, ...]:
     """Return the tables that a run of so many steps would take."""
     objects = UserObjects(env=make)
-    run, env = probe.open_environment(Run("matrix", algorithm="ppo", total_steps=steps, seed=seed).as_new(), objects)
+    run, env = probe.open_environment(Run("matrix", algorithm="ppo", total_steps=steps, seed=seed), objects)
     with closing(env):
         tables = play_facts.collect_facts(run, probe.play(run, objects, env), relabels=False).tables
     return tables.names if tables.is_certain else ()

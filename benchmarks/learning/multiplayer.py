@@ -50,13 +50,13 @@ def measure_score(player: Player, env: ThreeInARow, games: int) -> float:
     return 100 * fmean(points)
 
 
-def measure_exploitability(policy: ss.Policy, env: RockPaperScissors) -> float:
+def measure_exploitability(policy: ss.Policy, env: RockPaperScissors, deterministic: bool | None = None) -> float:
     """Estimate it from the frequencies of the policy's moves, in the first round and in the others."""
     counts = np.zeros((2, 3))
     for _ in range(SAMPLED_GAMES):
         obs, _ = env.reset()
         while env.agents:
-            moves = policy.act(obs)
+            moves = policy.act(obs, deterministic=deterministic)
             np.add.at(counts[min(env.round, 1)], list(moves.values()), 1)
             obs, *_ = env.step(moves)
     return float((counts @ env.payoffs.T).max(1).sum() / (2 * ROUNDS * SAMPLED_GAMES))
@@ -88,9 +88,9 @@ def play_hands(a: argparse.Namespace) -> None:
     """Print the exploitability with and without mixed strategies."""
     print(f"| rock-paper-scissors, {a.steps:,} steps | exploitability | mean |")
     print("| --- | --- | --- |")
-    for name, options in (("default", {}), ("`mixed_moves=False`", {"mixed_moves": False})):
-        policies = (train_policy(RockPaperScissors, total_steps=a.steps, seed=seed, **options) for seed in a.seeds)
-        print_row(name, [measure_exploitability(policy, RockPaperScissors()) for policy in policies], ".2f")
+    policies = [train_policy(RockPaperScissors, total_steps=a.steps, seed=seed) for seed in a.seeds]
+    for name, deterministic in (("default", None), ("`deterministic=True`", True)):
+        print_row(name, [measure_exploitability(each, RockPaperScissors(), deterministic) for each in policies], ".2f")
 
 
 def main() -> None:

@@ -93,7 +93,6 @@ class Table:
             chain=None,
             n_step=STEPS,
             seed=0,
-            whole_signal=False,
             first_step=0,
         )
         self.rng = np.random.default_rng(0)

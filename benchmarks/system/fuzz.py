@@ -123,7 +123,7 @@ def policy_files(room: Path) -> Case:
         {"env": "MiniGrid-Empty-5x5-v0", "algorithm": "ppo"},
         {"env": "pettingzoo:mpe/simple_adversary_v3", "algorithm": "ppo", "policies": "per-kind"},
     ]
-    path, policies = room / "policy.safetensors", (run_from_dict(run | {"workers": 1}).as_new() for run in runs)
+    path, policies = room / "policy.safetensors", (run_from_dict(run | {"workers": 1}) for run in runs)
     files = [policy_file.read(make_untrained_policy(run, UserObjects()).save(path)) for run in policies]
 
     def case(rng: Random) -> Callable[[], object]:
@@ -230,7 +230,7 @@ def csv_logs(room: Path) -> Case:
 
 def protocol(room: Path) -> Case:
     """A client's lines to `slipstream serve`; the connection stays usable after each."""
-    run = run_from_dict({"env": "CartPole-v1", "algorithm": "ppo", "workers": 1}).as_new()
+    run = run_from_dict({"env": "CartPole-v1", "algorithm": "ppo", "workers": 1})
     service, obs = Acting(make_untrained_policy(run, UserObjects()), sample=True), [0, 0.1, 0, 0]
     box = {"low": [None] * 4, "high": 9, "shape": [4], "dtype": "float32"}
     greeting = {"protocol": 1, "token": "t", "observations": box, "actions": {"n": 2, "start": 0}}

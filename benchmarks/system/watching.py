@@ -100,7 +100,7 @@ class Switched:
                 store.spans.add(Counter.T_ENVIRONMENT, 0.0)
             else:
                 slot.numbers[Header.VERSION] += 1  # every hundredth has a checksum
-                store.note(slot, [self.last])
+                store.record_update(slot, [self.last])
 
         each = sum(on for on, *_ in self.stretches) * STRETCH
         count, took = self.there.count / each if self.what == "trace" else 1.0, []

@@ -14,8 +14,6 @@ import numpy as np
 import pytest
 import torch
 
-from slipstream.compat.algorithms import GRADIENTS
-from slipstream.compat.numpy_backprop import make_derivative
 from slipstream.config.files import run_from_dict
 from slipstream.config.registry import find_algorithm, get_hyperparameter_class, list_built_in_names
 from slipstream.errors import ConfigError
@@ -62,42 +60,6 @@ def case(name, hyper, head="categorical", core="none", masks=False, seed=0, chan
     if getattr(module, "REPLAY", False):
         batch = drawn(rollout)
     return (policy, batch, more), flat
-
-
-VARIANTS = [
-    {},
-    {"normalize_advantages": True},
-    {"value_clip": 0.05},
-    {"clip_range": 0.01},
-    {"dueling": True},
-    {"sarsa": True},
-    {"double": False},
-    {"huber": False},
-    {"entropy": 0.5, "gae_lambda": 0.7},
-    {"normalize_over": "rollout"},
-    {"entropy": 0.5, "rho_bar": 0.8, "c_bar": 0.5},
-]
-
-
-@pytest.mark.heavy
-@pytest.mark.parametrize("variant", VARIANTS, ids=lambda v: ",".join(v) or "defaults")
-def test_without_autograd_the_gradient_is_the_same(name, variant):
-    """`differentiate`, where there is one, is `loss` and its backward pass: every term and every weight."""
-    module, kind = find_algorithm(name), get_hyperparameter_class(name)
-    if name not in GRADIENTS or not variant.keys() <= {f.name for f in dataclasses.fields(kind)}:
-        pytest.skip("not for this algorithm")
-    hyper = kind(**variant)
-    nets = [{}, {"critic": "shared", "activation": "relu"}, {"hidden": (7,), "activation": "relu"}, {"hidden": ()}]
-    for seed, (head, masks, net) in enumerate(
-        (h, m, n) for h in helpers.HEADS if fits(name, h) for m in (False, h != "gaussian") for n in nets
-    ):
-        (policy, batch, more), flat = case(name, hyper, head, "none", masks, seed, net=net)
-        loss, expected = module.loss(hyper, policy, batch, 100, HORIZON, *more)
-        loss.backward()
-        wanted, flat[:] = flat.copy(), 0
-        terms = GRADIENTS[name](hyper, make_derivative(policy), batch, 100, HORIZON, *map(make_derivative, more))
-        np.testing.assert_allclose(flat, wanted, atol=1e-5 * np.abs(wanted).max(), err_msg=f"{head} {masks} {net}")
-        assert terms == pytest.approx(expected, rel=1e-4, abs=1e-5, nan_ok=True)
 
 
 def drawn(rollout):

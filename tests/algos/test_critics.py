@@ -11,11 +11,9 @@ import pytest
 import torch
 from goal_envs import Reach
 from gymnasium import spaces
-from kernels import needs_kernels as compiled
 
 import slipstream as ss
 from slipstream.algos import sac, td3, tqc
-from slipstream.compat import critics_backprop, sparse_backprop
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Net
 from slipstream.envs.wrappers.robot_joints import read_positions_and_velocities
@@ -58,122 +56,14 @@ def batch(version: int = 0) -> Batch:
 # -- losses --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(
-    ("activation", "layers"),
-    [
-        *((activation, critics_backprop.DenseLayers) for activation in ("relu", "tanh", "silu")),
-        pytest.param("relu", sparse_backprop.SparseLayers, marks=compiled),
-    ],
-)
-@pytest.mark.parametrize(
-    ("algorithm", "options"),
-    [
-        (sac, {}),
-        (sac, {"critics": 4, "chosen": 2}),
-        (sac, {"temperature": 0.3}),
-        (sac, {"target_entropy": 1.0}),
-        (sac, {"lowest_reward": -0.1, "highest_reward": 0.0, "gamma": 0.5}),
-        (td3, {}),
-        (td3, {"critics": 3}),
-        (td3, {"action_cost": 0.5}),
-        (tqc, {"quantiles": 5}),
-        (tqc, {"quantiles": 5, "mean_of_critics": True}),
-        (tqc, {"quantiles": 3, "dropped": 0, "critics": 3}),
-    ],
-)
-@pytest.mark.heavy
-def test_without_autograd_the_gradient_is_the_same(
-    algorithm: Any, options: dict[str, Any], activation: str, layers: Any
-) -> None:
-    torch.manual_seed(0)
-    hyper = algorithm.Hyperparameters(**options)
-    policy, target = (network(algorithm, hyper, activation) for _ in range(2))
-    _, gradient = flatten(policy)
-    flatten(target)
-    net, behind = (critics_backprop.make_derivative(n, layers=layers) for n in (policy, target))
-    for version in (0, 1):  # TD3's policy learns at every second one only
-        gradient.fill(0)
-        total, terms = algorithm.loss(hyper, policy, batch(version), 0, 1, target)
-        total.backward()
-        wanted = gradient.copy()
-        gradient.fill(0)
-        found = algorithm.differentiate(hyper, net, batch(version), 0, 1, behind)
-        assert np.abs(wanted).max() > 0.01
-        np.testing.assert_allclose(gradient, wanted, atol=1e-5)
-        assert found == pytest.approx(terms, abs=1e-4)
-
-
 def test_the_actor_of_tqc_maximizes_the_mean_of_all_quantiles_of_all_critics() -> None:
-    """Kuznetsov et al. 2020, eq. 12. A stored run without the option keeps the smallest critic."""
-    stored = run_from_dict({"algorithm": "tqc", "algo": {"temperature": 1e-9, "quantiles": 3}})
-    policy = network(tqc, stored.algo)
+    """Kuznetsov et al. 2020, eq. 12."""
+    run = run_from_dict({"algorithm": "tqc", "algo": {"temperature": 1e-9, "quantiles": 3}})
+    policy = network(tqc, run.algo)
     with torch.no_grad():
         policy.weights[-1].zero_()
         policy.biases[-1][:, 0] = torch.tensor([[1.0, 2.0, 3.0], [10.0, 20.0, 30.0]])
-    for run, value in ((stored.as_new(), 11.0), (stored, 2.0)):
-        assert tqc.loss(run.algo, policy, batch(), 0, 1, policy)[1]["policy_loss"] == pytest.approx(-value)
-
-
-SETTLED = [(0.4, 0.3), (0.5, 0.0), (0.0, 0.5), (1.0, 0.0), (0.0, 1.0), (0.0, 0.0)]
-
-
-def settled(algorithm: Any, hidden: tuple[int, ...], off: float, on: float) -> tuple[Any, ...]:
-    """Three critics with such shares of their last units always off and on; the last is nowhere the least.
-
-    Returns options, network and target network, the network's gradient, and what autograd makes that.
-    """
-    torch.manual_seed(0)
-    hyper = algorithm.Hyperparameters(critics=3)
-    policy, target = (network(algorithm, hyper, hidden=hidden) for _ in range(2))
-    with torch.no_grad():
-        kind = torch.rand_like(policy.biases[-2])
-        policy.biases[-2] += 3.0 * (kind < on) - 3.0 * (kind >= 1 - off)
-        policy.biases[-1][2] += 10
-    _, gradient = flatten(policy)
-    flatten(target)
-    algorithm.loss(hyper, policy, batch(), 0, 1, target)[0].backward()
-    wanted = gradient.copy()
-    gradient.fill(0)
-    return hyper, policy, target, gradient, wanted
-
-
-@compiled
-@pytest.mark.parametrize("algorithm", [sac, td3, tqc])
-@pytest.mark.parametrize("hidden", [(128, 160), (16, 200, 224), (70,)])
-@pytest.mark.parametrize(("off", "on"), SETTLED)
-@pytest.mark.heavy
-def test_sparse_layers_have_the_gradient_of_autograd(
-    algorithm: Any, hidden: tuple[int, ...], off: float, on: float
-) -> None:
-    hyper, policy, target, gradient, wanted = settled(algorithm, hidden, off, on)
-    net, behind = (
-        critics_backprop.make_derivative(n, n is policy, sparse_backprop.SparseLayers) for n in (policy, target)
-    )
-    algorithm.differentiate(hyper, net, batch(), 0, 1, behind)
-    np.testing.assert_allclose(gradient, wanted, rtol=1e-5, atol=1e-5)
-
-
-@pytest.mark.parametrize("algorithm", [sac, td3])
-@pytest.mark.parametrize("hidden", [(224, 200), (16, 200, 224)])
-@pytest.mark.parametrize(("off", "on"), SETTLED)
-def test_always_active_and_dead_units_share_their_computation(
-    algorithm: Any, hidden: tuple[int, ...], off: float, on: float, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """And the gradient is autograd's."""
-    hyper, policy, target, gradient, wanted = settled(algorithm, hidden, off, on)
-    shared, last_two = [], critics_backprop.DenseLayers._backpropagate_last_layers
-
-    def watched(*arguments: Any) -> Any:
-        found = last_two(*arguments)
-        shared.append(found is not None)
-        return found
-
-    monkeypatch.setattr(critics_backprop.DenseLayers, "_backpropagate_last_layers", watched)
-    monkeypatch.setattr(critics_backprop, "GATHER_COST_ROWS", N // 2 if off + on else 2 * N)
-    net, behind = (critics_backprop.make_derivative(n) for n in (policy, target))
-    algorithm.differentiate(hyper, net, batch(), 0, 1, behind)
-    assert shared == [off + on > 0] * 3
-    np.testing.assert_allclose(gradient, wanted, rtol=1e-5, atol=1e-5)
+    assert tqc.loss(run.algo, policy, batch(), 0, 1, policy)[1]["policy_loss"] == pytest.approx(-11.0)
 
 
 @pytest.mark.parametrize("algorithm", [sac, td3, tqc])

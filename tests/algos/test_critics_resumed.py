@@ -11,7 +11,6 @@ import pytest
 from goal_envs import Reach
 
 import slipstream as ss
-from slipstream.compat.numpy_acting import make_numpy_forward
 from slipstream.nets.torch_forward import make_torch_forward
 
 pytestmark = pytest.mark.trains
@@ -42,9 +41,9 @@ def test_other_noise_and_weight_decay_count(trained: Path, tmp_path: Path) -> No
     run = shutil.copytree(trained, tmp_path / "run")
     ss.resume(run, env=Reach, total_steps=400, algo={"noise": 0.5, "weight_decay": 50.0}, show="none")
     before, after = (ss.load(r, env=Reach).network for r in (trained, run))
-    for path in (make_numpy_forward, make_torch_forward):
-        params, _ = path(after)[0](np.zeros((1, 3), np.float32), np.zeros((1, 0), np.float32), np.zeros(1, bool))
-        assert np.exp(params[0, 1]) == pytest.approx(0.5)
+    act, _ = make_torch_forward(after)
+    params, _ = act(np.zeros((1, 3), np.float32), np.zeros((1, 0), np.float32), np.zeros(1, bool))
+    assert np.exp(params[0, 1]) == pytest.approx(0.5)
     assert after.weights[0].norm() < before.weights[0].norm() / 4
     assert ss.replay(run, env=Reach).identical
 

@@ -10,10 +10,8 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-import numpy as np
 import pytest
 
-import slipstream as ss
 from slipstream.algos import ppo
 from slipstream.algos.compiled import has_kernels
 from slipstream.assembly.compute_path import list_patched_functions
@@ -25,11 +23,6 @@ from slipstream.store import checkpoint
 
 SOURCE = Path(ppo.__file__).read_text()
 TERM = '"policy_loss":', '"my_term": 1.0, "policy_loss":'
-OWN = """
-def differentiate(*arguments):
-    from slipstream.algos.ppo import differentiate
-    return differentiate(*arguments) | {"by_hand": 1.0}
-"""
 
 
 def test_the_kernels_are_those_of_the_files() -> None:
@@ -113,37 +106,14 @@ def test_a_new_cnn_trains_and_its_policy_file_loads(tmp_path: Path, channels: in
 
 
 @pytest.mark.slow
-def test_an_edit_in_the_package_runs_is_reported_and_needs_no_compat(tmp_path: Path) -> None:
-    shutil.copytree(definitions.PACKAGE, tmp_path / "slipstream", ignore=shutil.ignore_patterns("compat"))
+def test_an_edit_in_the_package_runs_is_reported(tmp_path: Path) -> None:
+    shutil.copytree(definitions.PACKAGE, tmp_path / "slipstream")
     (tmp_path / "slipstream/algos/ppo.py").write_text(SOURCE.replace(*TERM))
     command = "-m slipstream train CartPole-v1 --algo appo --explore rnd --total-steps 500 --workers 1 --run run"
     env = os.environ | {"PYTHONPATH": str(tmp_path), "SLIPSTREAM_STANDBY": "0"}
     done = subprocess.run([sys.executable, *command.split()], cwd=tmp_path, env=env, capture_output=True, text=True)
     assert "algos/ppo.py has been edited" in done.stdout, done.stderr
     assert "my_term" in (tmp_path / "run/metrics.jsonl").read_text()
-
-
-@pytest.mark.trains
-@pytest.mark.parametrize(
-    ("source", "by_hand", "warned"),
-    [
-        pytest.param(SOURCE + OWN, True, False, id="its own"),
-        pytest.param(SOURCE.replace("value_loss = 0.5", "value_loss = 0.6") + OWN, False, True, id="another gradient"),
-        pytest.param(SOURCE.replace(*TERM) + OWN, False, True, id="another term"),
-        pytest.param(
-            SOURCE.replace("1 - clip_range, 1 + clip_range", "1 - 1e-5, 1 + 1e-5") + OWN, None, True, id="only later"
-        ),
-        pytest.param(SOURCE.replace(*TERM) + "from slipstream.algos.ppo import differentiate", False, False, id="ours"),
-    ],
-)
-def test_differentiate_runs_only_for_its_loss(source: str, by_hand: bool | None, warned: bool, tmp_path: Path) -> None:
-    (file := tmp_path / "mine.py").write_text(source)
-    run = tmp_path / "run"
-    ss.train("CartPole-v1", algorithm=str(file), total_steps=200, workers=1, backend="thread", run=run, show="none")
-    metrics = (run / "metrics.jsonl").read_text()
-    assert ("my_term" in metrics) == ("my_term" in source)
-    assert by_hand is None or ("by_hand" in metrics) == by_hand
-    assert ("autograd takes the place" in (run / "log.jsonl").read_text()) == warned
 
 
 def test_a_copy_has_the_presets_of_its_original(tmp_path: Path) -> None:
@@ -155,11 +125,3 @@ def test_a_function_that_the_program_replaces_is_reported(monkeypatch: pytest.Mo
     assert not list_patched_functions(run := replace(Run(), algorithm="appo"))
     monkeypatch.setattr(ppo, "loss", lambda *_: None)
     assert "ppo.loss is replaced" in list_patched_functions(run)[0]
-
-
-@pytest.mark.guarantee
-def test_a_copy_of_a_released_algorithm_finds_the_derivative_that_it_imports() -> None:
-    from slipstream.nets.distributions import Head, differentiable
-
-    log_prob, entropy, _ = differentiable(Head("categorical", (4,)), np.zeros((1, 4), np.float32), np.array([2]))
-    assert (log_prob[0], entropy[0]) == pytest.approx((-np.log(4), np.log(4)))

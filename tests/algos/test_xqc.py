@@ -69,7 +69,7 @@ def test_a_terminal_observation_does_not_change_the_loss() -> None:
 
 @pytest.mark.parametrize("rewards", [[0.0] * 399 + [125.0], [-1e-3] * 400], ids=["final", "constant"])
 def test_returns_are_scaled_into_the_support(rewards: list[float]) -> None:
-    by, reward = Normalizer((1,), False, True, 0.99, invariant=True, whole=True, support=5.0), np.float32([rewards]).T
+    by, reward = Normalizer((1,), False, True, 0.99, invariant=True, support=5.0), np.float32([rewards]).T
     by.use(by.gather(None, reward, np.ones((400, 1), bool), np.zeros((400, 1), bool), np.zeros(1)))
     largest = abs(sum(r * 0.99**t for t, r in enumerate(reversed(rewards))))
     assert 3 < largest * by.reward_scale < 5

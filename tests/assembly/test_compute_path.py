@@ -49,7 +49,7 @@ def log_of(run: Path) -> str:
     ],
 )
 def test_the_choice_and_its_reason(options: dict[str, Any], why: str) -> None:
-    run = run_from_dict(options).as_new()
+    run = run_from_dict(options)
     path = choose(run, UserObjects(), get_description(run, UserObjects()))
     assert why in path if why else path is kernels()
 

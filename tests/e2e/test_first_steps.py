@@ -88,10 +88,10 @@ def test_outdated_ids_get_the_current_one(old: str, today: str, capsys: pytest.C
 
 @pytest.mark.trains
 def test_an_option_without_effect_is_a_warning(tmp_path: Path) -> None:
-    ss.train("CartPole-v1", run=tmp_path / "r", net={"window": 9, "fast_lstm": False, "sparse": False}, **TINY)
+    ss.train("CartPole-v1", run=tmp_path / "r", net={"window": 9, "core_size": 9, "sparse": False}, **TINY)
     log = (tmp_path / "r" / "log.jsonl").read_text()
     assert "net.window: 9 changes nothing, as net.core is not attention" in log
-    assert "net.fast_lstm: False changes nothing, as net.core is none" in log
+    assert "net.core_size: 9 changes nothing, as net.core is none" in log
     assert "net.sparse: False changes nothing, as a3c has no Q-networks" in log
     assert log.count("changes nothing") == 3
 

@@ -55,8 +55,8 @@ def test_four_workers_equal_one(options: dict[str, Any], tmp_path: Path) -> None
     assert as_many == updates
     assert (updates < 36) == ("target_kl" in options.get("algo", ()) or "algorithm" in options)
     np.testing.assert_allclose(four, one, atol=2e-5)
-    if not options:  # the comparison can fail: each worker by itself, as in runs of earlier formats
-        assert np.abs(trained(tmp_path / "apart", 4, whole_batch=False)[0] - one).max() > 1e-2
+    if not options:  # the comparison can fail: each worker by itself
+        assert np.abs(trained(tmp_path / "apart", 4, update="lock")[0] - one).max() > 1e-2
         served = {"update": "server", "rule": {"quorum": 4, "max_staleness": 0}}
         np.testing.assert_allclose(trained(tmp_path / "served", 4, **served)[0], one, atol=2e-5)
 

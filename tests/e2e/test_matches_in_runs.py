@@ -125,8 +125,8 @@ def test_a_short_run_has_a_curve_of_matches_by_default(tmp_path: Path) -> None:
     assert first["match_steps"] < first["steps"] <= last["match_steps"] == run.steps
 
 
-@pytest.mark.parametrize("options", [{"mixed_moves": False}, {"teams": "one"}, {"algorithm": "dqn"}])
-def test_stored_runs_cooperating_agents_and_q_values_do_not_sample(options: dict[str, Any], tmp_path: Path) -> None:
+@pytest.mark.parametrize("options", [{"teams": "one"}, {"algorithm": "dqn"}])
+def test_cooperating_agents_and_q_values_do_not_sample(options: dict[str, Any], tmp_path: Path) -> None:
     assert ss.load(ss.train(Duel, total_steps=0, verdict=False, run=tmp_path / "r", **QUICK, **options)).deterministic
 
 

@@ -119,7 +119,7 @@ class Mixed(nn.Module):
 
 def plan_muon(env: str, net: dict[str, Any], torso: type | None = None) -> Any:
     options = {"env": env, "algorithm": "a3c", "workers": 1, "net": net, "algo": {"optimizer": "muon"}}
-    return plan_store(complete_run(run_from_dict(options).as_new()), UserObjects(torso=torso))
+    return plan_store(complete_run(run_from_dict(options)), UserObjects(torso=torso))
 
 
 def test_the_matrices_of_a_users_torso_may_have_any_name() -> None:

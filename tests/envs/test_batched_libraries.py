@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from dataclasses import replace
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -15,12 +14,10 @@ import numpy as np
 import pytest
 
 import slipstream as ss
-from slipstream.compat.gymnax_batch import make_former_batch
 from slipstream.envs import registry
 from slipstream.envs.random_actions import sample_random_actions
 
 SEEDS = [3, 4, 5, 6]
-RELEASED = [-0.01133, 0.03978, -0.01192, -0.04754]  # an observation of release 0.9
 
 
 def needs(package: str) -> Any:
@@ -162,13 +159,6 @@ def test_the_wrapper_of_gymnax_keeps_its_last_observation_below_other_wrappers()
     *_, before, last = play_randomly(open_batch(make), 7)
     assert last.truncated.all()
     assert np.linalg.norm(last.obs[:, :2] - before.obs[:, :2], axis=1).max() < 0.41
-
-
-@needs("gymnax")
-def test_a_run_of_release_0_9_has_its_own_episodes() -> None:
-    request = registry.BatchRequest("gymnax:CartPole-v1", 2, np.random.SeedSequence(0))
-    last = play_randomly(registry.make(replace(request, former_jax=make_former_batch)), 50)[-1]
-    np.testing.assert_allclose(last.obs[0], RELEASED, atol=1e-4)
 
 
 @needs("jax")

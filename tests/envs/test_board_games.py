@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import importlib
 import sys
-from dataclasses import replace
 from types import SimpleNamespace
 
 import numpy as np
@@ -370,7 +369,7 @@ def test_openings_are_sampled_at_random():
 
 def test_only_training_against_the_policy_itself_has_openings():
     need(FOUR)
-    run = complete_run(run_from_dict({"env": FOUR, "random_opening": 6}).as_new())
+    run = complete_run(run_from_dict({"env": FOUR, "random_opening": 6}))
     evaluated, trained = (
         make_environment(run, UserObjects(), 32, np.random.SeedSequence(0), training) for training in (False, True)
     )
@@ -606,15 +605,13 @@ def test_a_collector_plays(name):
 @pytest.mark.parametrize("algorithm", ["a3c", "impala", "appo", "nstep_q"])
 def test_connect_four_gets_the_layers_that_its_preset_names(algorithm: str) -> None:
     """Its board is as large as a small picture, whose convolutions take several times as long."""
-    run = complete_run(run_from_dict({"env": FOUR, **find_preset(FOUR, algorithm)}).as_new())
+    run = complete_run(run_from_dict({"env": FOUR, **find_preset(FOUR, algorithm)}))
     policy = make_network(run, UserObjects(), make_environment(run, UserObjects(), 1, np.random.SeedSequence(0)))
     assert [layer.out_features for layer in policy.torso.layers] == list(run.net.hidden)
 
 
-def test_a_stored_run_computes_its_board_torso_by_torch_as_its_recording_did() -> None:
-    new = run_from_dict({"env": FOUR, "algorithm": "ppo", "net": {"torso": "board", "critic": "shared"}}).as_new()
-    stored = replace(new, net=replace(new.net, fast_board=None))
+def test_the_kernels_compute_the_board_torso() -> None:
+    new = run_from_dict({"env": FOUR, "algorithm": "ppo", "net": {"torso": "board", "critic": "shared"}})
     if compute_path.get_kernels(new) is None:
         pytest.skip("needs the kernels")
     assert compute_path.choose(new, UserObjects()) is compute_path.get_kernels(new)
-    assert "net.torso board" in compute_path.choose(stored, UserObjects())

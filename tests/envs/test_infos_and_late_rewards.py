@@ -116,7 +116,6 @@ def test_a_late_reward_counts_for_the_last_action() -> None:
     assert rollout.reward.T.tolist() == [[9, 0, 0, 0], [0, 0, 10, 0]]
     assert [episode[1] for episode in rollout.episodes] == [19, 9, 10]
     assert rollout.last_infos == {0: {"base": {"time": 3}}}
-    assert team(4, revised_adapters=False).collect(0, never).reward[0, 0] == -1
 
 
 def test_a_reward_too_late_for_its_rollout_is_reported_once() -> None:

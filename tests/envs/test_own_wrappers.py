@@ -61,7 +61,7 @@ def test_each_wrapper_takes_a_bare_environment_and_shows_it_to_a_metric(names: l
     for name in names:
         options |= WRAPPERS[name]
     objects = UserObjects(Bare)
-    run = separate_large_arguments(run_from_dict(options).as_new(), objects)
+    run = separate_large_arguments(run_from_dict(options), objects)
     with closing(make_environment(run, objects, 1, SEEDS, training=True)) as env:
         env.reset()
         steps = [env.step(np.zeros((1, 1), np.float32)) for _ in range(3)]
@@ -79,7 +79,7 @@ class Masked(gym.Wrapper):
 
 @pytest.mark.parametrize("name", WRAPPERS)
 def test_the_mask_of_the_users_wrapper_wins_within_ours(name: str) -> None:
-    run = run_from_dict({"env": "Masked", **WRAPPERS[name]}).as_new()
+    run = run_from_dict({"env": "Masked", **WRAPPERS[name]})
     with closing(make_environment(run, UserObjects(lambda: Masked(CounterEnv())), 1, SEEDS, training=True)) as env:
         assert env.reset()[1].tolist() == [[False, True]]
 

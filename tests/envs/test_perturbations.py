@@ -71,11 +71,10 @@ OF_WHEELS = (0.0, 0.0, 10.0, 10.0, 1.0, 1.0)
 
 
 @pytest.mark.parametrize("ranges", [{"offset": (-0.05, 0.1)}, {"gain": (0.5, 2.0)}])
-def test_each_actuator_draws_its_own_error_but_not_in_a_run_of_release_0_9(ranges: Any) -> None:
+def test_each_actuator_draws_its_own_error(ranges: Any) -> None:
     executed = list_executed(Perturber(ranges, OF_WHEELS))
     assert abs(np.corrcoef(executed.T)[0, 1]) < 0.2
     assert (executed.min(), executed.max()) == pytest.approx((0.5, 2), abs=0.03)
-    np.testing.assert_array_equal(*list_executed(Perturber(ranges, OF_WHEELS, shares_errors=True)).T)
 
 
 @pytest.mark.parametrize(

@@ -421,13 +421,3 @@ def test_a_collision_counts_once_and_a_ramp_may_be_empty() -> None:
         assert env.simulation.summarize_episode()["collisions"] == 1
     finally:
         env.close()
-
-
-@pytest.mark.guarantee
-@pytest.mark.slow
-def test_a_run_without_the_revision_keeps_its_spaces(tmp_path: Path) -> None:
-    """Runs of formats 1 and 2 lack the option: their signals observe eight lanes, two phases and the age."""
-    options = {"env_kwargs": {"seconds": 50}, "total_steps": 20, "workers": 1, "show": "none"}
-    run = ss.train("sumo:junction", algorithm="ppo", revised_traffic=False, run=tmp_path / "r", **options)
-    assert ss.load(run).description.shape == (3 * 8 + 2 + 1,)
-    assert "fixed plan" in ss.evaluate(run, 1, baselines=True).baselines

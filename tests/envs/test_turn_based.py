@@ -111,7 +111,7 @@ def test_a_declared_game_flips_the_value_only_where_the_mover_changes() -> None:
 
 
 def open_races(training: bool = True, **options: Any) -> Any:
-    run = run_from_dict({"env": "games:Race", "env_kwargs": {"players": 3}, "random_opening": 2, **options}).as_new()
+    run = run_from_dict({"env": "games:Race", "env_kwargs": {"players": 3}, "random_opening": 2, **options})
     return make_environment(run, UserObjects(), 32, np.random.SeedSequence(0), training)
 
 
@@ -129,7 +129,6 @@ def test_only_training_against_the_policy_itself_has_openings() -> None:
     assert not trained.ages.any()
     assert not trained.totals.any()
     assert not any(count_moves(open_races(training=False)))
-    assert not any(count_moves(open_races(openings_in_turns=False)))  # as in a stored run
 
 
 def test_an_opening_that_ends_the_game_is_dropped() -> None:

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from slipstream.compat.verdicts import add_decision
 from slipstream.evaluation.ending import summarize_verdict
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.statistics.comparison import ONE_EPISODE, Comparison
@@ -20,6 +19,13 @@ BETTER, LEVEL, WORSE = (Comparison.from_margin(PI, 5 - lead, 50, lead, 1) for le
 RANDOM = replace(BETTER, name="random play")
 WON = Verdict(5.0, 1.0, 50, True, low=4.0, high=6.0, comparisons=(BETTER,), rules=(PI,), advice="Go on.")
 VIOLATED = {"cost": MetricResult(20.0, limit="at most 10", feasible=False)}
+
+
+def add_decision(verdict: Verdict) -> Verdict:
+    """Read it as a verdict that was stored without its decision."""
+    stored = verdict.to_dict()
+    del stored["outcome"], stored["format"]
+    return Verdict.from_dict(stored)
 
 
 @pytest.mark.parametrize(

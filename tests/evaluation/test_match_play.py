@@ -28,7 +28,7 @@ SQUADS = ("red_0", "red_1", "blue_0", "blue_1")
 
 
 def play(env: Any, ours: Any, theirs: Any, pairs: int = 30, seed: int = 0, **options: Any) -> Match:
-    run = run_from_dict(options).as_new()
+    run = run_from_dict(options)
     schedule = MatchSchedule(run, UserObjects(env), ours, {AGAINST: theirs}, seed, pairs, has_baselines=False)
     return schedule.play_here()[AGAINST]
 
@@ -102,7 +102,7 @@ def test_openings_do_not_hide_a_rare_loss_at_the_first_move() -> None:
 
 
 def test_random_play_reads_the_true_range_of_a_declared_game() -> None:
-    batch = make_environment(run_from_dict({}).as_new(), UserObjects(DeclaredRace), 1, np.random.SeedSequence(0))
+    batch = make_environment(run_from_dict({}), UserObjects(DeclaredRace), 1, np.random.SeedSequence(0))
     (feature,) = random_play.play(batch, 100, 100, np.random.default_rng(0), lambda _: False).features
     assert (feature.low[0], feature.high[0]) == (0, 1)
 
@@ -159,7 +159,7 @@ def test_bad_teams(teams: str, message: str) -> None:
 )
 def test_random_play_finds_the_teams(env: Any, teams: str, is_doubtful: bool) -> None:
     for seed in range(3):
-        batch = make_environment(run_from_dict({}).as_new(), UserObjects(env), 1, np.random.SeedSequence(seed))
+        batch = make_environment(run_from_dict({}), UserObjects(env), 1, np.random.SeedSequence(seed))
         played = random_play.play(batch, 250, 300, np.random.default_rng(seed), lambda _: False)
         assert find_teams(played.description, played.agent_rewards) == (teams, is_doubtful)
 

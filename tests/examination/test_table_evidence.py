@@ -122,7 +122,7 @@ class Switches(gym.Env):
 )
 def test_a_boolean_mask_allows_and_a_mask_that_forces_is_named(dtype: type, actions: set[tuple[int, ...]]) -> None:
     objects = UserObjects(env=partial(Switches, dtype))
-    run, env = probe.open_environment(Run("switches", algorithm="ppo", total_steps=2_000).as_new(), objects)
+    run, env = probe.open_environment(Run("switches", algorithm="ppo", total_steps=2_000), objects)
     with closing(env):
         played = probe.play(run, objects, env)
         assert env.envs[0].unwrapped.actions == actions

@@ -57,7 +57,6 @@ def options(batch=32, start=1, ratio=0.0, T=4, n_step=3, total=1000, save_mib=10
         chain=chain,
         n_step=n_step,
         seed=0,
-        whole_signal=False,
         first_step=0,
         stays_on_device=False,
         waits_or_is_expensive=True,

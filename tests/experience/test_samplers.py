@@ -207,9 +207,9 @@ def test_priorities_are_bounded():
 # -- both --------------------------------------------------------------------------------------------
 
 
-def make(kind: str, cells: int, list_cells: bool | None = True):
+def make(kind: str, cells: int):
     """A sampler of either kind."""
-    options = SimpleNamespace(alpha=0.6, list_cells=list_cells)
+    options = SimpleNamespace(alpha=0.6)
     return {"uniform": uniform, "prioritized": prioritized}[kind].Sampler(cells, options)
 
 
@@ -258,15 +258,6 @@ def test_a_nearly_empty_buffer_of_two_actors_is_sampled_without_rejection():
     sampler.put(cells, np.ones(100, bool))
     drawn = sampler.sample(256, np.random.default_rng(0), 0.4, 60)[0]
     assert np.array_equal(drawn, cells[np.random.default_rng(0).integers(0, 100, 256 * 60)])
-
-
-def test_stored_runs_keep_their_samples():
-    """Their recordings depend on it."""
-    sampler = make("uniform", 10_000, list_cells=None)
-    sampler.put(np.r_[:5, 5_000:5_005], np.ones(10, bool))
-    candidates = np.random.default_rng(0).integers(0, 5_005, 50_000)
-    expected = candidates[candidates % 5_000 < 5][:32]
-    assert np.array_equal(sampler.sample(32, np.random.default_rng(0), 0.4)[0], expected)
 
 
 @pytest.mark.parametrize("kind", ["uniform", "prioritized"])

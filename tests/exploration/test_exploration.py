@@ -16,7 +16,6 @@ from numpy.typing import NDArray
 
 import slipstream as ss
 from slipstream.algos import dqn
-from slipstream.compat.novelty_backprop import make_derivative
 from slipstream.config.run import Net
 from slipstream.envs.core.spaces import make_observation_encoder
 from slipstream.exploration.action_noise import EpsilonGreedy
@@ -25,7 +24,7 @@ from slipstream.exploration.rnd import RND
 from slipstream.exploration.state_hash import BUCKETS, Visits
 from slipstream.exploration.ucb import UCB
 from slipstream.nets.distributions import Head
-from slipstream.nets.policy import Policy, flatten
+from slipstream.nets.policy import Policy
 from slipstream.rollout import Batch, Rollout
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.running_stats import merge_each
@@ -207,28 +206,6 @@ def test_trained_states_lose_their_novelty() -> None:
     assert after[1] > 0.3 * before[1]
     assert torch.equal(novelty.fixed.weight, fixed)
     np.testing.assert_allclose(novelty.predict(known)[1], 1, atol=0.1)
-
-
-@pytest.mark.parametrize("dtype", [np.float32, np.uint8])
-def test_the_rnd_gradient_is_the_same_without_autograd(dtype: Any) -> None:
-    """Errors, values, the loss and all gradients."""
-    torch.manual_seed(0)
-    policy: Any = Policy((3, 2), Head("categorical", (2,)), Net(), explore="rnd")
-    flatten(policy)
-    rng = np.random.default_rng(0)
-    seen = (rng.random((9, 3, 2)) * (200 if dtype == np.uint8 else 1)).astype(dtype)
-    target, weight = rng.random((2, 9), dtype=np.float32)
-    written_out = make_derivative(policy.novelty)
-    assert written_out is not None
-    for ours, autograd in zip(written_out.predict(seen), policy.novelty.predict(seen), strict=True):
-        np.testing.assert_allclose(ours, autograd, rtol=1e-4, atol=1e-6)
-    loss = policy.novelty.learn(seen, target, weight)
-    wanted = {name: p.grad.clone() for name, p in policy.novelty.named_parameters()}
-    policy.zero_grad(set_to_none=False)
-    assert written_out.learn(seen, target, weight) == pytest.approx(loss, rel=1e-4)
-    for name, p in policy.novelty.named_parameters():
-        torch.testing.assert_close(p.grad, wanted[name], rtol=1e-4, atol=1e-6, msg=name)
-    assert any(g.abs().max() > 0 for g in wanted.values())
 
 
 def test_a_state_revisited_in_the_episode_earns_no_bonus() -> None:

@@ -87,6 +87,8 @@ def test_the_prediction_error_does_not_depend_on_units(tmp_path: Path) -> None:
 def test_images_are_standardized(env: str, tmp_path: Path) -> None:
     if "MiniGrid" in env:
         pytest.importorskip("minigrid")
-    raw = first_error(env, tmp_path / "raw", net={"standardize_rnd": False})
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("slipstream.assembly.exploration.InputStatistics", lambda *_: None)
+        raw = first_error(env, tmp_path / "raw")
     assert first_error(env, tmp_path / "standardized") != pytest.approx(raw, rel=0.1)
     assert ss.replay(tmp_path / "standardized").identical

@@ -78,9 +78,7 @@ class Valve(gym.Env):
 
 def facts(env: Any, **options: Any) -> Any:
     objects = UserObjects(env)
-    run, opened = probe.open_environment(
-        run_from_dict({"algorithm": "ppo", "total_steps": 40_000, **options}).as_new(), objects
-    )
+    run, opened = probe.open_environment(run_from_dict({"algorithm": "ppo", "total_steps": 40_000, **options}), objects)
     return play_facts.collect_facts(run, probe.play(run, objects, opened), relabels=False)
 
 
@@ -210,7 +208,7 @@ def test_a_box_of_integers_is_learned_exported_and_fine_tuned_without_random_act
 
 
 def test_normalization_keeps_a_final_reward_and_ignores_a_terminal_placeholder() -> None:
-    by = Normalizer((1,), True, True, 0.99, invariant=True, whole=True)
+    by = Normalizer((1,), True, True, 0.99, invariant=True)
     raw, reward = np.random.default_rng(0).uniform(999, 1001, (401, 2, 1)), np.zeros((400, 2), np.float32)
     valid, ended = np.ones((400, 2), bool), np.zeros((400, 2), bool)
     reward[398], ended[398], valid[399], raw[399] = (100, 150), True, False, 0
@@ -309,7 +307,7 @@ def test_long_episodes_of_equal_length_are_staggered(tmp_path: Path) -> None:
 @pytest.mark.parametrize("support", [0.0, 5.0])
 @pytest.mark.parametrize("size", [1e-44, 1e-39, 1e-31, 1e30])
 def test_rewards_at_the_ends_of_float32_stay_finite(size: float, support: float) -> None:
-    normalizer = Normalizer((1,), False, True, 0.99, invariant=True, whole=True, support=support)
+    normalizer = Normalizer((1,), False, True, 0.99, invariant=True, support=support)
     rewards, valid = np.float32([[0], [size], [0]]), np.ones((3, 1), bool)
     normalizer.include(normalizer.gather(None, rewards, valid, ~valid, np.zeros(1)))
     normalizer.scale_rewards(rewards)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from types import ModuleType
-
 import pytest
 import torch
 from helpers import IMAGES
@@ -12,7 +10,6 @@ from hypothesis import strategies as st
 from torch import Tensor
 from torch.nn import functional as F
 
-from slipstream.compat import lstm_backprop
 from slipstream.config.run import Net
 from slipstream.errors import ConfigError
 from slipstream.nets import compiled_lstm
@@ -27,17 +24,10 @@ def compiled(core: LSTM) -> LSTM:
     return core
 
 
-def in_numpy(core: LSTM | Attention) -> LSTM | Attention:
-    (core if isinstance(core, LSTM) else core.lstm).accelerator = lstm_backprop.run_lstm
-    return core
-
-
 CORES = {
     "compiled lstm": lambda: compiled(LSTM(5, 8)),
     "lstm": lambda: LSTM(5, 8),
-    "lstm in numpy": lambda: in_numpy(LSTM(5, 8)),
     "attention": lambda: Attention(5, 8, 4, 2),
-    "attention in numpy": lambda: in_numpy(Attention(5, 8, 4, 2)),
     "window 1": lambda: Attention(5, 8, 1, 1),
 }
 
@@ -83,16 +73,13 @@ def test_acting_equals_learning(kind: str, T: int, B: int, seed: int, rate: floa
     T=st.integers(1, 12), B=st.integers(1, 4), seed=st.integers(0, 10**6), rate=st.sampled_from([0.0, 0.1, 0.5, 1.0])
 )
 @settings(max_examples=40, deadline=None)
-@pytest.mark.parametrize("path", [compiled_lstm, lstm_backprop])
-def test_the_accelerated_lstm_computes_what_torch_does(
-    path: ModuleType, T: int, B: int, seed: int, rate: float
-) -> None:
+def test_the_accelerated_lstm_computes_what_torch_does(T: int, B: int, seed: int, rate: float) -> None:
     """Outputs, the state after them, and gradients by the input and each parameter; acting, too."""
     core, x, state, starts = case("lstm", T, B, seed, rate)
     assert isinstance(core, LSTM)
     weight, found = torch.randn(T, B, 8), []
     for accelerated in (True, False):
-        core.accelerator = path.run_lstm if accelerated else None
+        core.accelerator = compiled_lstm.run_lstm if accelerated else None
         given = x.clone().requires_grad_()
         outputs, _ = core(given, state, starts, carry=False)
         slopes = torch.autograd.grad((outputs * weight).sum(), [given, *core.parameters()])

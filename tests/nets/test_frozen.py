@@ -56,7 +56,7 @@ def test_frozen_statistics_and_a_frozen_module_in_eval_mode_stay_in_it(prepare: 
         encoder.out_features = 8
         return encoder
 
-    torso = make_torso((4,), Net(fixed_modules=True), build)
+    torso = make_torso((4,), Net(), build)
     set_module_mode(torso, is_training=True)
     assert [name for name, module in torso.named_modules() if module.training] == in_training
 

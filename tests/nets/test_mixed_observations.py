@@ -100,11 +100,9 @@ def test_rows_of_bytes_hold_numbers_and_images() -> None:
         np.testing.assert_allclose(numbers[4:20], one["icon"].ravel() / 255)
 
 
-@pytest.mark.parametrize(
-    ("stored", "kind"), [({}, np.float32), ({"parts": True}, np.uint8), ({"parts": False}, np.float32)]
-)
-def test_runs_begun_without_the_option_see_numbers(stored: dict[str, Any], kind: Any) -> None:
-    run = run_from_dict({"env": "Arm", "net": stored})
+@pytest.mark.parametrize(("torso", "kind"), [("auto", np.uint8), ("mlp", np.float32)])
+def test_an_mlp_sees_images_as_numbers(torso: str, kind: Any) -> None:
+    run = run_from_dict({"env": "Arm", "net": {"torso": torso}})
     env = make_environment(run, UserObjects(env=Arm), 1, np.random.SeedSequence(0))
     assert env.dtype == kind
     assert env.shape == ((4 * 22 + 4800,) if kind is np.uint8 else (22 + 4800,))

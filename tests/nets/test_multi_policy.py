@@ -12,8 +12,6 @@ import torch
 from helpers import random_rollout
 
 from slipstream.algos import a3c, dqn, ppo
-from slipstream.compat.numpy_acting import make_numpy_forward
-from slipstream.compat.numpy_backprop import make_derivative
 from slipstream.config.run import Net
 from slipstream.envs.families.multi_agent.policy_mapping import Part, assign, get_agent_kind, join_action_spaces
 from slipstream.experience.normalizer import Normalizer, Normalizers
@@ -146,29 +144,13 @@ def test_a_centralized_critic_sees_all_agents_and_an_actor_only_its_own():
     (same, other), _ = policy(changed, state, starts)
     torch.testing.assert_close(params, same)
     assert (value != other).all()
-    act, q_values = make_numpy_forward(policy)
+    act, q_values = make_torch_forward(policy)
     np.testing.assert_allclose(
         act(changed[0].numpy(), state.numpy(), starts[0].numpy())[0], params[0].detach(), atol=1e-5
     )
     np.testing.assert_allclose(
         q_values(changed[0].numpy(), state.numpy(), starts[0].numpy())[0], other[0].detach(), atol=1e-5
     )
-
-
-def test_a_central_critic_learns_the_same_without_autograd():
-    policy = Policy((5,), Head("categorical", (3,)), Net(critic="central", hidden=(8,)), None, 2)
-    initialize(policy, 0)
-    _, gradient = flatten(policy)
-    r, hyper = random_rollout(policy, 6, 4), a3c.Hyperparameters()
-    gradient[:] = 0
-    a3c.loss(hyper, policy, r, 0, 100)[0].backward()
-    wanted = gradient.copy()
-    gradient[:] = 0
-    net = make_derivative(policy)
-    assert net is not None
-    a3c.differentiate(hyper, net, r, 0, 100)
-    np.testing.assert_allclose(gradient, wanted, atol=1e-6)
-    assert make_derivative(team()[0]) is None
 
 
 def test_networks_have_statistics_of_their_own():

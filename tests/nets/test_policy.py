@@ -15,13 +15,10 @@ from torch import nn
 
 from slipstream.assembly.environment import make_environment
 from slipstream.assembly.torch_network import make_network
-from slipstream.compat.numpy_acting import make_numpy_forward
-from slipstream.compat.numpy_backprop import make_derivative
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Net, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.errors import ConfigError
-from slipstream.nets import blas
 from slipstream.nets.acting import choose_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.pieces import ALIGN
@@ -29,7 +26,7 @@ from slipstream.nets.policy import Policy, flatten, initialize, locate_parameter
 from slipstream.nets.torch_forward import make_torch_forward
 
 CATEGORICAL = helpers.HEADS["categorical"]
-PATHS = {"kernels": helpers.kernel_forward, "numpy": make_numpy_forward, "torch": make_torch_forward}
+PATHS = {"kernels": helpers.kernel_forward, "torch": make_torch_forward}
 
 
 def forward(policy, obs, state=None, starts=None):
@@ -298,19 +295,6 @@ def test_images_are_scaled_once(path):
     torch.testing.assert_close(forward(policy, image[:1])[0], ones[0])
 
 
-def test_silu_is_left_to_autograd():
-    """The derivative in NumPy would take it for tanh."""
-    assert make_derivative(helpers.network(CATEGORICAL, activation="tanh")[0]) is not None
-    assert make_derivative(helpers.network(CATEGORICAL, activation="silu")[0]) is None
-
-
-def test_large_gates_do_not_overflow_in_numpy():
-    policy, weights, _ = helpers.network(CATEGORICAL, core="lstm")
-    weights *= 200
-    with np.errstate(over="raise", invalid="raise"):
-        assert_acting_is_learning(policy, make_numpy_forward, observations((4,), 1, 2) * 100)
-
-
 def test_acting_sees_weights_copied_in_later():
     policy, weights, _ = helpers.network(CATEGORICAL, core="lstm")
     _, others, _ = helpers.network(CATEGORICAL, core="lstm", seed=5)
@@ -330,21 +314,6 @@ def test_only_an_mlp_acts_without_torch():
     own, _, _ = helpers.network(CATEGORICAL, torso=helpers.Normed)
     assert "compiled_forward" in choose_forward(plain, helpers.kernel_forward)[0].__qualname__
     assert "torch_forward" in choose_forward(own, helpers.kernel_forward)[0].__qualname__
-
-
-def test_numpy_paths_warm_up_blas_once(monkeypatch):
-    def times():
-        return blas._warm_up.cache_info().misses
-
-    policy = Policy((4,), CATEGORICAL, Net())
-    flatten(policy)
-    blas._warm_up.cache_clear()
-    make_derivative(policy)
-    make_numpy_forward(policy)
-    assert times() == 1
-    monkeypatch.setattr("os.getpid", lambda: -1)  # as in a process forked from this one
-    make_numpy_forward(policy)
-    assert times() == 2
 
 
 # -- torsos of the user's --------------------------------------------------------------------------

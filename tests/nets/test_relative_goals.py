@@ -17,8 +17,6 @@ import slipstream as ss
 from slipstream.assembly.environment import make_environment
 from slipstream.assembly.normalization import make_normalizer
 from slipstream.assembly.torch_network import make_network
-from slipstream.compat import critics_backprop, numpy_backprop
-from slipstream.compat.numpy_acting import make_numpy_forward
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.nets.policy import flatten
@@ -39,22 +37,13 @@ def made(algorithm: str, relative: bool) -> tuple[Any, Any]:
         return policy, make_normalizer(run, env)
 
 
-@pytest.mark.parametrize("path", [helpers.kernel_forward, make_numpy_forward, make_torch_forward])
+@pytest.mark.parametrize("path", [helpers.kernel_forward, make_torch_forward])
 @pytest.mark.parametrize("algorithm", ["a3c", "td3"])
 def test_actions_and_values_depend_on_the_relative_goal(algorithm: str, path: Any) -> None:
     relative, plain = (path(made(algorithm, r)[0]) for r in (True, False))
     for one, other in zip(relative, plain, strict=True):
         np.testing.assert_array_equal(one(SEEN, *NO_MEMORY)[0], other(AS_WAYS, *NO_MEMORY)[0])
         assert not np.allclose(one(SEEN, *NO_MEMORY)[0], other(SEEN, *NO_MEMORY)[0])
-
-
-def test_the_same_holds_without_autograd() -> None:
-    relative, plain = (numpy_backprop.make_derivative(made("a3c", r)[0]) for r in (True, False))
-    np.testing.assert_equal(relative.forward(SEEN), plain.forward(AS_WAYS))
-    relative, plain = (critics_backprop.make_derivative(made("td3", r)[0]) for r in (True, False))
-    action = np.ones((2, 1), np.float32)
-    np.testing.assert_array_equal(relative.act(SEEN), plain.act(AS_WAYS))
-    np.testing.assert_array_equal(relative.q_values(SEEN, action), plain.q_values(AS_WAYS, action))
 
 
 def test_the_normalized_offset_is_zero_at_the_goal_also_without_her() -> None:

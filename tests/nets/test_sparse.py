@@ -7,10 +7,10 @@ from typing import Any
 import numpy as np
 import pytest
 from kernels import needs_kernels as compiled
+from slipstream.compat import sparse_backprop
 
 from slipstream.assembly.environment import make_environment
 from slipstream.assembly.policy_copy import PolicyCopy
-from slipstream.compat import sparse_backprop
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.config.seeding import Role, derive_seeds
@@ -102,7 +102,7 @@ def learning(options: dict[str, Any], new: bool = True) -> tuple[bool, list[str]
             "net": net,
         }
     )
-    run, said = complete_run(run.as_new() if new else run), []
+    run, said = complete_run(run if new else run), []
     policy = PolicyCopy(
         run, UserObjects(), make_environment(run, UserObjects(), 1, derive_seeds(run, Role.EVALUATION, 0)), True
     )

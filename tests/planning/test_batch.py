@@ -39,11 +39,11 @@ def updates(run: Run) -> tuple[Fraction | float, Fraction | int]:
     """The updates for each environment step, and the steps in one of them; a step is of all agents."""
     if run.has_replay:
         return run.replay.updates_per_step or run.replay.samples_per_insert / run.replay.batch, run.replay.batch
-    rollouts = run.batch_rollouts if run.has_learner else run.worker_count if run.update == "sync" else 1
+    rollouts = run.batch_rollouts if run.processes.has_learner else run.worker_count if run.update == "sync" else 1
     batch, hyper = rollouts * run.copies * run.algo.rollout_steps, vars(run.algo)
     parts = hyper.get("minibatches", 1)
     if run.net.core != "none" and not run.agent_id:  # whole environments
-        parts = min(parts, run.copies * (rollouts if run.has_learner else 1))
+        parts = min(parts, run.copies * (rollouts if run.processes.has_learner else 1))
     return Fraction(hyper.get("epochs", 1) * parts, batch), Fraction(batch, parts)
 
 

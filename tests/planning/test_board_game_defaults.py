@@ -83,7 +83,6 @@ def test_only_opponents_in_turns_without_hidden_information_get_them(facts: Fact
         (replace(HANDS, teams=""), {}, False),
         (replace(HANDS, teams="one"), {}, False),
         (HANDS, {"teams": "one"}, False),
-        (HANDS, {"mixed_moves": False}, False),
         (THREE, {}, False),
     ],
 )

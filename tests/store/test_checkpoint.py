@@ -15,8 +15,8 @@ import torch
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from slipstream.config.files import FORMAT
 from slipstream.errors import ConfigError
+from slipstream.migrations import FORMAT
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import (
     Loaded,

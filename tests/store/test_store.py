@@ -621,7 +621,7 @@ def _recorded(segment, log):
     def update() -> None:
         with store.update() as slot:
             fill(slot)
-            store.note(slot, [tools.contribution(0, next(made))])
+            store.record_update(slot, [tools.contribution(0, next(made))])
 
     return store, update, path
 
@@ -739,7 +739,7 @@ def test_one_tick_may_have_several_entries(segment, tmp_path):
             offered = [tools.contribution(w, tick, tick - 1) for w in (2, 0, 1)]
             offered[1].finite = False
             offered[2].loss, offered[2].norm = 0.5, 0.25
-            store.note(slot, offered)
+            store.record_update(slot, offered)
     entries = recording.read(log, 6)
     assert entries["tick"].tolist() == [1, 1, 1, 2, 2, 2]
     assert entries["worker"].tolist() == [2, 0, 1] * 2

@@ -98,7 +98,7 @@ def test_real_networks_are_within_the_limit(torso: str, tmp_path: Path) -> None:
     from slipstream.config.run import UserObjects
     from slipstream.nets.policy_limits import check_sizes
 
-    options, objects = run_from_dict({"workers": 1, "net": {"torso": torso}}).as_new(), UserObjects(Camera)
+    options, objects = run_from_dict({"workers": 1, "net": {"torso": torso}}), UserObjects(Camera)
     env = get_description(options, objects)
     weights = make_flat_network(options, objects, env).weights
     check_sizes({"net": {"torso": torso}}, env.to_dict(), {"all": weights})

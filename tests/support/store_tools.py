@@ -149,7 +149,7 @@ def write(path, worker, updates, log=None, until_stop=False):
         with store.update() as slot:
             problems += faults(slot)
             fill(slot)
-            store.note(slot, [contribution(worker, made)])
+            store.record_update(slot, [contribution(worker, made)])
         made += 1
         store.row[Counter.UPDATES] += 1
     return {"made": made, "problems": problems[:5]}

@@ -199,8 +199,8 @@ def test_the_bonus_of_a_preset_is_for_its_own_exploration_method() -> None:
 
 
 def test_devices_begin_with_the_defaults_of_new_runs() -> None:
-    net = from_flower({"options": "{net: {fast_lstm: false}}"})[0].net
-    assert (net.parts, net.background, net.fast_lstm) == (True, True, False)
+    net = from_flower({"options": "{net: {sparse: false}}"})[0].net
+    assert (net.background, net.sparse) == (True, False)
 
 
 def test_the_head_of_a_simulation_has_its_own_cluster_file_and_the_user_keeps_the_home_folder() -> None:

@@ -17,6 +17,7 @@ from slipstream.envs.core.native_vector import UNDECLARED_MODE, FirstOfBatch, Na
 from slipstream.envs.core.spaces import is_image, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description
+from slipstream.envs.families.board_games.rows import Boards
 from slipstream.envs.families.turn_based.rows import Turns
 from slipstream.errors import format_one_line
 from slipstream.nets.kernels.definitions import find_edited_update_path

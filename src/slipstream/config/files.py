@@ -25,10 +25,9 @@ from slipstream.config.values import (
     overlay_options,
     replace_aliases,
 )
-from slipstream.config.yaml_files import to_yaml
+from slipstream.config.yaml_files import read_yaml, to_yaml
 from slipstream.errors import ConfigError, abbreviate_value
-from slipstream.migrations import FORMAT, Kind, Stored, lift, siblings
-from slipstream.migrations.yaml_text import find_format, lift_yaml
+from slipstream.migrations import FORMAT, Kind, Stored, check_format, lift, siblings
 from slipstream.schedule import sample_schedule
 from slipstream.system.files import replace_path
 
@@ -140,8 +139,8 @@ def read_config(path: str | Path, kind: Kind = "config") -> Json:
     """
     path = Path(path)
     of_a_run = path.name == "config.yaml" and path.with_name("log.jsonl").exists()
-    text = read_text(path, limit_size=not of_a_run)  # it holds whatever arguments the run was given in Python
-    values = {"format": find_format(text)} | parse_options(lift_yaml(text), path)
+    values = read_yaml(path, limit_size=not of_a_run)  # it holds whatever arguments the run was given in Python
+    check_format(values.setdefault("format", FORMAT), path)
     values = lift(kind, Stored(values, related=siblings.read_for_config(path.parent, values)), path).values
     del values["format"]
     return source_files.relocate_sources(replace_aliases(values), path.parent)

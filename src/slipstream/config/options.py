@@ -417,7 +417,7 @@ class Pool:
     """Epsilon-greedy rate of pool opponents under value-based algorithms."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Chain:
     """A sequence sampled for a recurrent policy: `burn_in` steps, then `steps` to learn from."""
 

@@ -59,7 +59,7 @@ def describe_type(hint: object) -> str:
 
 
 def list_options(group: object, prefix: str = "") -> Iterator[Option]:
-    """The options of one dataclass, without nested groups, derived state, and switches that only stored runs need."""
+    """The options of one dataclass, without nested groups and derived state."""
     cls: type = type(group)
     hints, texts = typing.get_type_hints(cls), read_field_docs(cls)
     for field in dataclasses.fields(group):  # type: ignore[arg-type]

@@ -11,7 +11,7 @@ class NetOptions(TypedDict, total=False):
 
     torso: str
     centre: bool
-    background: bool | None
+    background: bool
     hidden: Sequence[int]
     value_hidden: Sequence[int] | None
     tables: Sequence[str]
@@ -21,7 +21,7 @@ class NetOptions(TypedDict, total=False):
     orthogonal: bool
     frozen: Sequence[str]
     activation: Literal["tanh", "relu", "silu"]
-    sparse: bool | None
+    sparse: bool
     relative_goals: bool
     core: Literal["none", "lstm", "attention"]
     core_size: int
@@ -33,11 +33,6 @@ class NetOptions(TypedDict, total=False):
     ordered: bool
     averages: Sequence[float]
     lags: int
-    parts: bool | None
-    fixed_modules: bool | None
-    standardize_rnd: bool | None
-    fast_board: bool | None
-    fast_lstm: bool | None
     base: bool
 
 
@@ -94,8 +89,6 @@ class ReplayOptions(TypedDict, total=False):
     demonstrated: float
     learners: int
     save_mib: int
-    clip_demonstrations: bool | None
-    list_cells: bool | None
 
 
 class PoolOptions(TypedDict, total=False):
@@ -201,7 +194,7 @@ class AlgoOptions(TypedDict, total=False):
     episode_steps: int
     part_steps: int
     full_covariance: int
-    active: bool | None
+    active: bool
     n_step: int
     double: bool
     dueling: bool
@@ -253,7 +246,6 @@ class AlgoOptions(TypedDict, total=False):
     policy_every: int
     action_cost: float
     dropped: int
-    mean_of_critics: bool | None
     critic_hidden: Sequence[int]
     atoms: int
     support: float
@@ -307,13 +299,13 @@ class TrainOptions(TypedDict, total=False):
     evaluate_time_limit: int
     evaluate_target: float | None
     evaluate_patience: int
-    verdict: bool | None
+    verdict: bool
     against: object
     scenarios: object
     metrics: Mapping[str, object]
     constraints: Mapping[str, object]
     robust: Mapping[str, object]
-    stress: bool | None
+    stress: bool
     normalize_observations: bool
     normalize_epsilon: float
     privileged: Sequence[str] | None
@@ -329,7 +321,7 @@ class TrainOptions(TypedDict, total=False):
     record: bool
     trace: bool
     check_reads: bool
-    kernels: bool | None
+    kernels: bool
     precision: Literal["float32", "bfloat16", "auto"]
     compile: bool
     device: str
@@ -343,18 +335,6 @@ class TrainOptions(TypedDict, total=False):
     residual: ResidualOptions
     limits: LimitsOptions
     watch: WatchOptions
-    hindsight_info: bool | None
-    revised_traffic: bool | None
-    whole_batch: bool | None
-    whole_signal: bool | None
-    revised_adapters: bool | None
-    revised_search: bool | None
-    uncaused_ends: bool | None
-    autograd: bool | None
-    independent_draws: bool | None
-    revised_batches: bool | None
-    mixed_moves: bool | None
-    openings_in_turns: bool | None
     keep_workers: bool
     vector_size: int
     has_one_seed: bool
@@ -365,6 +345,7 @@ class TrainOptions(TypedDict, total=False):
     teacher: Literal["controller", "log"] | None
     cloning_steps: int
     only_mask_method: bool
+    adapter_omits: Sequence[Literal["traffic_details", "signal_programs", "legal_moves"]]
     plant_scales: Sequence[float] | None
     walks_data: bool | None
     controller_means: Sequence[float]

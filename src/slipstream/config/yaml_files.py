@@ -14,6 +14,7 @@ import yaml
 
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.migrations.yaml_text import lift_yaml
 
 SEARCH_HEADING = "# Found by `slipstream search"  # the first line of a file that a search has written
 MAX_BYTES = 2**20
@@ -53,7 +54,7 @@ def read_yaml(path: str | Path, limit_size: bool = True) -> Json:
             f"{path}: is larger than {MAX_BYTES >> 20} MiB, the limit of a configuration file; give the environment "
             "the path of its data instead"
         )
-    values = parse_yaml(decode_text(data, path), path, option="")
+    values = parse_yaml(lift_yaml(decode_text(data, path)), path, option="")
     if not isinstance(values, dict):
         raise ConfigError(f"{path}: holds no options")
     return values

@@ -266,7 +266,7 @@ def _make_probe_run(request: Request, access: Access) -> Run:
     # The environment is examined without the controller around it, and gets no noise that training will not have.
     has_output_noise = run.residual.form == "output"
     noise = run.residual.noise if has_output_noise else UNUSED_NOISE
-    residual = Residual("none", noise, run.residual.limit, parameters=run.residual.parameters)
+    residual = Residual(form="none", noise=noise, limit=run.residual.limit, parameters=run.residual.parameters)
     residual = replace(residual, races_gains=run.residual.races_gains)
     run = replace(run, robust={}, plant_scales=None)
     return replace(

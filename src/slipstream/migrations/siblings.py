@@ -6,6 +6,8 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
+import yaml
+
 from slipstream.migrations import Json
 
 
@@ -21,8 +23,6 @@ def read_for_checkpoint(directory: Path, state: Json) -> Json:
     """Read `env_kwargs` with the types of their keys, which only config.yaml had in formats 1 and 2."""
     if state["format"] not in (1, 2):
         return {}
-    import yaml
-
     with suppress(OSError, yaml.YAMLError, LookupError, TypeError):
         return {"env_kwargs": yaml.safe_load((directory / "config.yaml").read_bytes())["env_kwargs"]}
     return {}

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 
+import yaml
+
 from slipstream.migrations import FORMAT
 
 NUMBER = re.compile(r"^format: *(\d+)", re.MULTILINE)
@@ -24,17 +26,18 @@ def find_format(text: str) -> int:
 
 
 def lift_yaml(text: str) -> str:
-    """Respell a stored configuration, line for line, so that YAML 1.2 reads the values that it had."""
-    if find_format(text) >= FIRST_YAML_1_2:
+    """Respell a stored configuration, line for line, so that YAML 1.2 reads its values and its format."""
+    number = find_format(text)
+    if number >= FIRST_YAML_1_2:
         return text
-    import yaml
-
+    if not NUMBER.search(text):
+        text += f"\nformat: {number}\n"
     resolver = yaml.resolver.Resolver()
     pieces = []
     end = 0
     with suppress(yaml.YAMLError):  # the reader reports it
         for token in yaml.scan(text, yaml.SafeLoader):
-            if isinstance(token, yaml.ScalarToken) and token.plain:
+            if isinstance(token, yaml.ScalarToken) and token.plain and token.start_mark and token.end_mark:
                 tag = resolver.resolve(yaml.ScalarNode, token.value, (True, False))  # type: ignore[no-untyped-call]
                 if spelling := _respell_scalar(token.value, tag.rpartition(":")[2]):
                     pieces += [text[end : token.start_mark.index], spelling]

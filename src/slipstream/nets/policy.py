@@ -92,7 +92,7 @@ class Policy(nn.Module):
         deviations = head.deviations if ties is None else len(ties)
         self.log_std = nn.Parameter(torch.full((deviations,), net.log_std)) if deviations else None
         self.ensemble = Members(features, head.outputs, self._make_auxiliary_torso(parts)) if explore == "ucb" else None
-        self.novelty = Novelty(partial(self._make_auxiliary_torso, parts, True)) if explore == "rnd" else None
+        self.novelty = self._make_novelty_networks(explore, parts)
 
     def _make_head(self, features: int, repeats: int) -> Any:
         if isinstance(self.torso, TorsoModule) and (own := self.torso.make_head(repeats)) is not None:
@@ -116,6 +116,9 @@ class Policy(nn.Module):
         if isinstance(torso, Joined):
             torso.standardized = standardized
         return torso
+
+    def _make_novelty_networks(self, explore: str, parts: Parts | None) -> Novelty | None:
+        return Novelty(partial(self._make_auxiliary_torso, parts, True)) if explore == "rnd" else None
 
     @property
     def own_torso(self) -> bool:

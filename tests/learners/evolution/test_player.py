@@ -66,7 +66,6 @@ def test_the_kernel_computes_the_small_policy(actions: str) -> None:
     obs = rng.standard_normal((9, 3), np.float32)
     expected = network.compute_outputs([obs[:, None]], network.view_weights(weights))
     np.testing.assert_allclose(player.compiled.compute_outputs(obs, weights), expected, rtol=1e-4, atol=1e-3)
-    assert make_player(actions, revised_search=None).compiled is None  # a stored run keeps its bits
 
 
 @pytest.mark.parametrize("actions", list(ACTIONS))

@@ -179,7 +179,7 @@ def test_actors_with_q_networks(name: str, seed: int) -> None:
     options |= {
         "sac": {"chosen": int(seed % 4 == 3), "temperature": 0.3 * (seed == 4), "initial_temperature": 0.5},
         "td3": {"action_cost": 0.1 * (seed % 3 == 0)},
-        "tqc": {"quantiles": int(rng.choice([3, 25])), "dropped": 1, "mean_of_critics": seed != 3},
+        "tqc": {"quantiles": int(rng.choice([3, 25])), "dropped": 1},
     }[name]
     hyper, components = algorithm.Hyperparameters(**options), int(rng.choice([1, 3, 9]))
     head = Head("noisy" if name == "td3" else "squashed", (1,) * components)

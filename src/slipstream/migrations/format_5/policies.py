@@ -71,7 +71,7 @@ def _drop_rnd_backgrounds(stored: Stored) -> None:
     size = len(stored.arrays["weights"])
     pieces = stored.values["parts"]["pieces"]
     is_kept = np.ones(size, bool)
-    for (name, _, begin), (_, _, end) in pairwise([*pieces, (None, None, size)]):
+    for (name, _, begin), (_, _, end) in pairwise([*pieces, ("", [], size)]):
         is_kept[begin:end] = not _is_rnd_background(name)
     for name, array in stored.arrays.items():
         if name != "moments" and array.size % size == 0:

@@ -97,7 +97,7 @@ class Resumption(Start):
         return values
 
     def _needs_checkpoint(self) -> bool:
-        """Only the checkpoint has a learner's last rollouts, each worker's own weights, or the result of other arithmetic."""
+        """Only the checkpoint has a learner's last rollouts, each worker's own weights, or another release's result."""
         if "stored_by" in self.loaded.state:
             return True
         runs = self.context.run, run_from_dict(self.loaded.state["config"])

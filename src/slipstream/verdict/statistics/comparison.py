@@ -69,6 +69,11 @@ class Comparison:
     is_earlier: bool = False
 
     @classmethod
+    def from_margin(cls, name: str, mean: float, episodes: int, difference: float, margin: float) -> Comparison:
+        """As `from_interval`, by half the width of the interval."""
+        return cls.from_interval(name, mean, episodes, Interval(difference, difference - margin, difference + margin))
+
+    @classmethod
     def from_interval(cls, name: str, mean: float, episodes: int, difference: Interval) -> Comparison:
         """Make the comparison of your own figures, with the outcome that their interval alone gives."""
         outcome: Outcome = "not distinguishable"
