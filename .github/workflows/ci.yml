@@ -34,11 +34,6 @@ jobs:
         run: |
           python -m venv .venv
           .venv/bin/pip install ${{ matrix.torch }} --index-url https://download.pytorch.org/whl/cpu
-      - uses: actions/cache@v5  # what released commits make of their stored runs; the tests have a key of their own
-        with:
-          path: ~/.cache/slipstream-tests
-          key: releases-${{ matrix.python }}-${{ github.run_id }}
-          restore-keys: releases-${{ matrix.python }}-
       - run: bash .ci/run
       - run: make docs
 

@@ -19,6 +19,7 @@ from slipstream.nets.acting import choose_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.nets.policy import Policy, flatten, initialize
+from slipstream.nets.torch_forward import make_torch_forward
 from slipstream.store.clipping import clip_gradient, count_clipping
 from slipstream.store.counters import ROW, Counter
 from slipstream.workers.updates.autograd import Backward

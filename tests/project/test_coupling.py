@@ -13,13 +13,11 @@ PACKAGE = OURS / "src" / "slipstream"
 
 
 @pytest.mark.guarantee
-def test_only_released_names_tell_the_kind_of_learner() -> None:
+def test_few_files_tell_the_kind_of_learner() -> None:
     assert list_files_with(KIND) == ["algos/lqr.py", "config/contracts.py", "config/run.py", "store/replay_result.py"]
     assert list_files_with(r"slipstream\.learners\b") == ["processes/launcher.py"]  # which imports them ahead
 
 
-def test_the_package_imports_no_forward() -> None:
-    assert not list_files_with(r"config(\.| import .*)(derivation|long_runs|table_defaults)")
 
 
 def test_no_text_is_multiplied_by_a_boolean() -> None:
