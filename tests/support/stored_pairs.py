@@ -48,11 +48,17 @@ BATCH_FACTORIES = [  # newest first
 Pairs = dict[str, np.ndarray]
 
 
+def read_options(run: Path) -> dict[str, Any]:
+    return yaml.safe_load((run / "config.yaml").read_text())
+
+
 def list_policies(folder: Path) -> list[Path]:
     """List the runs in a folder, their named checkpoints, proofs and past versions, and the policy file beside it."""
     runs = [checkpoints.parent for checkpoints in folder.rglob("checkpoints")]
     patterns = "checkpoints/[a-z]*", "proof/*", "pool/*.safetensors"
     others = [path for run in runs for pattern in patterns for path in run.glob(pattern)]
+    # A run with `base` may deliver its controller, and then only a checkpoint acts by the network.
+    others += [max(run.glob("checkpoints/[0-9]*")) for run in runs if read_options(run).get("base")]
     return sorted([*runs, *others, *folder.parent.glob(f"{folder.name}.safetensors")])
 
 
@@ -180,7 +186,7 @@ def write_pairs(folder: Path) -> None:
     with tempfile.TemporaryDirectory() as temporary:
         place = shutil.copytree(folder.parent, Path(temporary, "copy"))
         os.chdir(place)
-        options = yaml.safe_load(min((place / folder.name).rglob("config.yaml")).read_text())
+        options = read_options(min((place / folder.name).rglob("config.yaml")).parent)
         for path in list_policies(place / folder.name):
             name = path.relative_to(place).as_posix()
             arrays |= {f"{name}|{entry}": array for entry, array in record(path, options).items()}
