@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-import subprocess
 from contextlib import suppress
 from importlib.util import find_spec
-from pathlib import Path
 
 import pytest
 
-from benchmarks.structure.plans import ALGORITHMS, draw_inputs
+from benchmarks.structure.plans import draw_inputs
 from slipstream.errors import ConfigError
 from slipstream.planning.catalogue import list_decisions, list_procedures
-from slipstream.planning.decisions.board_games import BOARD_GAME_DECISIONS
-from slipstream.planning.defaults import derive
 from slipstream.planning.plan import OptionSource
 from slipstream.planning.resolver import resolve
-
 
 
 def test_names_are_unique_and_benchmarks_exist() -> None:
@@ -38,5 +33,3 @@ def test_each_derived_option_names_a_decision_that_declares_it() -> None:
                     assert option in declared[origin.decision], seed
                     taken.add(origin.decision)
     assert len(taken) > 60
-
-

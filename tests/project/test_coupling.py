@@ -18,8 +18,6 @@ def test_few_files_tell_the_kind_of_learner() -> None:
     assert list_files_with(r"slipstream\.learners\b") == ["processes/launcher.py"]  # which imports them ahead
 
 
-
-
 def test_no_text_is_multiplied_by_a_boolean() -> None:
     for file in PACKAGE.rglob("*.py"):
         assert not re.findall(
