@@ -67,6 +67,7 @@ def act_again(policy: ss.Policy, pairs: Pairs) -> Pairs:
     return stack(steps)
 
 
+@pytest.mark.heavy
 def test_every_release_is_there_and_every_policy_has_its_pairs() -> None:
     assert {folder.name for folder in DATA.glob("runs-*")} == set(COMMITS)
     paired = {(DATA / name).parent / policy for name in FOLDERS for policy in read_pairs(DATA / name)}

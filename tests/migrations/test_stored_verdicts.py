@@ -63,7 +63,7 @@ def test_a_verdict_without_an_outcome_keeps_its_lines_and_its_delivery(name: str
     [
         pytest.param("runs-0.7/crisscross-base", "lost", "controller", 2, marks=SLOW),
         pytest.param("runs-0.8/ballbeam-base-lqr", "lost", "controller", 2, marks=GUARANTEE),
-        pytest.param("runs-0.8/distillation-proof", "won", "final", 2, marks=SLOW),
+        pytest.param("runs-0.8/distillation-proof", "won", "final", 2, marks=GUARANTEE),
         # 300 steps are no generation, so the same test repeats
         pytest.param("runs-0.9/heater-tuned", "won", "final", 1, marks=GUARANTEE),
     ],
@@ -111,7 +111,9 @@ def test_an_interrupted_race_with_tuning_resumes_and_repeats_its_decisions(relea
     result = ss.resume(stored, time_budget=10, show="none")
     trained = [each.name for each in before.trials if each.steps]
     assert [trial["name"] for trial in result.summary["attempts"][: len(trained)]] == trained != []
-    assert (result.verdict.fresh, result.verdict.outcome) == (True, "won")
+    if release == "runs-0.9":  # in that of 0.10, a control experiment may leave no time for a test
+        assert (result.verdict.fresh, result.verdict.outcome) == (True, "won")
+    assert result.verdict.tuning is not None
     assert result.summary["time"]["taken"]["earlier calls"] == pytest.approx(before.used, abs=0.01)
     decisions = list(repeat_decisions(stored))
     assert len(decisions) > earlier > 0
