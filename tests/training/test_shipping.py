@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import zipfile
 from collections import Counter
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -76,6 +77,44 @@ def test_what_git_tracks_is_shipped_unless_rayignore_lists_it(folder: Path) -> N
     assert list_shipped(folder) == {"plant.py", "solver"}
 
 
+def test_links_and_inner_repositories_keep_the_rules_around_them(folder: Path) -> None:
+    for name in ("inner/a.py", "inner/a.key", "inner/tracked.key", "inner/own", "../store/b.csv", "../store/b.key"):
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).touch()
+    (folder / "store").symlink_to("../store")
+    (folder / "link.txt").symlink_to("inner/own")
+    (folder / ".gitignore").write_text("*.key")
+    (folder / "inner/.gitignore").write_text("own")
+    for command in (["init", "-q"], ["init", "-q", "inner"], ["-C", "inner", "add", "tracked.key"]):
+        subprocess.run(["git", *command], cwd=folder, check=True)
+    assert list_shipped(folder) == {*SHIPPED, "inner/a.py", "inner/tracked.key", "store/b.csv"}
+
+
+def test_a_folder_of_a_repository_arrives_unless_it_is_ignored_itself(folder: Path) -> None:
+    for name in ("empty", "logs", "private"):
+        (folder / name).mkdir()
+    (folder / "logs/a.log").touch()
+    (folder / ".gitignore").write_text("*.log\nprivate/")
+    subprocess.run(["git", "init", "-q"], cwd=folder, check=True)
+    manifest = Project([folder]).manifest
+    assert {f"{folder}/empty", f"{folder}/logs"} <= set(manifest.listings)
+    assert set(manifest.ignored) == {f"{folder}/private", f"{folder}/logs/a.log"}
+    assert f"an ignore file of the repository {folder} lists it" in manifest.explain_ignored("no 'logs/a.log'")
+
+
+@pytest.mark.parametrize("fault", ["no program", "damaged index"])
+def test_nothing_is_shipped_if_git_fails(fault: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    subprocess.run(["git", "init", "-q"], cwd=folder, check=True)
+    if fault == "no program":
+        monkeypatch.setenv("PATH", str(folder))
+    else:
+        (folder / ".git/index").write_text("damaged")
+    with pytest.raises(ss.ConfigError, match=r"nothing is shipped, as Git .*RAY_RUNTIME_ENV_IGNORE_GITIGNORE=1"):
+        Project([folder])
+    monkeypatch.setenv("RAY_RUNTIME_ENV_IGNORE_GITIGNORE", "1")
+    assert list_shipped(folder) == set(SHIPPED)
+
+
 def test_a_job_from_a_url_is_kept_by_the_contents_that_it_began_with(tmp_path: Path) -> None:
     places = []
     for session, code in enumerate(["first", "second", "first"]):
@@ -130,6 +169,27 @@ def test_a_subfolder_ships_what_git_does_not_ignore(tmp_path: Path, monkeypatch:
         assert list_shipped(code) == {name for name in listed if ".gitignore" not in name}, rules
         sizes.add(len(listed))
     assert len(sizes) > 10
+
+
+@pytest.mark.skipif(not shutil.which("git"), reason="Git is the reference")
+def test_rayignore_withholds_all_that_git_would(tmp_path: Path) -> None:
+    code = tmp_path / "code"
+    for place in (code / "sim", code / "sim/b", code / "b/a.key"):
+        place.mkdir(parents=True)
+        for name in NAMES:
+            (place / name).touch()
+    subprocess.run(["git", "init", "-q", "--bare", tmp_path / "reference"], check=True)
+    command = ["git", "--git-dir=../reference", "--work-tree=.", "ls-files", "-zo", "-X", ".rayignore"]
+    rng = np.random.default_rng(0)
+    equal = 0
+    for _ in range(100):
+        rules = draw_rules(rng).replace("*[/", "*/")  # pathspec knows no slash within brackets
+        (code / ".rayignore").write_text(rules)
+        listed = set(subprocess.check_output(command, cwd=code, text=True).split("\0")) - {"", ".rayignore"}
+        with suppress(ss.ConfigError):
+            assert list_shipped(code) <= listed, rules
+            equal += list_shipped(code) == listed
+    assert equal > 60
 
 
 @pytest.mark.parametrize(

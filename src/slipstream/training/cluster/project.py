@@ -41,7 +41,7 @@ class Manifest:
     Attributes:
         roots: the packed folders, of which none contains another.
         left_out: their other files and folders.
-        ignored: the file with the rule, for those that a rule has left out.
+        ignored: what holds the rule, for those that a rule has left out.
         too_large: the `sample_file` of those that only their size has left out.
         inodes: of the files, by which a node knows a shared file system.
         listings: the names in each folder.
@@ -95,8 +95,8 @@ class Project:
         """Leave out an entry if a rule ignores it, and tell whether one does."""
         if source := self.rules.find_source(entry):
             self.manifest.left_out.append(str(entry))
-            self.manifest.ignored[str(entry)] = str(source)
-        return source is not None
+            self.manifest.ignored[str(entry)] = source
+        return bool(source)
 
     def _add_folder(self, folder: Path) -> None:
         entries = []
