@@ -303,13 +303,16 @@ def test_nothing_is_left_of_a_failure(kind: type[Odd], name: str, odd: Path, tmp
 
 
 @pytest.mark.trains
-def test_encoder_that_fails(odd: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_encoder_that_fails(
+    odd: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
     program = tmp_path / "ffmpeg"
     program.write_text("#!/bin/sh\ncat >/dev/null\necho no room >&2\nexit 1\n")
     program.chmod(0o755)
-    monkeypatch.setattr(imageio_ffmpeg, "get_ffmpeg_exe", lambda: str(program))
-    with pytest.raises(ss.RunFailed, match="no room"):
+    monkeypatch.setenv("IMAGEIO_FFMPEG_EXE", str(program))
+    with pytest.raises(ss.RunFailed, match="ffmpeg could not write the video"):
         ss.record_video(odd, 1, env=Odd, out=tmp_path / "a.mp4")
+    assert "no room" in capfd.readouterr().err
     assert os.listdir(tmp_path) == ["ffmpeg"]
 
 
@@ -446,3 +449,18 @@ def test_frames_are_written_as_they_come(suffix: str, tmp_path: Path) -> None:
             assert time.monotonic() < deadline
         assert name not in os.listdir(tmp_path)
     assert os.listdir(tmp_path) == [name]
+
+
+@pytest.mark.parametrize("suffix", ["mp4", "gif"])
+@pytest.mark.parametrize("frames", [1, 200])
+def test_a_video_that_ffmpeg_cannot_write_is_an_error(suffix: str, frames: int, tmp_path: Path) -> None:
+    """One frame fits into the pipe, so only the end can tell."""
+
+    def record() -> None:
+        with encoder.open_video(tmp_path / f"gone/a.{suffix}", 25) as film:
+            (tmp_path / "gone").rmdir()
+            for _ in range(frames):
+                film.add(np.zeros((100, 100, 3), np.uint8))
+
+    with pytest.raises(ss.RunFailed, match=r"^ffmpeg could not write the video: .*$"):
+        record()

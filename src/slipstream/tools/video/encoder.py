@@ -7,21 +7,27 @@ from __future__ import annotations
 
 import importlib
 import os
-import subprocess
-import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO, cast
+from typing import Any
 
 import numpy as np
 
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Array
 from slipstream.system.files import replace_path
-from slipstream.system.processes import OWN_GROUP_FLAGS
 
 FASTEST_GIF = 50.0  # frames a second: browsers show shorter delays than 0.02 s as 0.1 s
+FAILURE = "ffmpeg could not write the video"
+CAUSE = "ffmpeg has printed the cause, such as a full disk, to stderr"
+# A palette per frame, so that encoding need not wait for the last frame.
+PALETTE = "split[a][b];[a]palettegen=stats_mode=single[p];[b][p]paletteuse=new=1:dither=none"
+COMMON_OPTIONS: dict[str, Any] = {"quality": None, "macro_block_size": 1, "ffmpeg_log_level": "error"}
+KINDS: dict[str, dict[str, Any]] = {  # how ffmpeg writes each suffix; every browser plays them
+    ".mp4": {"codec": "libx264", "output_params": ["-crf", "20", "-movflags", "+faststart"]},
+    ".gif": {"codec": "gif", "pix_fmt_out": "pal8", "output_params": ["-vf", PALETTE, "-gifflags", "-transdiff"]},
+}
 
 
 def check(out: Path) -> None:
@@ -68,102 +74,47 @@ class Film:
     """A pipe of frames through ffmpeg to a file."""
 
     def __init__(self, path: Path, fps: float) -> None:
-        self.path, self.fps, self.frames = path, fps, 0
-        self.even = path.suffix == ".mp4"  # H.264 needs it: odd sizes get a row or column more
+        self.path = path.resolve()  # ffmpeg takes the beginning of `a:b.mp4` for a protocol
+        self.fps = fps
+        self.frames = 0
         self.shape: tuple[int, ...] = ()
-        self.process: subprocess.Popen[bytes] | None = None
-        self.said = tempfile.TemporaryFile()  # noqa: SIM115  (a pipe nobody reads would fill)
+        self.writer: Generator[None, bytes | None, None] | None = None
 
     def add(self, frame: Array) -> None:
         """Encode one frame, uint8 `[height, width, 3]`."""
-        height, width = frame.shape[:2]
-        if self.even:
-            frame = np.pad(frame, ((0, height % 2), (0, width % 2), (0, 0)), "edge")
-        if self.process is None:
-            self.shape, self.process = frame.shape, self._start(*frame.shape[:2])
+        import imageio_ffmpeg
+
+        if self.path.suffix == ".mp4":  # H.264 needs even sizes, and the library would scale the image
+            frame = np.pad(frame, ((0, frame.shape[0] % 2), (0, frame.shape[1] % 2), (0, 0)), "edge")
+        self.shape = self.shape or frame.shape
         if frame.shape != self.shape:
             raise RunFailed(f"the environment's images changed their size from {self.shape} to {frame.shape}")
         try:
-            cast(BinaryIO, self.process.stdin).write(frame.tobytes())
-        except BrokenPipeError:
-            raise self._make_ffmpeg_error() from None
-        self.frames += 1
-
-    def _start(self, height: int, width: int) -> subprocess.Popen[bytes]:
-        import imageio_ffmpeg
-
-        try:
-            program = imageio_ffmpeg.get_ffmpeg_exe()
+            if self.writer is None:
+                options = COMMON_OPTIONS | KINDS[self.path.suffix]
+                self.writer = imageio_ffmpeg.write_frames(self.path, frame.shape[1::-1], fps=self.fps, **options)
+                self.writer.send(None)
+            self.writer.send(frame.tobytes())
         except RuntimeError as e:
             raise ConfigError(f"a video needs ffmpeg: {e}") from None
-        return subprocess.Popen(
-            [
-                program,
-                "-y",
-                "-v",
-                "error",
-                "-f",
-                "rawvideo",
-                "-pix_fmt",
-                "rgb24",
-                "-s",
-                f"{width}x{height}",
-                "-r",
-                f"{self.fps:.10g}",
-                "-i",
-                "-",
-                *KINDS[self.path.suffix],
-                str(self.path.resolve()),
-            ],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=self.said,
-            start_new_session=True,  # Ctrl-C must reach this process only
-            creationflags=OWN_GROUP_FLAGS,
-        )
-
-    def _make_ffmpeg_error(self) -> RunFailed:
-        cast(subprocess.Popen[bytes], self.process).wait()
-        self.said.seek(0)
-        return RunFailed(f"ffmpeg could not write the video: {self.said.read().decode(errors='replace').strip()}")
+        except OSError as e:
+            raise RunFailed(f"{FAILURE}: {str(e).splitlines()[0]}; {CAUSE}") from None
+        self.frames += 1
 
     def finish(self) -> None:
-        """Flush the frames that remain in the encoder."""
-        process = cast(subprocess.Popen[bytes], self.process)
-        try:
-            cast(BinaryIO, process.stdin).close()
-        except BrokenPipeError:
-            raise self._make_ffmpeg_error() from None
-        if process.wait() != 0:
-            raise self._make_ffmpeg_error()
+        """Flush the encoder, and read the file back, since the library ignores ffmpeg's exit code."""
+        import imageio_ffmpeg
+
+        self.close()
+        frames = 0
+        with suppress(OSError, RuntimeError):  # it is no video
+            # Unlike `count_frames_and_secs`, this leaves the terminal's input alone.
+            reader = imageio_ffmpeg.read_frames(self.path, "gray", bits_per_pixel=8)
+            frames = sum(isinstance(item, bytes) for item in reader)
+        if frames < self.frames:
+            raise RunFailed(f"{FAILURE}: it has {frames:,} of {self.frames:,} frames; {CAUSE}")
 
     def close(self) -> None:
-        """Release everything, in whatever state it is."""
-        if self.process is not None and self.process.poll() is None:
-            self.process.kill()
-            self.process.wait()
-        self.said.close()
-
-
-KINDS = {  # how ffmpeg writes each suffix; every browser plays them
-    ".mp4": [
-        "-an",
-        "-c:v",
-        "libx264",
-        "-crf",
-        "20",
-        "-pix_fmt",
-        "yuv420p",
-        "-movflags",
-        "+faststart",
-    ],  # every browser plays it
-    # A palette per frame, so that encoding need not wait for the last frame.
-    ".gif": [
-        "-vf",
-        "split[a][b];[a]palettegen=stats_mode=single[p];[b][p]paletteuse=new=1:dither=none",
-        "-gifflags",
-        "-transdiff",
-        "-loop",
-        "0",
-    ],
-}
+        """End ffmpeg, in whatever state it is."""
+        if self.writer is not None:
+            self.writer.close()
