@@ -6,6 +6,7 @@ traceback when the disk is full; here each look is written at once, whole or not
 
 from __future__ import annotations
 
+import io
 import os
 import socket
 import time
@@ -18,7 +19,6 @@ from numpy.typing import NDArray
 from slipstream.config.values import Json
 from slipstream.rollout import Array
 from slipstream.watch.append import Appender
-from slipstream.watch.event_records import frame_record
 
 TAGS = {
     "return_interval": "episode/return",
@@ -111,8 +111,10 @@ class Events:
         """Open `directory/tensorboard`. Points at or after `purge_step` of an earlier part are hidden."""
         from tensorboard.compat.proto.event_pb2 import Event, SessionLog
         from tensorboard.compat.proto.summary_pb2 import HistogramProto, Summary
+        from tensorboard.summary.writer.record_writer import RecordWriter
 
         self.Event, self.Summary, self.Histogram = Event, Summary, HistogramProto
+        self.RecordWriter = RecordWriter
         room = directory / "tensorboard"
         room.mkdir(exist_ok=True)
         # the names sort in the order of the parts of a run
@@ -126,7 +128,9 @@ class Events:
             self._add(Event(wall_time=time.time(), step=purge_step, session_log=start))
 
     def _add(self, event: Any) -> None:
-        self.file.add(frame_record(event.SerializeToString()))
+        record = io.BytesIO()
+        self.RecordWriter(record).write(event.SerializeToString())
+        self.file.add(record.getvalue())
 
     def write_scalars(self, metrics: Json) -> None:
         """Write one point of each metric."""
