@@ -83,7 +83,7 @@ def test_a_name_is_printed_to_a_log_file_of_windows() -> None:
     file = io.BytesIO()
     view = Plain(io.TextIOWrapper(file, "cp1252", newline=""), 0)
     view.say("PPO, γ 0.9")
-    assert file.getvalue() == b"PPO, gamma 0.9\n"
+    assert file.getvalue() == b"PPO, ? 0.9\n"
 
 
 class Weather(gym.Env):

@@ -341,10 +341,6 @@ def make_view(mode: str, title: str, total_steps: int, handle: Any = None) -> Vi
 
 
 def fit_to_stream(text: str, stream: TextIO) -> str:
-    """Replace the letters that a stream cannot encode, as a log file on Windows cannot encode Greek ones."""
+    """Write `?` for what a stream cannot encode, such as Greek in a log file on Windows. The stream is the user's."""
     encoding = getattr(stream, "encoding", None) or "utf-8"
-    try:
-        text.encode(encoding)
-    except UnicodeEncodeError:
-        return text.replace("γ", "gamma").encode(encoding, "replace").decode(encoding)
-    return text
+    return text.encode(encoding, "replace").decode(encoding)
