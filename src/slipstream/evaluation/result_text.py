@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from slipstream.digits import format_figure
+from slipstream.display import align_columns
 from slipstream.evaluation import traffic_baselines
 from slipstream.evaluation.result import Evaluation
 from slipstream.verdict.statistics.comparison import Comparison, describe_reduction
@@ -73,15 +74,17 @@ def _format_info(e: Evaluation) -> list[str]:
         rows[name] = e.info_ranges[name]
         if e.against is not None and name in e.against_info_ranges:
             rows[f"{name}, of {e.against.name}"] = e.against_info_ranges[name]
-    lines = [
-        f"info {name:<{max(map(len, rows))}}  "
-        + "  ".join(f"{key} {format_figure(value, 2)}" for key, value in row.items() if key != "fraction")
-        + (f"  in the {100 * row['fraction']:.3g} % of the steps that have it" if "fraction" in row else "  in a step")
-        for name, row in rows.items()
-    ]
+    lines = align_columns([[f"info {name}", _describe_range(row)] for name, row in rows.items()])
     if len(e.info_ranges) > MAX_SHOWN_INFOS:
         lines.append("--json has the other numbers of info, and --metrics chooses figures of an episode")
     return lines
+
+
+def _describe_range(row: dict[str, float]) -> str:
+    figures = "  ".join(f"{key} {format_figure(value, 2)}" for key, value in row.items() if key != "fraction")
+    if "fraction" in row:
+        return f"{figures}  in the {100 * row['fraction']:.3g} % of the steps that have it"
+    return f"{figures}  in a step"
 
 
 def _describe_feasibility(e: Evaluation) -> str:
@@ -93,8 +96,7 @@ def _describe_feasibility(e: Evaluation) -> str:
 def _format_scenarios(e: Evaluation) -> list[str]:
     rows = [list(e.scenarios[0]), *(list(row.values()) for row in e.scenarios[:MAX_SHOWN_ROWS])]
     table = [[format_figure(cell) if isinstance(cell, float) else str(cell) for cell in row] for row in rows]
-    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-    lines = ["  ".join(map(str.ljust, cells, widths)).rstrip() for cells in table]
+    lines = align_columns(table)
     return [*lines, "--json has the other rows"] if len(e.scenarios) > MAX_SHOWN_ROWS else lines
 
 

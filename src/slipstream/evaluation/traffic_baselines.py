@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.config.run import Hierarchy, Run, UserObjects
+from slipstream.display import align_columns
 from slipstream.errors import ConfigError
 from slipstream.evaluation.episodes import ENDLESS, play_episodes, require_completed
 from slipstream.evaluation.player_setup import PlayerSetup, Schedule
@@ -68,9 +69,9 @@ def _run_episode(policy: Policy, rows: Any, seed: int, deterministic: bool) -> F
 
 def format_table(figures: dict[str, Figures]) -> str:
     """Format the result of `compare` as text."""
-    width = max(map(len, figures))
-    lines = [" " * width + "".join(f"{heading:>13}" for heading, _ in COLUMNS.values())]
+    rows = [["", *(heading for heading, _ in COLUMNS.values())]]
     for name, own in figures.items():
-        lines.append(f"{name:<{width}}" + "".join(f"{own[key]:>13{form}}" for key, (_, form) in COLUMNS.items()))
+        rows.append([name, *(format(own[key], form) for key, (_, form) in COLUMNS.items())])
+    lines = align_columns(rows, right=range(1, len(COLUMNS) + 1))
     note = "Means over the same episodes. Delay is time lost on the road plus the wait to enter it, for each vehicle."
     return "\n".join([*lines, note])

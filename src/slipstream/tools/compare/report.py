@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
+from slipstream.display import align_columns
 from slipstream.tools.compare import answer
 from slipstream.tools.compare.curves import list_cost_charts, list_learning_charts
 from slipstream.tools.compare.statistics import GridResult
@@ -18,7 +19,7 @@ def format_answer(c: GridResult) -> list[str]:
     """Format the answer, its table and the warnings as lines for a terminal."""
     ranking = build_ranking_table(c)
     lines = [answer.state_answer(c), f"{answer.format_title(c)}. {answer.describe_test(c)}".strip()]
-    lines += ["", *_align_rows(ranking.rows), ranking.about]
+    lines += ["", *align_columns(ranking.rows), ranking.about]
     if warnings := answer.list_warnings(c):
         lines += ["", *(f"warning: {text}" for text in warnings)]
     return lines
@@ -28,13 +29,8 @@ def format_text(c: GridResult) -> list[str]:
     """Format the answer and the tables of training as lines for a terminal."""
     lines = format_answer(c)
     for table in build_training_tables(c):
-        lines += ["", f"{table.title}. {table.about}" if table.about else table.title, *_align_rows(table.rows)]
+        lines += ["", f"{table.title}. {table.about}" if table.about else table.title, *align_columns(table.rows)]
     return lines
-
-
-def _align_rows(rows: Sequence[Sequence[str]]) -> list[str]:
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
 
 
 def _list_later_tables(c: GridResult) -> list[Table]:

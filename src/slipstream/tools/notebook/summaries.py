@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from slipstream.config.values import Json
+from slipstream.display import align_columns
 from slipstream.evaluation.ending import MAX_COLUMNS, summarize_verdict
 from slipstream.evaluation.result import Evaluation
 from slipstream.evaluation.result_text import format_evaluation
@@ -43,8 +44,7 @@ class Trials(list[Json]):
         if not self:
             return "no trials, as the run had no time budget"
         rows = [leaderboard.HEAD, *map(leaderboard.format_trial, self)]
-        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-        return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
+        return "\n".join(align_columns(rows))
 
 
 def list_trials(directory: Path) -> Trials:

@@ -14,6 +14,7 @@ from slipstream.config.run import Run
 from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.config.yaml_files import SEARCH_HEADING, to_yaml
 from slipstream.digits import format_figure
+from slipstream.display import align_columns
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.planning.search_ranges import Choice, SearchRange
 from slipstream.store.checkpoint import write_file
@@ -144,8 +145,7 @@ def format_table(candidates: list[Checked], shares: dict[str, float], metric: Me
         ]
         for c in candidates
     ]
-    widths = [max(len(row[i]) for row in [head, *rows]) for i in range(len(head))]
-    lines = ["  ".join(word.ljust(w) for word, w in zip(row, widths, strict=True)).rstrip() for row in [head, *rows]]
+    lines = align_columns([head, *rows])
     mattered = ", ".join(f"{n.rpartition('.')[2]} {100 * share:.0f} %" for n, share in shares.items())
     return [*lines, *([f"what mattered: {mattered}"] if mattered else [])]
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from slipstream.config.files import write_file
 from slipstream.config.values import Json
+from slipstream.display import align_columns
 from slipstream.store.delivery import UNREADABLE
 from slipstream.verdict.decision import StressResult
 from slipstream.verdict.perturbations import ARGUMENTS, UNCHANGED, Stress, format_range, format_size
@@ -97,9 +98,7 @@ class Margins:
         return cells if self.ranges else []
 
     def __str__(self) -> str:
-        cells = self.list_cells()
-        widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-        table = "".join("  ".join(map(str.ljust, row, widths)).rstrip() + "\n" for row in cells)
+        table = "".join(f"{line}\n" for line in align_columns(self.list_cells()))
         return "\n".join([self.describe_unchanged(), "", *filter(None, [table]), *self.notes, NO_PROOF])
 
 

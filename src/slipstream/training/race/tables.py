@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 
 from slipstream.digits import format_figure
+from slipstream.display import align_columns
 from slipstream.training.race.scheduling.ledger import Bracket, Ledger, TrialRecord
 from slipstream.training.race.scheduling.standings import rank_trials
 from slipstream.watch.terminal import format_duration
@@ -19,7 +20,7 @@ def format_live_table(ledger: Ledger, bracket: Bracket, running: dict[int, int],
     position = f"round {bracket.round + 1}"
     trials = rank_trials(ledger.get_trials(bracket.numbers))
     trials.sort(key=lambda trial: (trial.number != ledger.best, trial.number not in running))
-    rows = [("    trial", "steps", "validation return", "")]
+    rows = [("    trial", "     steps", "validation return", "")]  # room for the steps to grow in place
     for trial in trials[:MAX_ROWS]:
         mark = "*" if trial.number == ledger.best else " "
         steps = running.get(trial.number, trial.steps)
@@ -28,11 +29,8 @@ def format_live_table(ledger: Ledger, bracket: Bracket, running: dict[int, int],
         state = "training" if trial.number in running else _describe_state(trial, bracket)
         rows.append((f"{mark}{trial.number:>2} {trial.name}", f"{steps:,}" if steps else "", score, state))
     rows += [(f"    {name}", "", format_figure(score), "") for name, score in ledger.rules.items()]
-    width = min(MAX_NAME, max(len(row[0]) for row in rows))
     lines = [f"{format_duration(now)} of {format_duration(ledger.seconds)}, {position}; * has the best checkpoint"]
-    lines += [
-        f"{name[:width]:<{width}} {steps:>11} {score:>18}  {state}".rstrip() for name, steps, score, state in rows
-    ]
+    lines += align_columns([[name[:MAX_NAME], *cells] for name, *cells in rows], right=(1, 2))
     if len(trials) > MAX_ROWS:
         lines.append(f"    and {len(trials) - MAX_ROWS} more")
     return "\n".join(lines)
@@ -61,8 +59,7 @@ def format_standings(ledger: Ledger, bracket: Bracket) -> str:
         rows[-1][0] += f" {INFEASIBLE}" if trial.violation else ""
     for name, score in ledger.rules.items():
         rows.append([f"    {name}", *[format_figure(score)] * columns])
-    first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
-    lines = ["  ".join([name.ljust(first), *map(str.rjust, cells, widths)]).rstrip() for name, *cells in rows]
+    lines = align_columns(rows, right=range(1, columns + 1))
     if len(trials) > MAX_ROWS:
         lines.append(f"    and {len(trials) - MAX_ROWS} more")
     return "\n".join(lines)
