@@ -9,7 +9,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.request import find_foreign_options, list_algorithms_with
 from slipstream.config.run import Run
 from slipstream.config.values import Json, nest_options
-from slipstream.config.yaml_files import read_yaml
+from slipstream.config.yaml_files import read_shipped_yaml
 from slipstream.errors import ConfigError, format_one_line
 from slipstream.planning.completion import complete_run
 from slipstream.planning.features import list_features
@@ -26,7 +26,7 @@ NAMED_BY_ALGORITHM = ("LQR", "MBPG", "evolution strategy", "off-policy")
 
 def load_portfolio() -> Json:
     """Load the sections of options of each candidate, in their order."""
-    return dict(read_yaml(Path(__file__).with_suffix(".yaml")))
+    return dict(read_shipped_yaml(Path(__file__).with_suffix(".yaml")))
 
 
 def load_least_steps() -> dict[str, int]:

@@ -12,7 +12,7 @@ from typing import Any
 from slipstream.config.registry import find_algorithm, get_defaults_name, list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.values import Json, flatten_options
-from slipstream.config.yaml_files import read_yaml
+from slipstream.config.yaml_files import read_shipped_yaml
 
 OWN_TORSO = ""  # stands for one that is given as an object, and so has no name
 
@@ -167,4 +167,4 @@ def merge_options(below: Json, above: Json) -> Json:
 def _load_presets() -> dict[str, Json]:
     """Load the presets, keyed by environment id or by a pattern of ids."""
     files = sorted(Path(__file__).parent.glob("*.yaml"))
-    return {name: options for file in files for ids, options in read_yaml(file).items() for name in str(ids).split()}
+    return {name: options for file in files for ids, options in read_shipped_yaml(file).items() for name in str(ids).split()}
