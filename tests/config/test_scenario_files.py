@@ -28,12 +28,14 @@ LISTS = {
 SAVED = {
     "plain.csv": TABLE.encode(),
     "excel.CSV": TABLE.replace("\n", "\r\n").encode("utf-8-sig"),
-    "german.csv": TABLE.replace(",", ";").replace("1.5", "1,5").encode("cp1252"),
-    "unicode.txt": TABLE.replace(",", "\t").encode("utf-16"),
+    "german.csv": TABLE.replace(",", ";").replace("1.5", "1,5").encode(),
+    "tabs.txt": TABLE.replace(",", "\t").encode(),
+    "declared.csv": f"sep=;\r\n{TABLE.replace(',', ';')}".encode("utf-8-sig"),
+    "stray.csv": b"Weeks at 20 \xb0C\n" + TABLE.encode(),
     "titled.csv": f"Weeks of 2024,,,,\n\n{TABLE},,,,\n".encode(),
     "typed.csv": TABLE.replace(",", ", ").replace("name", "Name").replace("train", "Training").encode(),
     "plain.yaml": yaml.safe_dump(LISTS).encode(),
-    "exponent.yml": yaml.safe_dump(LISTS).replace("1.5", "15e-1").encode("utf-16"),
+    "exponent.yml": yaml.safe_dump(LISTS).replace("1.5", "15e-1").encode("utf-8-sig"),
     "plain.json": json.dumps(LISTS).encode(),
 }
 
@@ -56,7 +58,7 @@ def test_random_tables_are_read_as_they_were_written(tmp_path: Path) -> None:
         columns = rng.sample(["week", "load", "site", "Größe", "wind speed"], rng.randint(1, 4))
         values = [rng.randint(-9999, 9999), rng.gauss(0, 1e-5), True, "north", 'a, "b"; c', "2024-01-05", [1, 2.5]]
         rows = [{column: rng.choice(values) for column in columns}] * rng.randint(1, 6)
-        with file.open("w", newline="", encoding=rng.choice(["utf-8", "utf-16", "cp1252"])) as stream:
+        with file.open("w", newline="", encoding=rng.choice(["utf-8", "utf-8-sig"])) as stream:
             writer = csv.DictWriter(stream, columns, delimiter=rng.choice(",;\t") if len(columns) > 1 else ",")
             writer.writeheader()
             writer.writerows(rows)
@@ -84,7 +86,12 @@ def test_a_damaged_file_is_read_or_refused(tmp_path: Path) -> None:
         ("1,2\n3,4\n", "no header"),
         ("name,week\na,1,5\n", "line 2 has 3 cells"),
         ('name,load\na,"1,500"\n', "thousands separator"),
-        ("name;load;share\na;1.250;0,5\nb;1.5;0\n", "line 2: '1.250' in load may have a decimal mark or a thousands"),
+        ("name;load;share\na;1.250;0,5\nb;1.5;0\n", "line 2: load is '1.250', which may have a decimal mark"),
+        ("name;hours\na;1.250\nb;950\n", "line 2: hours is '1.250', which .*; write 1.2500 or 1250"),
+        ("month\n07\n08\n", "line 2: month is '07', .*; write 7, or '07' in single quotes"),
+        ('"name","meter"\n"a","12E4"\n', "line 2: meter is '12E4', .*; write 120000, or '12E4' in single quotes"),
+        ('name,hours\na,"x\nb,4\n', "line 2 is not valid CSV .*quotation marks"),
+        ("name,hours\na,1\nb;4\n", "line 3 has 1 cells"),
         ("week,options.week\n1,2\n", "mean the same"),
         ("name,load\na,1\nb,(7)\n", "in load is no plain number"),
         ("name,split\na,train\nb,\n", "has no split"),
@@ -207,18 +214,14 @@ def test_every_form_of_a_table_gives_the_same_scenarios_or_names_the_cell(tmp_pa
 @pytest.mark.parametrize(
     ("text", "options", "message"),
     [
-        ("name,hours\nshort,1\npartial,4\ntotal,24\n", [1, 4, 24], r"line 4 \(total\) is played"),
         ("name,hours\nshort,1\npartial,4\nTotal:,5\n", [1, 4], r"line 4 \(Total:\) is left out"),
         ("name,hours\na,1\n# 2,4\n# a note\n", [1], r"line 3 .* as a comment"),
-        ("name,hours\na,1\nname,hours\nb,4\n", [1, 4], "line 3 .* repeats the header"),
-        ("name,hours\na,1\n,\nb,4\n,\n", [1, 4], "line 3 .* is empty; [^(]*$"),
+        ("name,hours\na,1\nname,hours\nb,4\n", [1, 4], "^$"),
+        ("name,hours\na,1\n,\nb,4\n,\n", [1, 4], "^$"),
         ("b,4\nname,hours\na,1\n", [1], "line 1 .* the header is line 2"),
-        ('name,hours\na,"x\nb,4\n', ["x\nb,4"], "close its quotation mark"),
         (",hours\nnorth,1\n", [1], "'north' in line 2 reaches no scenario"),
         (",hours\n0,1\n1,4\n", [1, 4], "^$"),
-        ("name;hours\na;1.250\nb;950\n", [1.25, 950], "line 2: the point of '1.250' in hours is read as a decimal"),
         ("name;hours\na;1,250\nb;0,5\n", [1.25, 0.5], "^$"),
-        ('"name","hours","seed"\n"a","12E4",1\n', ["12E4"], "^$"),
         ('"name","hours"\n"a","12"\n', [12], "^$"),
         ("name,hours\na,'010'\nb,12\n", ["010", 12], "^$"),
     ],
@@ -251,8 +254,6 @@ def test_the_index_and_the_dtypes_of_a_data_frame() -> None:
 @pytest.mark.parametrize(
     ("name", "text", "message"),
     [
-        ("a.csv", "name,load,wind\na,1,2\nb,2,3\nc,4,4\n,7,9\n", "line 5 is played, though it is the sum"),
-        ("a.csv", "name,load\na,5\nb,7\nc,3\nAverage,5\n", "is played, though it is the mean"),
         ("a.csv", "name,env_kwarg.size\na,1\nb,7\n", "Did you mean env_kwargs.size"),
         ("a.yaml", "- {name: a, options: {x: 1,5}}\n", "line 1, 5: is read as a key without a value"),
         ("a.yaml", "- {name: a, options: {x:2}}\n", "line 1, x:2: is read as a key without a value"),
@@ -262,9 +263,3 @@ def test_a_likely_slip_gets_a_warning(name: str, text: str, message: str, tmp_pa
     (tmp_path / name).write_text(text)
     with pytest.warns(UserWarning, match=message):
         normalize_scenarios(tmp_path / name)
-
-
-def test_the_booleans_of_a_french_spreadsheet(tmp_path: Path) -> None:
-    (tmp_path / "a.csv").write_text("heater;fur\nVRAI;vrai\nFAUX;faux\n")
-    options = [each["options"] for each in normalize_scenarios(tmp_path / "a.csv")["train"]]
-    assert options == [{"heater": True, "fur": "vrai"}, {"heater": False, "fur": "faux"}]

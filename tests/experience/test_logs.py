@@ -43,7 +43,7 @@ def save_somehow(columns: dict[str, list], rng: random.Random) -> bytes:
     titles = [["Plant 4; line 2, action log"], [], ["exported", "2026-01-01"]][: rng.randrange(4)]
     csv.writer(text := io.StringIO(), **dialect).writerows([*titles, map(case, names), *rows])
     lines = text.getvalue().replace("\r\n", rng.choice(["\n", "\r", "\r\n"]))
-    return lines.encode(rng.choice(["utf-8", "utf-8-sig", "utf-16", "cp1252"]))
+    return lines.encode(rng.choice(["utf-8", "utf-8-sig", "cp1252"]))  # the last differs only in what is not read
 
 
 @pytest.mark.filterwarnings("ignore:.*log.csv")
@@ -80,6 +80,7 @@ def test_every_way_of_saving_gives_the_same_steps(tmp_path: Path, seed: int) -> 
         (f"{HEADER}\n1,2,3,0", "line 2: the action .* is not in Discrete"),
         (f"{HEADER}\n1,5,2,5,0,0", "line 2 has 6 cells"),
         (f'{HEADER}\n"1,500",2,0,0', "decimal mark or a thousands separator"),
+        (HEADER.replace(",", ";") + "\n950;4;0;0\n1.250;2;0;0", "line 3: obs_0 is '1.250', .*write 1.2500 or 1250"),
         ("PK\x03\x04", "workbook"),
     ],
 )
@@ -127,16 +128,15 @@ def test_a_label_arrives_as_written_from_a_file_and_a_data_frame(tmp_path: Path)
         assert np.flatnonzero(from_frame.ends).tolist() == np.flatnonzero(from_file.ends).tolist() == ends
 
 
-@pytest.mark.parametrize(
-    ("text", "message"),
-    [
-        (f"{HEADER}\n1,2,0,0\noffline\n3,4,0,0\nTotal,6,0,0", r"2 rows are left out.*line 3 \('offline'\)"),
-        (HEADER.replace(",", ";") + "\n1.250;2;0;0\n950;4;0;0", "the point of '1.250' in obs_0"),
-    ],
-)
-def test_a_guess_is_named(tmp_path: Path, text: str, message: str) -> None:
-    with pytest.warns(UserWarning, match=message):
-        assert read(tmp_path, text.encode()).obs[:, 1].tolist() == [2, 4]
+def test_the_rows_that_are_left_out_are_named(tmp_path: Path) -> None:
+    with pytest.warns(UserWarning, match=r"2 rows are left out.*line 3 \('offline'\)"):
+        steps = read(tmp_path, f"{HEADER}\n1,2,0,0\noffline\n3,4,0,0\nTotal,6,0,0".encode())
+    assert steps.obs[:, 1].tolist() == [2, 4]
+
+
+def test_a_log_may_have_spaces_between_its_cells(tmp_path: Path) -> None:
+    steps = read(tmp_path, b"obs_0  obs_1 action reward\n  1.5  2 0 0\n 13.5 -4 1 0\n")
+    assert steps.obs.tolist() == [[1.5, 2], [13.5, -4]]
 
 
 @pytest.mark.trains

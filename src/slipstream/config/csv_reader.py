@@ -1,123 +1,109 @@
-"""Reads CSV as spreadsheets and loggers save it: its encoding, its records and its numbers.
-
-Lists of scenarios and logs both use it, so that a cell means the same in each.
-"""
+"""Finds the header and the rows of a CSV file as spreadsheets and loggers save it, for scenarios and for logs."""
 
 from __future__ import annotations
 
 import codecs
 import csv
+import io
 import itertools
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, abbreviate_value
 
-DELIMITERS = ",;\t|"
-UNCLEAR = "may have a decimal mark or a thousands separator; write it as 1234.5, or give a fraction a fourth decimal"
-GUESS = "is read as a decimal mark; if it separates thousands, save the file without separators"
-SEPARATOR = "\0"  # between the cells of a column that is kept as one text
-TRANSLATIONS = {"wahr": "true", "falsch": "false"}
-# As spreadsheets save them in French, Spanish, Italian, Portuguese and Dutch. In lower case they may be texts.
-CAPITAL_TRANSLATIONS = {
-    **dict.fromkeys(("VRAI", "VERDADERO", "VERO", "VERDADEIRO", "WAAR"), "true"),
-    **dict.fromkeys(("FAUX", "FALSO", "ONWAAR"), "false"),
-}
-EXPONENT = r"(?:[eE][-+]?\d+)?"
-SPACES = "\\s'\u2019"  # which can only separate thousands
-THREE_DECIMALS = re.compile(r"[-+]?[1-9]\d{0,2}([.,])\d{3}")  # its mark may separate thousands
-# The numbers that are written with each decimal mark. Three points make an IP address.
-NUMBERS = {
-    mark: rf"[-+]?(?:\d*[{mark}]\d+|[1-9]\d{{0,2}}(?:(?:[{SPACES}]\d{{3}})+|{groups})(?:[{mark}]\d+)?){EXPONENT}"
-    for mark, groups in ((".", r"(?:,\d{3})+"), (",", r"(?:(?:\.\d{3}){1,2}|(?:\.\d{3})+(?=,))"))
-}
-PATTERNS = {mark: re.compile(number) for mark, number in NUMBERS.items()}
-AROUND = "[ \\[\\]='\"\u2212]*"  # a number in a cell
-# A cell that is a number only with this mark.
-EVIDENCE = {
-    mark: re.compile(rf"(?<![^\0]){AROUND}(?!{NUMBERS[other]}{AROUND}(?![^\0])){NUMBERS[mark]}{AROUND}(?![^\0])")
-    for mark, other in (".,", ",.")
-}
-
-
-def decode_csv(data: bytes) -> str:
-    """Decode the file; raises ConfigError for a workbook."""
-    if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")):
-        raise ConfigError("it is a workbook or an archive; save it as plain CSV, or pass a pandas DataFrame")
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        text = data.decode("utf-16", "replace")
-    elif b"\0" in data[:2]:
-        text = data.decode("utf-16-le" if data[0] else "utf-16-be", "replace")
-    else:
-        try:
-            text = data.decode("utf-8-sig")
-        except UnicodeDecodeError:
-            text = data.decode("cp1252", "replace")
-    return text.replace("\0", "").replace("\ufeff", "").rstrip("\x1a")
-
-
-def split_records(
-    lines: Iterable[str], delimiter: str, skipped: int = 0, is_strict: bool = False
-) -> Iterator[tuple[int, list[str]]]:
-    """Yield the cells of each record after the `skipped` lines, with its last line's number; raises ConfigError."""
-    reader = csv.reader(
-        itertools.islice(lines, skipped, None), delimiter=delimiter, skipinitialspace=True, strict=is_strict
-    )
-    try:
-        for cells in reader:
-            yield skipped + reader.line_num, cells
-    except csv.Error as error:
-        raise ConfigError(f"line {skipped + reader.line_num:,} is not valid CSV ({error})") from None
-
-
-def translate_cell(cell: str) -> str:
-    """Replace a spreadsheet's truth values and its minus sign by the usual ones."""
-    return CAPITAL_TRANSLATIONS.get(cell) or TRANSLATIONS.get(cell.lower(), cell.replace("\u2212", "-"))
+SEPARATORS = "\t;|,"  # in a tie the first wins, as a comma may be a decimal mark
+MAX_TITLE_ROWS = 100
+MAX_TITLE_CHARACTERS = 2**20
+ARCHIVES = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")
+SAVE_AS_UTF8 = 'save the file as "CSV UTF-8"'
+NUMERAL = re.compile(r"[-+]?[.,]?\d[\d.,]*([eE][-+]?\d+)?")
+Record = tuple[int, list[str]]  # the number of its last line, and its cells
 
 
 @dataclass(frozen=True)
-class NumberFormat:
-    """How one file writes its numbers.
+class CsvFile:
+    """A file's `titles` above the header, and its `rows` below it, without empty ones and repeated headers."""
 
-    Attributes:
-        marks: the decimal marks that its clear numbers have; none, one or both.
-        has_semicolons: spreadsheets use those where they use decimal commas.
+    separator: str
+    titles: list[Record]
+    header_line: int
+    header: list[str]
+    rows: Iterator[Record]
+
+    def fit_row(self, line: int, cells: list[str]) -> list[str]:
+        """Return as many cells as the header has; raises ConfigError."""
+        width = len(self.header)
+        if len(cells) == width:
+            return cells
+        if len(cells) == 1 or "".join(cells[width:]).strip():
+            raise ConfigError(
+                f"line {line:,} has {len(cells)} cells, and the header {width}; delete it if it is a note, separate "
+                f"cells by {self.separator!r}, and put a cell that contains this separator in double quotes"
+            )
+        return (cells + [""] * width)[:width]
+
+
+def read_csv(data: bytes, count_known: Callable[[list[str]], int], separators: str = SEPARATORS) -> CsvFile:
+    """Find the table whose header has the most known names; raises ConfigError.
+
+    A byte that is not UTF-8 may stand where it does no harm, so give each text that is used to `check_decoded`.
     """
-
-    marks: str
-    has_semicolons: bool
-
-    @classmethod
-    def from_columns(cls, columns: Iterable[str], delimiter: str) -> NumberFormat:
-        """Find it from columns of cells that `SEPARATOR` joins."""
-        texts = [each for each in columns if "," in each or "." in each]
-        marks = [mark for mark in ".," if any(_shows_mark(each, mark) for each in texts)]
-        return cls("".join(marks), delimiter == ";")
-
-    def is_guess(self, cell: str) -> bool:
-        """Tell whether the point of a cell is taken for a decimal mark, although it may separate thousands."""
-        unclear = THREE_DECIMALS.fullmatch(cell)
-        return unclear is not None and unclear[1] == "." and self.has_semicolons and not self.marks
-
-    def spell_plainly(self, cell: str) -> str:
-        """Write a number with a decimal point and without separators. Any other cell stays as it is.
-
-        Raises:
-            ConfigError: its mark may as well separate thousands. The text continues the name of the cell.
-        """
-        marks = [mark for mark, pattern in PATTERNS.items() if pattern.fullmatch(cell)]
-        if not marks:
-            return cell
-        if (unclear := THREE_DECIMALS.fullmatch(cell)) is not None:
-            if len(self.marks) == 2 or (unclear[1] == "," and not self.marks):
-                raise ConfigError(UNCLEAR)
-            marks = [self.marks or "."]
-        return re.sub(rf"[{SPACES}{'.' if marks[0] == ',' else ','}]", "", cell).replace(",", ".")
+    if data.startswith(ARCHIVES):
+        raise ConfigError(f"it is a workbook or an archive; {SAVE_AS_UTF8}, or pass a pandas DataFrame")
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or b"\0" in data[:2]:
+        raise ConfigError(f"it is UTF-16 or binary, as its first bytes show; {SAVE_AS_UTF8}")
+    text = data.decode("utf-8", "replace")
+    text = text.replace("\ufeff", "").replace("\0", "")  # joined files have several marks, and loggers pad with NUL
+    if declared := re.match(r'"?sep=([^\w"\r\n]).*?(?=[\r\n])', text):
+        separators = declared[1]
+        text = text[declared.end() :]
+    # csv.Sniffer is misled by titles and by decimal commas.
+    tables = [_find_table(text, separator, count_known) for separator in separators]
+    return max(tables, key=lambda each: each[0])[1]
 
 
-def _shows_mark(column: str, mark: str) -> bool:
-    """A column of a million numbers is searched only if it may have such a one."""
-    other = ".,".replace(mark, "")
-    may_show = mark in column or re.search(rf"[{other}]\d{{3}}[{other}]", column)
-    return bool(may_show and EVIDENCE[mark].search(column))
+def check_decoded(text: str, place: str) -> None:
+    """Raise ConfigError if a text of the file had bytes that are not UTF-8."""
+    if "\ufffd" in text:
+        raise ConfigError(f"{place} is {abbreviate_value(text)}, which is not UTF-8; {SAVE_AS_UTF8}")
+
+
+def list_filled(cells: list[str]) -> list[str]:
+    """List the cells that are not empty, without the spaces around them."""
+    return [cell.strip() for cell in cells if cell.strip()]
+
+
+def _find_table(text: str, separator: str, count_known: Callable[[list[str]], int]) -> tuple[tuple[int, int], CsvFile]:
+    """Return the table that a separator gives, after its rating: known names, then rows as wide as the header."""
+    first: list[Record] = []
+    with suppress(ConfigError):  # a wrong separator may exceed the limit of a cell's length
+        first.extend(itertools.islice(_split_records(text[:MAX_TITLE_CHARACTERS], separator), MAX_TITLE_ROWS))
+    line, cells = max(first, key=lambda each: _rate_header(each[1], count_known), default=(0, []))
+    header = [cell.strip() for cell in cells]
+    titles = [each for each in first if each[0] < line]
+    rows = (each for each in _split_records(text, separator, line) if each[1] != cells)
+    fitting = sum(len(row) == len(header) > 1 for _, row in first[len(titles) :])
+    return (count_known(header), fitting), CsvFile(separator, titles, line, header, rows)
+
+
+def _rate_header(cells: list[str], count_known: Callable[[list[str]], int]) -> tuple[int, bool, int]:
+    """A title has fewer known names or fewer cells, and a row of data has numbers or comes later."""
+    names = [cell.strip() for cell in cells]
+    width = max(index for index, name in enumerate(names, 1) if name)
+    return count_known(names), not any(map(NUMERAL.fullmatch, names)), width
+
+
+def _split_records(text: str, separator: str, skipped: int = 0) -> Iterator[Record]:
+    """Yield the records that are not empty. Below a header, a stray quotation mark must not swallow rows."""
+    lines = itertools.islice(io.StringIO(text, newline=None), skipped, None)
+    reader = csv.reader(lines, delimiter=separator, skipinitialspace=True, strict=skipped > 0)
+    line = skipped
+    try:
+        for cells in reader:
+            line = skipped + reader.line_num
+            if cells and (cells[0].strip() or list_filled(cells)):
+                yield line, cells
+    except csv.Error as error:
+        raise ConfigError(f"line {line + 1:,} is not valid CSV ({error}); check its quotation marks") from None

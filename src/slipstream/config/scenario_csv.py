@@ -1,196 +1,103 @@
-"""Finds the header, the rows and the types of the cells in a CSV file of scenarios."""
+"""Gives the cells in a CSV file of scenarios their types."""
 
 from __future__ import annotations
 
-import io
-import itertools
-import math
 import re
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 
-from slipstream.config.csv_reader import DELIMITERS, GUESS, SEPARATOR, NumberFormat, split_records, translate_cell
-from slipstream.config.scalars import FLOAT, describe_reading, may_be_label_or_number, read_scalar
+from slipstream.config.csv_numbers import JOINER, NumberFormat
+from slipstream.config.csv_reader import NUMERAL, CsvFile, Record, check_decoded, list_filled, read_csv
 from slipstream.config.scenario_tables import GROUPS, OWN_COLUMNS, TEXT_COLUMNS, Row, Table
 from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError, abbreviate_value
 
-MAX_TITLE_ROWS = 20
-DECIMAL_COMMA = re.compile(r"[-+]?\d+,\d+([eE][-+]?\d+)?")
+BOOLEANS = {"true": True, "false": False}
+WHOLE_PART = r"(0|[1-9][0-9]*|[1-9][0-9]{0,2}(_[0-9]{3})+)"  # 2024_01 is a label
+INTEGER = re.compile(rf"[-+]?({WHOLE_PART}|0x[0-9a-fA-F]+|0b[01]+)")
+FLOAT = re.compile(rf"[-+]?(({WHOLE_PART}(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]+)?|\.?(inf|Inf|INF)|Infinity)")
+MISSING = re.compile(r"~|null|Null|NULL|\.?(nan|NaN)|\.NAN")
+LABEL_OR_NUMBER = re.compile(r"[-+]?0[0-9]+(\.[0-9]+)?|[1-9][0-9]+E[0-9]+")  # as 010 and 12E4
 
 
-@dataclass(frozen=True)
-class Line:
-    """The cells of a record, and which of them are in double quotes."""
-
-    number: int
-    cells: list[str]
-    quoted: list[bool]
-
-    @property
-    def filled(self) -> list[str]:
-        """The cells that are not empty."""
-        return [cell for cell in self.cells if cell]
-
-    @property
-    def is_comment(self) -> bool:
-        """Whether the line begins as a comment does."""
-        return self.cells[0].startswith(("# ", "sep=")) and not self.quoted[0]
-
-    def describe(self) -> str:
-        """Name the line, with its beginning."""
-        return f"line {self.number} ({abbreviate_value(', '.join(self.filled))})"
-
-
-def read_csv(text: str, source: str) -> Table:
+def read_table(data: bytes, source: str) -> Table:
     """Read the table; raises ConfigError."""
     table = Table(source, [], "name the column in the header, or delete it")
     try:
-        delimiter, header = _find_header(text)
-        table.columns = header.cells
-        lines = _select_lines(table, list(_split_lines(text, delimiter)), header)
-        _note_swallowed_rows(table, lines, delimiter)
-        _read_cells(table, lines, delimiter)
+        file = read_csv(data, _count_own_columns)
+        _check_header(file)
+        table.columns = file.header
+        _read_rows(table, _select_rows(table, file), file.separator)
     except (ValueError, ConfigError) as error:
         raise table.make_error(str(error)) from None
     return table
 
 
-def _split_lines(text: str, delimiter: str) -> Iterator[Line]:
-    raw = io.StringIO(text, newline=None).readlines()
-    cell_pattern = re.compile(rf'(?:^|[{delimiter}]) *("(?:[^"]|"")*+")?[^{delimiter}]*')
-    begin = 0
-    for end, row in split_records(raw, delimiter):
-        record, begin = raw[begin:end], end
-        if len(row) > 1 or "".join(record).strip():
-            # The csv module does not tell which cells had quotes. The space keeps an empty first cell apart.
-            quoted = list(map(bool, cell_pattern.findall(" " + "".join(record))))
-            yield Line(end, [cell.strip() for cell in row], quoted + [False] * len(row))
+def spells_value(text: str) -> bool:
+    """Tell whether a text stands for a number, a boolean or a missing value."""
+    return text.lower() in BOOLEANS or any(each.fullmatch(text) for each in (INTEGER, FLOAT, MISSING))
 
 
-def _find_header(text: str) -> tuple[str, Line]:
-    candidates = [
-        (delimiter, line)
-        for delimiter in DELIMITERS
-        for line in itertools.islice(filter(_may_be_header, _split_lines(text, delimiter)), MAX_TITLE_ROWS)
-    ]
-    if not candidates:
+def _count_own_columns(names: list[str]) -> int:
+    if names and names[0].startswith("# "):
+        return -1  # a comment is no header
+    return sum(name.lower().partition(".")[0] in (*OWN_COLUMNS, *GROUPS) for name in names)
+
+
+def _check_header(file: CsvFile) -> None:
+    names = list_filled(file.header)
+    if not names:
         raise ConfigError("it is empty")
-    delimiter, header = max(candidates, key=lambda each: _rate_header(each[1]))
-    if len(set(header.filled)) < len(header.filled) or any(map(FLOAT.fullmatch, header.filled)):
-        raise ConfigError(f"line {header.number} is no header with a name of its own for each column")
-    return delimiter, header
+    for name in names:
+        check_decoded(name, f"line {file.header_line}: a column's name")
+    if len(set(names)) < len(names) or any(map(NUMERAL.fullmatch, names)):
+        raise ConfigError(f"line {file.header_line} is no header with a name of its own for each column")
 
 
-def _may_be_header(line: Line) -> bool:
-    return bool(line.filled) and not line.is_comment
-
-
-def _rate_header(line: Line) -> tuple[int, ...]:
-    """A title above the header has fewer known names, or fewer cells. A wrong delimiter leaves the right one."""
-    known = sum(cell.lower().partition(".")[0] in (*OWN_COLUMNS, *GROUPS) for cell in line.cells)
-    width = max(index for index, cell in enumerate(line.cells, 1) if cell)
-    bare = [cell for cell, is_quoted in zip(line.cells, line.quoted, strict=False) if not is_quoted]
-    if any(map(FLOAT.fullmatch, line.cells)) or any(set(cell) & set(DELIMITERS + '"') for cell in bare):
-        width = 0
-    return known, width, -line.number, len(line.cells)
-
-
-def _select_lines(table: Table, lines: list[Line], header: Line) -> list[Line]:
-    """Return the lines of data, with as many cells as the header, and note each other line that could be one."""
-    while not lines[-1].filled:  # spreadsheets save empty rows below a table
-        lines.pop()
-    width = len(header.cells)
-    selected = []
-    for line in lines:
-        may_be_data = len(line.filled) >= min(2, len(header.filled))
-        if line.number < header.number:
-            if may_be_data and (len(line.filled) == len(header.filled) or not line.is_comment):
-                table.note_doubt("title", f"{line.describe()} is left out, as the header is line {header.number}")
-        elif line.is_comment:
-            if may_be_data:
-                table.note_doubt("comment", f"{line.describe()} is left out as a comment; double quotes keep a name")
-        elif line.cells == header.cells:
-            if line.number > header.number:
-                table.note_doubt("header", f"line {line.number} is left out, as it repeats the header")
-        elif any(line.cells[width:]) or (len(line.cells) == 1 < len(header.filled) and line.filled):
-            hint = "; write decimal points" if width == 1 and DECIMAL_COMMA.fullmatch(",".join(line.cells)) else ""
-            raise ConfigError(f"line {line.number} has {len(line.cells)} cells, and the header {width}{hint}")
+def _select_rows(table: Table, file: CsvFile) -> list[Record]:
+    """Leave out titles and comments, and note those that have enough cells to be scenarios."""
+    rows = []
+    left_out = list(file.titles)
+    for line, cells in file.rows:
+        if cells[0].startswith("# "):
+            left_out.append((line, cells))
         else:
-            selected.append(Line(line.number, (line.cells + [""] * width)[:width], line.quoted + [False] * width))
-    return selected
+            rows.append((line, [cell.strip() for cell in file.fit_row(line, cells)]))
+    for line, cells in left_out:
+        if len(list_filled(cells)) >= min(2, len(file.header)):
+            kind = "a comment" if line > file.header_line else f"a title, since the header is line {file.header_line}"
+            table.note_doubt(kind, f"line {line} ({abbreviate_value(', '.join(cells))}) is left out as {kind}")
+    return rows
 
 
-def _note_swallowed_rows(table: Table, lines: Sequence[Line], delimiter: str) -> None:
-    """A quotation mark that is not closed makes one cell of the rows below it."""
-    for line in lines:
-        for column, cell in zip(table.columns, line.cells, strict=True):
-            if "\n" in cell and (len(table.columns) == 1 or delimiter in cell.partition("\n")[2]):
-                place = f"line {line.number}: {abbreviate_value(cell)} in {column}"
-                table.note_doubt("quote", f"{place} is read as one cell; if it holds rows, close its quotation mark")
-
-
-def _read_cells(table: Table, lines: Sequence[Line], delimiter: str) -> None:
-    valued = [index for index, name in enumerate(table.columns) if name.lower() not in TEXT_COLUMNS]
-    columns = (
-        SEPARATOR.join(line.cells[index] for line in lines if _may_be_number(line.cells[index])) for index in valued
-    )
-    numbers = NumberFormat.from_columns(columns, delimiter)
-    texts = _find_quoted_columns(lines, valued, delimiter)
-    for line in lines:
+def _read_rows(table: Table, rows: list[Record], separator: str) -> None:
+    valued = [index for index, name in enumerate(table.columns) if name and name.lower() not in TEXT_COLUMNS]
+    numbers = NumberFormat.from_columns([JOINER.join(row[index] for _, row in rows) for index in valued], separator)
+    for line, row in rows:
         cells: list[object] = []
-        for index, cell in enumerate(line.cells):
-            if not cell:
-                cells.append(None)
-            elif _is_quoted_text(cell):
+        for index, cell in enumerate(row):
+            place = f"line {line}: {table.columns[index]}"
+            if table.columns[index]:
+                check_decoded(cell, place)
+            if len(cell) > 1 and cell[0] == cell[-1] == "'":
                 cells.append(cell[1:-1])
                 table.marked_texts.add((index, cell[1:-1]))
-            elif index not in valued or index in texts:
-                cells.append(cell)
+            elif cell and index in valued:
+                cells.append(_read_cell(cell, place, numbers))
             else:
-                cells.append(_read_cell(table, cell, line.number, index, numbers))
-        table.rows.append(Row(f"line {line.number}", cells))
+                cells.append(cell or None)
+        table.rows.append(Row(f"line {line}", cells))
 
 
-def _is_quoted_text(cell: str) -> bool:
-    return len(cell) > 1 and cell[0] == cell[-1] == "'"
-
-
-def _may_be_number(cell: str) -> bool:
-    return bool(cell) and not (_is_quoted_text(cell) or _is_collection(cell))
-
-
-def _find_quoted_columns(lines: Sequence[Line], valued: Sequence[int], delimiter: str) -> set[int]:
-    """Find the columns that quotes mark as texts, as R does: all their cells have needless ones, and others none."""
-    filled = [(index, cell, line.quoted[index]) for line in lines for index, cell in enumerate(line.cells) if cell]
-    if all(is_quoted for _, _, is_quoted in filled):
-        return set()
-    unmarked = {
-        index
-        for index, cell, is_quoted in filled
-        if not is_quoted or set(cell) & {delimiter, ",", '"', "\n"} or _is_collection(cell)
-    }
-    return {index for index in valued if index not in unmarked}
-
-
-def _is_collection(cell: str) -> bool:
-    return cell[0] + cell[-1] in ("[]", "{}")
-
-
-def _read_cell(table: Table, cell: str, line: int, index: int, numbers: NumberFormat) -> object:
-    place = f"line {line}: {cell!r} in {table.columns[index]}"
-    if _is_collection(cell):
+def _read_cell(cell: str, place: str, numbers: NumberFormat) -> object:
+    if cell[0] + cell[-1] in ("[]", "{}"):
         return parse_yaml(cell, place, option="scenarios")
-    text = translate_cell(cell)
-    if numbers.is_guess(text):
-        table.note_doubt(("point", index), f"line {line}: the point of {cell!r} in {table.columns[index]} {GUESS}")
-    try:
-        text = numbers.spell_plainly(text)
-    except ConfigError as error:
-        raise ConfigError(f"{place} {error}") from None
-    value = read_scalar(text)
-    if value is None or (isinstance(value, float) and math.isnan(value)):
-        raise ConfigError(f"{place} may be a missing value; leave the cell empty, or write a text in single quotes")
-    if may_be_label_or_number(cell):
-        table.note_doubt(("label", index), f"line {line}, {table.columns[index]}: {describe_reading(cell, value)}")
-    return cell if isinstance(value, str) else value
+    text = numbers.spell_plainly(cell, place)
+    as_text = f"or '{cell}' in single quotes for a text"
+    if MISSING.fullmatch(text):
+        raise ConfigError(f"{place} is {cell!r}, which may be a missing value; leave the cell empty, {as_text}")
+    if LABEL_OR_NUMBER.fullmatch(text):
+        raise ConfigError(f"{place} is {cell!r}, which may be a number or a label; write {float(text):.15g}, {as_text}")
+    if INTEGER.fullmatch(text):
+        return int(text, 0)
+    if FLOAT.fullmatch(text):
+        return float(text.lower().replace(".inf", "inf"))
+    return BOOLEANS.get(text.lower(), cell)

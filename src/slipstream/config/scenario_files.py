@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from slipstream.config.csv_reader import decode_csv
-from slipstream.config.scenario_csv import read_csv
+from slipstream.config.scenario_csv import read_table
 from slipstream.config.scenario_tables import convert_table
 from slipstream.config.yaml_files import MAX_BYTES, decode_text, parse_yaml
 from slipstream.errors import ConfigError
@@ -24,8 +23,4 @@ def read_scenario_file(path: Path) -> object:
         raise ConfigError(f"scenarios: {path} is larger than {MAX_BYTES >> 20} MiB, the limit of such a file")
     if path.suffix.lower() not in TABLES:
         return parse_yaml(decode_text(data, path), path, option="scenarios") or []
-    try:
-        text = decode_csv(data)
-    except ConfigError as error:
-        raise ConfigError(f"scenarios: {path}: {error}") from None
-    return convert_table(read_csv(text, str(path)))
+    return convert_table(read_table(data, str(path)))

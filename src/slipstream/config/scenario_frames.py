@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.config.scalars import spells_value
+from slipstream.config.scenario_csv import spells_value
 from slipstream.config.scenario_tables import TEXT_COLUMNS, UNNAMED, Row, Table
 
 MAX_EXACT_INTEGER = 2**53  # of a float

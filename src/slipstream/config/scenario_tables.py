@@ -2,26 +2,23 @@
 
 from __future__ import annotations
 
-import math
 import re
+import sys
 import warnings
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import cast
 
-from slipstream.config.scalars import is_number
+import numpy as np
+
+from slipstream.config.summary_rows import SUMMARIES, find_last_word, find_total_rows
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, abbreviate_value, nearest
 
 OWN_COLUMNS = ("name", "seed", "split")
 GROUPS = ("options", "env_kwargs")
 TEXT_COLUMNS = ("name", "split")
-TOTALS = ("total", "totals", "grand total", "subtotal", "sum", "summe", "gesamt")
-AVERAGES = ("average", "avg", "mean", "mittelwert", "durchschnitt")
 GROUP_SIMILARITY = 0.8  # from which a prefix is taken for a misspelt group
 UNNAMED = re.compile(r"|Unnamed: \d+")  # as pandas names a column without a header
-SUM_TOLERANCE = 1e-3  # a spreadsheet saves rounded numbers
 
 
 @dataclass(frozen=True)
@@ -59,13 +56,12 @@ class Table:
 
 
 def convert_table(table: Table) -> object:
-    """Return a list of scenarios, or such lists by their splits. Warns of all that it leaves out."""
+    """Return a list of scenarios, or such lists by their splits. Warns of the data that it leaves out."""
     rows = _select_scenario_rows(table)
     places = _assign_columns(table, rows)
     for index in places:
         _refuse_text_among_numbers(table, rows, index)
     _note_footer(table, rows)
-    _note_summary_row(table, rows)
     by_split: dict[str, list[Json]] = {}
     for row in rows:
         scenario = _convert_row(table, row, places)
@@ -79,22 +75,21 @@ def convert_table(table: Table) -> object:
 
 
 def _select_scenario_rows(table: Table) -> list[Row]:
-    kept: list[Row] = []
-    since_total = 0
-    for row in table.rows:
-        label = next((cell for cell in row.cells if cell is not None), None)
-        if label is None:
-            table.note_doubt("empty", f"{row.place} is left out, as it is empty; give a scenario of defaults a name")
-        elif total := _find_total_label(row):
-            if _is_sum(table, row, kept) or _is_sum(table, row, kept[since_total:]):
-                table.note_doubt("sum", f"{row.place} ({total}) is left out, as it is the sum of the rows above it")
-                since_total = len(kept)
-            else:
-                table.note_doubt("total", f"{row.place} ({total}) is played as a scenario; delete it if it is none")
-                kept.append(row)
-        else:
-            kept.append(row)
-    return kept
+    """Leave out empty rows and totals."""
+    rows = [row for row in table.rows if any(cell is not None for cell in row.cells)]
+    named = [index for index, column in enumerate(table.columns) if not UNNAMED.fullmatch(column)]
+    numbers = [[row.cells[index] if _is_number(row.cells[index]) else np.nan for index in named] for row in rows]
+    labels = [_find_label(table, row) for row in rows]
+    suspects = {index: label for index, label in enumerate(labels) if find_last_word(label) in SUMMARIES}
+    if len(rows) > 2 and all(labels[:-1]) and not labels[-1]:
+        suspects[len(rows) - 1] = ""
+    try:
+        totals = find_total_rows(np.array(numbers, np.float64, ndmin=2), suspects, lambda index: rows[index].place)
+    except ConfigError as error:
+        raise table.make_error(str(error)) from None
+    for index in totals:
+        table.note_doubt("sum", f"{rows[index].place} ({labels[index]}) is left out, as it is the sum of other rows")
+    return [row for index, row in enumerate(rows) if index not in totals]
 
 
 def _note_footer(table: Table, rows: Sequence[Row]) -> None:
@@ -104,46 +99,14 @@ def _note_footer(table: Table, rows: Sequence[Row]) -> None:
         table.note_doubt("footer", f"{label} is played with the environment's defaults; delete it if it is a note")
 
 
-def _note_summary_row(table: Table, rows: Sequence[Row]) -> None:
-    """A last row may be a sum without a label, or the mean. Either may also be a scenario."""
-    if len(rows) < 3:
-        return
-    *above, last = rows
-    label = _find_label(last)
-    if not label and all(map(_find_label, above)) and _is_sum(table, last, above):
-        table.note_doubt("summary", f"{last.place} is played, though it is the sum of the rows above it")
-    elif label.lower().rstrip(":") in AVERAGES and _is_sum(table, last, above, len(above)):
-        table.note_doubt("summary", f"{last.place} ({label}) is played, though it is the mean of the rows above it")
+def _find_label(table: Table, row: Row) -> str:
+    """Return the row's name, or else its first text."""
+    names = [cell for column, cell in zip(table.columns, row.cells, strict=True) if column.lower() == "name"]
+    return next((cell for cell in (*names, *row.cells) if isinstance(cell, str)), "")
 
 
-def _find_label(row: Row) -> str:
-    return next((cell for cell in row.cells if isinstance(cell, str)), "")
-
-
-def _find_total_label(row: Row) -> str:
-    label = _find_label(row)
-    return label if label.lower().rstrip(":") in TOTALS else ""
-
-
-def _is_sum(table: Table, row: Row, above: Sequence[Row], divisor: int = 1) -> bool:
-    """Tell whether a row has nothing but its label and the sums of its columns, each divided by `divisor`."""
-    named = [index for index, column in enumerate(table.columns) if not UNNAMED.fullmatch(column)]
-    sums = [index for index in named if is_number(row.cells[index])]
-    filled = sum(row.cells[index] is not None for index in named)
-    if not sums or filled > len(sums) + 1 or len(above) < 2:
-        return False
-    with suppress(OverflowError):  # of an integer beyond the range of floats
-        return all(
-            math.isclose(
-                divisor * sum(_list_numbers([row], index)), sum(_list_numbers(above, index)), rel_tol=SUM_TOLERANCE
-            )
-            for index in sums
-        )
-    return False
-
-
-def _list_numbers(rows: Sequence[Row], index: int) -> list[float]:
-    return [cast(float, row.cells[index]) for row in rows if is_number(row.cells[index])]
+def _is_number(value: object) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool) and abs(value) <= sys.float_info.max
 
 
 def _assign_columns(table: Table, rows: Sequence[Row]) -> dict[int, tuple[str, str]]:
@@ -172,14 +135,14 @@ def _assign_columns(table: Table, rows: Sequence[Row]) -> dict[int, tuple[str, s
 def _note_unnamed_column(table: Table, rows: Sequence[Row], index: int) -> None:
     filled = [row for row in rows if row.cells[index] is not None]
     values = [row.cells[index] for row in filled]
-    counts_rows = all(map(is_number, values)) and values in ([*range(len(rows))], [*range(1, len(rows) + 1)])
+    counts_rows = any(list(map(str, values)) == list(map(str, range(first, first + len(rows)))) for first in (0, 1))
     if filled and not counts_rows:
         example = f"{abbreviate_value(values[0])} in {filled[0].place}"
         table.note_doubt(index, f"{example} reaches no scenario, as its column has no name; {table.remedy}")
 
 
 def _refuse_text_among_numbers(table: Table, rows: Sequence[Row], index: int) -> None:
-    if not _list_numbers(rows, index):
+    if not any(_is_number(row.cells[index]) for row in rows):
         return
     for row in rows:
         if isinstance(text := row.cells[index], str) and (index, text) not in table.marked_texts:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
+from slipstream.config.csv_reader import check_decoded
 from slipstream.errors import ConfigError, format_one_line
 
 SYNONYMS = {
@@ -64,6 +65,8 @@ class ExpectedColumns:
             f"{' and '.join(repr(names[i]) for i in at)} stand for the same column" for at in places.values() if at[1:]
         ]
         if missing := [name for name in self.required if name not in places]:
+            for name in names:
+                check_decoded(UNIT.sub("", name), f"it lacks {missing[0]}, and a column's name")
             problems.append(f"it lacks {format_one_line(', '.join(missing), 150)}")
         numbered = {name.rpartition("_")[0] for name in self.required if name.endswith("_0")}
         extra = [name for name in names if self._continues_numbering(normalize_name(name), numbered)]

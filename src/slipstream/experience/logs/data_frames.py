@@ -14,7 +14,7 @@ import numpy as np
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.experience.logs.column_names import ExpectedColumns
-from slipstream.experience.logs.csv_file import are_units
+from slipstream.experience.logs.row_selection import are_units
 from slipstream.rollout import Array
 
 FILE = "DataFrame"

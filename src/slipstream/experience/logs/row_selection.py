@@ -1,85 +1,65 @@
-"""Tells the steps of a CSV log from the notes, totals and repeated headers between them."""
+"""Tells the steps of a CSV log from the units, notes and summaries between them."""
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Iterator, Sequence
+import re
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from slipstream.errors import abbreviate_value
+from slipstream.config.csv_reader import CsvFile, Record, list_filled
+from slipstream.config.summary_rows import SUMMARIES, find_last_word
 
-SUMMARIES = {"total", "totals", "grand total", "subtotal", "sum", "mean", "average"}
-Row = tuple[int, list[str]]  # a line's number, and its cells
+WORDS = dict.fromkeys(("true", "yes", "y", "t"), "1") | dict.fromkeys(("false", "no", "n", "f"), "0")
+NUMBER = re.compile(r"""[-+\u2212\[\]='"\s.,]*(\d[-+\d\s.,'\u2019eE\]"]*|nan|inf)""", re.IGNORECASE)
 
 
 @dataclass
 class RowSelection:
-    """Selects the rows of one file.
+    """Selects rows by the indices of the `numeric` columns, and of the `needed` ones among them.
 
     Attributes:
-        numeric: the indices of the columns that hold a step's numbers.
-        episode: the index of the column that labels episodes, if there is one.
-        left_out: the line and the first cell of each row that is no step, except empty rows and plain comments.
+        left_out: by its line, the first cell of each row that cannot be a step.
+        labels: likewise of each row that may be a step as well as a summary.
     """
 
-    header: Sequence[str]
-    numeric: Sequence[int]
-    episode: int | None
-    left_out: list[tuple[int, str]] = field(default_factory=list)
+    numeric: list[int]
+    needed: list[int]
+    left_out: dict[int, str] = field(default_factory=dict)
+    labels: dict[int, str] = field(default_factory=dict)
 
-    def select_steps(self, rows: Iterable[Row]) -> Iterator[Row]:
-        """Yield the rows that are steps."""
-        labelled: list[Row] = []  # whole rows that begin with a word such as "total"
-        for line, cells in rows:
-            is_usual = len(cells) == len(self.header) and cells[0][-1:].isdigit() and cells[0][0] in "-0123456789"
-            if not is_usual:
-                filled = _list_filled(cells)
-                if not filled or (len(filled) == 1 and filled[0][1].startswith("# ")):
-                    continue
-                if self._is_no_step(filled):
-                    self.left_out.append((line, filled[0][1]))
-                    continue
-                if _is_summary_label(filled[0][1]):
-                    labelled.append((line, cells))
-                    continue
-            if labelled:
-                yield from self._select_labelled(labelled, is_last=False)
-                labelled = []
-            yield line, cells
-        yield from self._select_labelled(labelled, is_last=True)
+    def select_steps(self, table: CsvFile) -> Iterator[Record]:
+        """Yield the rows that may be steps, each with as many cells as the header."""
+        width = len(table.header)
+        first = [row for row in itertools.islice(table.rows, 1) if not are_units(self._list_numeric(row[1]))]
+        for row in itertools.chain(first, table.rows):
+            line, cells = row
+            if len(cells) == width and cells[-1] and cells[0][-1:].isdigit() and cells[0][0] != "#":
+                yield row  # as nearly all are
+            elif self._may_be_step(line, cells):
+                yield line, table.fit_row(line, cells)
 
-    def describe_left_out(self) -> str:
-        """Count the rows that are left out, and name the first."""
-        line, cell = min(self.left_out)
-        count = "1 row is" if len(self.left_out) == 1 else f"{len(self.left_out):,} rows are"
-        return (
-            f"{count} left out as a note, a total or a header, beginning with line {line:,} ({abbreviate_value(cell)})"
-        )
+    def _may_be_step(self, line: int, cells: list[str]) -> bool:
+        first, *others = list_filled(cells)
+        if first.startswith("# ") and not others:
+            return False
+        if find_last_word(first) in SUMMARIES or first.startswith("# ") or (first[0].isalpha() and not others):
+            is_complete = all(index < len(cells) and cells[index].strip() for index in self.needed)
+            if not is_complete or first in self._list_numeric(cells):
+                self.left_out[line] = first
+                return False
+            self.labels[line] = first
+        return True
 
-    def _is_no_step(self, filled: list[tuple[int, str]]) -> bool:
-        column, first = filled[0]
-        if [cell for _, cell in filled] == list(filter(None, self.header)):
-            return True
-        if len(filled) == 1 and first[0].isalpha():
-            return True
-        is_complete = set(self.numeric) <= {index for index, _ in filled}
-        if _is_summary_label(first):
-            return not is_complete or column in self.numeric
-        return first[0] == "#" and not is_complete
-
-    def _select_labelled(self, rows: list[Row], is_last: bool) -> Iterator[Row]:
-        """A total stands alone: below the steps, or in the place of an episode's label."""
-        for (column, label), group in itertools.groupby(rows, lambda row: _list_filled(row[1])[0]):
-            alike = list(group)
-            if len(alike) == 1 and (is_last or column == self.episode):
-                self.left_out.append((alike[0][0], label))
-            else:
-                yield from alike
+    def _list_numeric(self, cells: list[str]) -> list[str]:
+        return [cells[index].strip() for index in self.numeric if index < len(cells)]
 
 
-def _list_filled(cells: list[str]) -> list[tuple[int, str]]:
-    return [(index, cell.strip()) for index, cell in enumerate(cells) if cell.strip()]
-
-
-def _is_summary_label(cell: str) -> bool:
-    return cell.casefold().rstrip(":") in SUMMARIES
+def are_units(cells: list[str]) -> bool:
+    """Tell whether the cells of numeric columns hold units, such as `m/s`, `[K]`, `-` or `1`, instead of values."""
+    filled = list_filled(cells)
+    texts = [cell for cell in filled if not NUMBER.fullmatch(cell)]
+    ones = [cell for cell in filled if cell in ("1", "[1]")]
+    if len(texts) + len(ones) < len(filled) or len(ones) >= len(texts):
+        return False
+    return not all(text.casefold() in WORDS for text in texts)
