@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import datetime
 import io
 import json
 import random
@@ -203,6 +204,8 @@ def test_every_form_of_a_table_gives_the_same_scenarios_or_names_the_cell(tmp_pa
                 continue
             for got, meant in zip(found["train"], describe_types(scenarios), strict=True):
                 assert (got["name"], got["options"].keys()) == (meant["name"], meant["options"].keys()), (form, rows)
+                if form == "typed.yaml" and "day" in meant["options"]:
+                    meant["options"]["day"] = datetime.date, datetime.date.fromisoformat(meant["options"]["day"][1])
                 for key in (key for key in meant["options"] if got["options"][key] != meant["options"][key]):
                     assert re.search(rf"(line|row) \d+.* {key}\b", message), (form, rows, got)
             if not AMBIGUOUS & {first, *others} and not message:
@@ -251,15 +254,14 @@ def test_the_index_and_the_dtypes_of_a_data_frame() -> None:
     assert "several levels" in read_with_messages(frame.groupby("week").agg(["min", "max"]))[1]
 
 
-@pytest.mark.parametrize(
-    ("name", "text", "message"),
-    [
-        ("a.csv", "name,env_kwarg.size\na,1\nb,7\n", "Did you mean env_kwargs.size"),
-        ("a.yaml", "- {name: a, options: {x: 1,5}}\n", "line 1, 5: is read as a key without a value"),
-        ("a.yaml", "- {name: a, options: {x:2}}\n", "line 1, x:2: is read as a key without a value"),
-    ],
-)
-def test_a_likely_slip_gets_a_warning(name: str, text: str, message: str, tmp_path: Path) -> None:
-    (tmp_path / name).write_text(text)
-    with pytest.warns(UserWarning, match=message):
-        normalize_scenarios(tmp_path / name)
+def test_a_misspelt_group_gets_a_warning(tmp_path: Path) -> None:
+    (tmp_path / "a.csv").write_text("name,env_kwarg.size\na,1\nb,7\n")
+    with pytest.warns(UserWarning, match="Did you mean env_kwargs.size"):
+        normalize_scenarios(tmp_path / "a.csv")
+
+
+@pytest.mark.parametrize(("options", "key"), [("{x: 1,5}", "5"), ("{x:2}", "x:2")])
+def test_a_slip_in_yaml_is_refused(options: str, key: str, tmp_path: Path) -> None:
+    (tmp_path / "a.yaml").write_text(f"- {{name: a, options: {options}}}\n")
+    with pytest.raises(ss.ConfigError, match=f"line 1: '{key}' is a key without a value"):
+        normalize_scenarios(tmp_path / "a.yaml")
