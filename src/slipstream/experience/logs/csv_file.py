@@ -19,7 +19,7 @@ from slipstream.experience.logs.row_selection import WORDS, RowSelection
 from slipstream.rollout import Array
 
 MAX_BYTES = 512 * 2**20
-CHUNK_ROWS = 2_000
+CHUNK_ROWS = 200  # more rows at once keep the garbage collector busy
 MIN_ROWS_OF_CLEAR_SUM = 10  # in a shorter log, the last step may be the sum of the others by chance
 
 
