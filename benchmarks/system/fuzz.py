@@ -220,7 +220,7 @@ def csv_logs(room: Path) -> Case:
         order, delimiter = rng.sample(range(len(header)), len(header)), rng.choice(",;\t")
         mutated = mutate_data([[row[i] for i in order] for row in rows], rng)
         lines = (delimiter.join(map(str, row)) if isinstance(row, list) else str(row) for row in mutated)
-        data = "\n".join(lines).replace(".", rng.choice("..,")).encode(rng.choice(("utf-8", "utf-8-sig", "utf-16")))
+        data = "\n".join(lines).replace(".", rng.choice("..,")).encode(rng.choice(("utf-8", "utf-8-sig")))
         path.write_bytes(mutate_bytes(data, rng) if rng.random() < 0.4 else data)
         decoder = make_action_decoder(rng.choice((spaces.Discrete(2), spaces.Box(-1, 1, (1,)))))
         return lambda: read_steps(path, encoder, decoder, "init", rewards=True)

@@ -11,6 +11,10 @@ from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError, abbreviate_value
 
 BOOLEANS = {"true": True, "false": False}
+TRANSLATED_BOOLEANS = {  # as spreadsheets in other languages save them; a text would be true in Python
+    **dict.fromkeys(("WAHR", "VRAI", "VERDADERO", "VERO", "VERDADEIRO", "WAAR"), True),
+    **dict.fromkeys(("FALSCH", "FAUX", "FALSO", "ONWAAR"), False),
+}
 WHOLE_PART = r"(0|[1-9][0-9]*|[1-9][0-9]{0,2}(_[0-9]{3})+)"  # 2024_01 is a label
 INTEGER = re.compile(rf"[-+]?({WHOLE_PART}|0x[0-9a-fA-F]+|0b[01]+)")
 FLOAT = re.compile(rf"[-+]?(({WHOLE_PART}(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]+)?|\.?(inf|Inf|INF)|Infinity)")
@@ -100,4 +104,4 @@ def _read_cell(cell: str, place: str, numbers: NumberFormat) -> object:
         return int(text, 0)
     if FLOAT.fullmatch(text):
         return float(text.lower().replace(".inf", "inf"))
-    return BOOLEANS.get(text.lower(), cell)
+    return BOOLEANS.get(text.lower(), TRANSLATED_BOOLEANS.get(text, cell))

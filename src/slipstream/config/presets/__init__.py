@@ -167,4 +167,6 @@ def merge_options(below: Json, above: Json) -> Json:
 def _load_presets() -> dict[str, Json]:
     """Load the presets, keyed by environment id or by a pattern of ids."""
     files = sorted(Path(__file__).parent.glob("*.yaml"))
-    return {name: options for file in files for ids, options in read_shipped_yaml(file).items() for name in str(ids).split()}
+    return {
+        name: options for file in files for ids, options in read_shipped_yaml(file).items() for name in str(ids).split()
+    }

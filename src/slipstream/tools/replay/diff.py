@@ -16,6 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.files import list_differences, run_from_dict
+from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.store import recording
@@ -88,7 +89,7 @@ def diff(a: str | os.PathLike[str], b: str | os.PathLike[str]) -> Diff:
     if same < max(len(one), len(two)):
         first = _describe_difference(one, two, same, runs, parts[0][0]["parts"]["pieces"])
         cause = first if first.quantity not in ("order", "end") else _find_cause(one, two, same)
-    old, new = (run_from_dict(p[-1]["config"]) for p in parts)
+    old, new = (run_from_dict(relocate_sources(own[-1]["config"], run)) for own, run in zip(parts, runs, strict=True))
     changed = list_differences(old, new)
     return Diff(
         a=str(a),
