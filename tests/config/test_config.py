@@ -175,7 +175,7 @@ def test_a_value_of_the_wrong_type_is_rejected_by_name(name):
         ("total_steps", float("inf")),
         ("total_steps", float("nan")),
         ("record", 1),
-        ("record", "false"),
+        ("record", "maybe"),
         ("record", None),
         ("algo.gamma", "x"),
         ("algo.gamma", True),

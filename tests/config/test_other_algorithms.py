@@ -24,7 +24,7 @@ def test_the_relative_is_named_and_no_similar_spelling(name: str, relative: str)
 
 @pytest.mark.parametrize(
     ("name", "message"),
-    [("Soft Actor-Critic", "is called 'sac' here"), ("A2C", "Did you mean 'a2c'"), ("SAC-Discrete", "is 'sac'")],
+    [("Soft Actor-Critic", "is called 'sac' here"), ("A2CC", "Did you mean 'a2c'"), ("SAC-Discrete", "is 'sac'")],
 )
 def test_another_spelling_of_ours_gets_our_name(name: str, message: str) -> None:
     with pytest.raises(ss.ConfigError, match=message):

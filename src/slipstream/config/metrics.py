@@ -100,9 +100,9 @@ def _parse_metric(name: object, definition: object, option: str = "metrics") -> 
     text = str(definition).strip()
     if text.lower() in REDUCTIONS:
         return Metric(name, text.lower(), name)
-    if call := re.fullmatch(rf"({'|'.join(REDUCTIONS)})\(\s*(.+?)\s*\)", text):
-        return Metric(name, call[1], call[2])
-    if call := re.fullmatch(r"within\(\s*(.+?)\s*,([^,]+),([^,]+)\)", text):
+    if call := re.fullmatch(rf"({'|'.join(REDUCTIONS)})\(\s*(.+?)\s*\)", text, re.IGNORECASE):
+        return Metric(name, call[1].lower(), call[2])
+    if call := re.fullmatch(r"within\(\s*(.+?)\s*,([^,]+),([^,]+)\)", text, re.IGNORECASE):
         with suppress(ValueError):
             if float(call[2]) <= float(call[3]):
                 return Metric(name, "within", call[1], float(call[2]), float(call[3]))

@@ -26,7 +26,7 @@ from slipstream.config.contracts import Algorithm, Compression, Contract, Replay
 from slipstream.config.declarations import read_declarations
 from slipstream.config.other_algorithms import explain_missing_algorithm
 from slipstream.config.script import SCRIPT_MODULES
-from slipstream.config.values import Json
+from slipstream.config.values import Json, match_name
 from slipstream.errors import USER_ERRORS, ConfigError, convert_exit, unknown
 
 
@@ -61,6 +61,19 @@ def find_algorithm(name: str) -> Algorithm:
     """
     algorithm: Algorithm = _find_component("algorithm", name)
     return algorithm
+
+
+def normalize_component(option: str, spec: str) -> str:
+    """Spell a built-in or installed component as it is registered, also in a spec such as `TopK:0.01,INT8`."""
+    built_in = [*list_built_in_names(option), "a2c"] if option == "algorithm" else list_built_in_names(option)
+    head, comma, options = spec.partition(",")
+    name, colon, argument = head.partition(":")
+    if name not in built_in:
+        name = match_name(name, [*built_in, *list_entry_points(option)])
+    if comma and name in built_in:  # an option has a value, or names a further component
+        pieces = [piece.strip() for piece in options.split(",")]
+        options = ",".join(piece.lower() if "=" in piece else normalize_component(option, piece) for piece in pieces)
+    return name + colon + argument + comma + options
 
 
 def get_defaults_name(name: str) -> str:
@@ -172,7 +185,9 @@ def get_import_name(module: ModuleType) -> str:
             "into a file of its own, such as myalgo.py, and import that"
         )
     module_spec = importlib.util.find_spec(module.__name__)
-    return module.__name__ if module_spec is not None and module_spec.origin == file else str(Path(file).resolve())
+    is_found = module_spec is not None and module_spec.origin == file
+    is_shadowed = module.__name__.lower() in ("a2c", *list_built_in_names("algorithm"))
+    return module.__name__ if is_found and not is_shadowed else str(Path(file).resolve())
 
 
 def _find_component(option: str, name: str) -> Any:

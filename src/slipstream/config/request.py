@@ -10,8 +10,11 @@ from pathlib import Path
 from types import ModuleType
 
 from slipstream.config import arguments as env_arguments
+from slipstream.config.argument_values import are_same
+from slipstream.config.declarations import list_settings
 from slipstream.config.files import read_config, run_from_dict, sample_schedules
 from slipstream.config.metrics import normalize_constraints, normalize_metrics
+from slipstream.config.names import normalize_options
 from slipstream.config.registry import expand_a2c, get_hyperparameter_class, get_import_name, list_built_in_names
 from slipstream.config.robust import normalize_robust
 from slipstream.config.run import Run
@@ -88,6 +91,10 @@ def expand_aliases(settings: Mapping[str, object], folder: Path = Path()) -> Jso
     if isinstance(groups.get("algo"), dict):
         groups["algo"] = sample_schedules(groups["algo"])
     options = {_normalize_name(name): value for name, value in flatten_options(groups).items()}
+    if algorithm:
+        options["algorithm"] = get_import_name(algorithm) if isinstance(algorithm, ModuleType) else algorithm
+        options["algorithm"] = coerce(options["algorithm"], str, "algorithm")
+    options = normalize_options(options)
     if "scenarios" in options:
         options["scenarios"] = normalize_scenarios(options["scenarios"], folder)
     if "metrics" in options:
@@ -98,9 +105,6 @@ def expand_aliases(settings: Mapping[str, object], folder: Path = Path()) -> Jso
         options |= expand_tune(options.pop("tune"))
     if "robust" in options:
         options["robust"] = normalize_robust(options["robust"])
-    if algorithm:
-        options["algorithm"] = get_import_name(algorithm) if isinstance(algorithm, ModuleType) else algorithm
-        options["algorithm"] = coerce(options["algorithm"], str, "algorithm")
     return expand_a2c(options)
 
 
@@ -113,7 +117,7 @@ def _normalize_name(name: object) -> str:
     leaf = leaf.replace("-", "_")
     if group != "algo" or not leaf or leaf.islower() or list_algorithms_with(f"algo.{leaf.lower()}"):
         leaf = leaf.lower()
-    return ("rule" if group == "update" and dot else group) + dot + leaf
+    return group + dot + leaf
 
 
 def list_algorithms_with(option: str) -> list[str]:
@@ -140,6 +144,7 @@ def read_request(
             f"options: {abbreviate_value(config)} is not a whole configuration (ss.Run). Give single options as "
             "keywords, and the environment's arguments as env_kwargs; scenarios pass options to its reset"
         )
+    config = config and _normalize_run(config)
     arguments = expand_aliases(settings)
     file: Json = {}
     if (path := arguments.pop("config", None)) is not None:
@@ -153,6 +158,13 @@ def read_request(
     named = coerce(file.pop("env", config.env if config else Run.env), str, "env")
     arguments |= list_implied_options(file | arguments, config)
     return Request(env or named, arguments, file, config, preset)
+
+
+def _normalize_run(run: Run) -> Run:
+    """Spell the names in a configuration that the user has constructed canonically."""
+    given = {setting.name: setting.value for setting in list_settings(run)}
+    changes = {name: value for name, value in normalize_options(given).items() if not are_same(value, given[name])}
+    return run_from_dict(nest_options(changes), run) if changes else run
 
 
 def _is_whole_configuration(path: Path, options: Json) -> bool:

@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
-from slipstream.config.values import Json
+from slipstream.config.values import Json, read_truth
 from slipstream.errors import ConfigError, abbreviate_value, unknown
 from slipstream.verdict.perturbations import ARGUMENTS, KINDS, USUAL_RANGES, split_name
 
@@ -37,6 +37,8 @@ def normalize_robust(given: object, option: str = "robust") -> Json:
         raise ConfigError(f"{option}: {abbreviate_value(given)} is neither true nor a dictionary, such as {EXAMPLE}")
     ranges: Json = {}
     for name, sizes in _list_entries(given):
+        kind, dot, target = name.partition(".")
+        name = kind.lower() + dot + target
         _check_name(name, option)
         if name in ranges:
             raise ConfigError(f"{option}: {name} is given twice")
@@ -66,7 +68,7 @@ def _check_name(name: str, option: str) -> None:
 
 def _parse_range(name: str, sizes: object, where: str) -> list[float]:
     kind, _ = split_name(name)
-    ends = _read_ends(name, USUAL_RANGES.get(name) if sizes is True else sizes)
+    ends = _read_ends(name, USUAL_RANGES.get(name) if read_truth(sizes) is True else sizes)
     if ends is None:
         single = "" if kind == ARGUMENTS else ", or the largest size"
         raise ConfigError(

@@ -11,7 +11,7 @@ import typing
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar
 
 from slipstream.errors import ConfigError, abbreviate_value, unknown
 
@@ -20,6 +20,8 @@ Json = dict[str, Any]  # plain values by name, as JSON and YAML hold them
 # These are mappings of the user's, not groups of options.
 METRICS_KEY = "episode_metrics"  # in the last `info` of an episode
 KWARGS = ("env_kwargs", "evaluate_env_kwargs", "scenarios", "metrics", "constraints", "tune", "robust")
+TRUTH = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
+Value = TypeVar("Value")
 ALIASES = {  # other libraries' names that are accepted
     "num_envs": "copies",
     "n_envs": "copies",
@@ -62,6 +64,35 @@ def get_option_types(cls: type) -> Mapping[str, Any]:
     return typing.get_type_hints(cls)
 
 
+def list_union_members(hint: object) -> tuple[Any, ...]:
+    """List the types of a union; any other type is its only member."""
+    return typing.get_args(hint) if typing.get_origin(hint) in (typing.Union, types.UnionType) else (hint,)
+
+
+def list_choices(hint: object) -> list[Any]:
+    """List the values of a `Literal`, or of those in a union."""
+    literals = [kind for kind in list_union_members(hint) if typing.get_origin(kind) is Literal]
+    return [choice for literal in literals for choice in typing.get_args(literal)]
+
+
+def match_name(given: Value, names: Iterable[Value]) -> Value:
+    """Return the name that differs from a given text at most in letter case, or else what was given."""
+    if not isinstance(given, str):
+        return given
+    matches = [name for name in names if isinstance(name, str) and name.lower() == given.lower()]
+    return matches[0] if matches and given not in matches else given
+
+
+def fold_case(given: Value) -> Value:
+    """Return a text in lower case, to compare it with a fixed list of such names; anything else stays as it is."""
+    return typing.cast(Value, given.lower()) if isinstance(given, str) else given
+
+
+def read_truth(given: object) -> object:
+    """Return the boolean that a text such as `yes` or `Off` stands for, or else what was given."""
+    return TRUTH.get(given.strip().lower(), given) if isinstance(given, str) else given
+
+
 def overlay_options(below: Any, values: dict[str, Any], where: str) -> Any:
     """Copy the dataclass `below` with `values` in place of its own; `where` is the options' prefix.
 
@@ -94,6 +125,7 @@ def coerce(value: Any, hint: Any, where: str) -> Any:
     if type(value).__module__ == "numpy":  # a scalar, or an array of widths
         value = value.tolist()
     if origin is Literal:
+        value = match_name(value, args)
         if value is None and value not in args:
             raise ConfigError(f"{where}: has no value; leave it out, or give one of {', '.join(map(str, args))}")
         if value not in args:
@@ -110,8 +142,10 @@ def coerce(value: Any, hint: Any, where: str) -> Any:
     if hint is int and isinstance(value, str) and QUOTED_NUMBER.fullmatch(value):
         with suppress(ValueError):  # more digits than Python converts
             value = float(value) if "e" in value.lower() else int(value)
-    if hint is bool and isinstance(value, bool):
-        return value
+    if hint is bool:
+        if isinstance(truth := read_truth(value), bool):
+            return truth
+        raise ConfigError(f"{where}: {abbreviate_value(value)} is neither true nor false")
     if hint is int and isinstance(value, numbers.Real) and not isinstance(value, bool) and value % 1 == 0:
         return int(value)  # type: ignore[call-overload]
     if hint is float and not isinstance(value, bool):

@@ -19,6 +19,7 @@ from slipstream.config.scenario_lists import (
     normalize_scenarios,
     select_split,
 )
+from slipstream.config.values import match_name
 from slipstream.envs.controller_fingerprint import compute_controller_fingerprint
 from slipstream.envs.controllers import import_controller, is_controller, name_controller
 from slipstream.envs.core.fingerprint import fingerprints_differ
@@ -32,6 +33,7 @@ from slipstream.verdict.metrics import METRIC_ERRORS_KEY, explain_metric_error
 
 def apply_scenarios(run: Run, objects: UserObjects, scenarios: object, default: Split) -> tuple[Run, str]:
     """Return the options that play them, and the name of the run's list if they are one."""
+    scenarios = match_name(scenarios, SPLITS)
     if isinstance(scenarios, str) and scenarios in SPLITS:
         if scenarios not in run.scenarios:
             raise ConfigError(

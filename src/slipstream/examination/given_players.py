@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from slipstream.config.names import normalize_player
 from slipstream.config.user_objects import LocalValue, UserObjects
 from slipstream.envs.controller_copies import freeze_controller
 from slipstream.envs.controllers import (
@@ -75,6 +76,7 @@ def name_opponent(against: object, objects: UserObjects) -> tuple[str, UserObjec
     Raises:
         ConfigError: it is no controller and no policy, or cannot be loaded.
     """
+    against = normalize_player(against)
     if against is None or against == "":
         return "", objects
     given: UserObjects | None = getattr(against, "given", None)  # of the result of `train`
@@ -108,7 +110,7 @@ def name_anchors(anchors: object, objects: UserObjects) -> tuple[list[str], User
     """Check what `pool.anchors` was given, and return the names in the configuration; raises as `name_opponent`."""
     names = []
     given = {}
-    for anchor in anchors if isinstance(anchors, list | tuple) else [anchors]:
+    for anchor in map(normalize_player, anchors if isinstance(anchors, list | tuple) else [anchors]):
         if isinstance(anchor, str) and is_program(anchor):
             names.append(anchor)
             continue

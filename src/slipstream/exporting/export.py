@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from slipstream.assembly.network_source import choose_own_code
 from slipstream.config.machine import use_one_thread
 from slipstream.config.source_files import hide_folder
-from slipstream.config.values import Json
+from slipstream.config.values import Json, fold_case
 from slipstream.display import show_briefly
 from slipstream.errors import ConfigError, RunFailed, unknown
 from slipstream.nets.policy_file import SUFFIX
@@ -130,6 +130,7 @@ def export(
         RunFailed: the file differs from the original; it is not kept.
     """
     torso = choose_own_code(torso, network)
+    format = fold_case(format)
     if format is None:
         format = FORMAT_BY_SUFFIX.get(Path(out or "").suffix.lower())
     if format is not None and format not in KINDS + OF_VALUES:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from slipstream.config.files import run_from_dict, run_to_dict
+from slipstream.config.names import normalize_options
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.values import flatten_options, nest_options
@@ -124,6 +125,7 @@ def get_search_space(run: Run, provided: dict[str, Any], widen: bool = True) -> 
         whole = name if name in options else f"algo.{name}"
         range_ = parse_range(name, value)
         ends = [range_.low, range_.high] if isinstance(range_, SearchRange) else range_.values
+        ends = [normalize_options({whole: end})[whole] for end in ends]
         # as the option has them (0..1 of a float is no choice of two); says what is wrong with a name or a value
         ends = [flatten_options(run_to_dict(run_from_dict(nest_options({whole: end}), run)))[whole] for end in ends]
         range_ = SearchRange(*ends) if isinstance(range_, SearchRange) else Choice(tuple(ends))

@@ -22,7 +22,7 @@ from slipstream.config.arguments import External
 from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.values import Json
+from slipstream.config.values import Json, match_name
 from slipstream.envs import description
 from slipstream.envs.controllers import bind_controller, import_controller, is_controller
 from slipstream.errors import ArgumentError, ConfigError, abbreviate_value, explain_read_errors, unknown
@@ -163,6 +163,7 @@ def _find_checkpoint(run: Path, name: str) -> Path:
     Raises:
         ConfigError: there is none.
     """
+    name = match_name(name, ["last", checkpoint.BEST])
     path = run / "checkpoints" / name
     if path.exists():
         return path

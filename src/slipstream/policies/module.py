@@ -8,6 +8,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from slipstream.config.values import fold_case
 from slipstream.envs.columns import split_leaves
 from slipstream.errors import ArgumentError, unknown
 from slipstream.policies.action_distribution import LACKS_MASK
@@ -23,7 +24,7 @@ class PolicyModule(nn.Module):
     def __init__(self, policy: TrainedPolicy, output: str) -> None:
         """Raises ConfigError if the policy has no such output."""
         super().__init__()
-        if output not in OUTPUTS:
+        if (output := fold_case(output)) not in OUTPUTS:
             raise unknown("output", output, OUTPUTS)
         self.standalone = standalone = Standalone(policy, masks=bool(policy.description.head.choices))
         has_output = {

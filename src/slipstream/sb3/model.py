@@ -60,6 +60,7 @@ class Device(str):
 
 def _choose_device(name: str) -> Device:
     """Return the device of a script. As in Stable-Baselines3, the CPU takes CUDA's place on a machine without it."""
+    name = name.lower()
     if name.startswith("cuda") and not any(gpu.startswith("cuda") for gpu in list_working_gpus()):
         warnings.warn(f"device={name!r}: CUDA is not available, so the model uses the CPU", stacklevel=4)
         return Device("cpu")

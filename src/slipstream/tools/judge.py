@@ -14,7 +14,7 @@ from slipstream.assembly.network_source import choose_own_code
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import count_listed_episodes, select_split
-from slipstream.config.values import Json
+from slipstream.config.values import Json, fold_case
 from slipstream.envs.controllers import Controller
 from slipstream.errors import ConfigError, abbreviate_value, quote_shell_word
 from slipstream.evaluation.fresh_episodes import VerdictLimits
@@ -71,6 +71,7 @@ def judge(
     torso = choose_own_code(torso, network)
     if episodes is not None and not (isinstance(episodes, Integral) and episodes >= MIN_EPISODES):
         raise ConfigError(f"episodes: {abbreviate_value(episodes)} is not a whole number of at least {MIN_EPISODES}")
+    show = fold_case(show)
     directory = require_run(run)
     if recorded:
         if any(each is not None for each in (episodes, env, torso, base, against, metrics, evaluate_time_limit)):

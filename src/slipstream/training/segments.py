@@ -15,7 +15,7 @@ from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, Split, UserObjects
 from slipstream.config.user_objects import CallIdentity
-from slipstream.config.values import Json, flatten_options, nest_options
+from slipstream.config.values import Json, flatten_options, fold_case, nest_options
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.evaluation.fresh_episodes import VerdictLimits
@@ -58,7 +58,7 @@ class Segments:
     ) -> None:
         self.local_actor, self.deadline = local_actor, deadline
         self.timeline = Timeline()
-        self.show, self.launcher, self.callbacks = show, launcher, callbacks
+        self.show, self.launcher, self.callbacks = fold_case(show), launcher, callbacks
         self.control: Control | None = None  # of the verdict's test, before training
 
     @property

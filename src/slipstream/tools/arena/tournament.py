@@ -15,6 +15,7 @@ import numpy as np
 from numpy.random import SeedSequence
 
 from slipstream.config.machine import use_one_thread
+from slipstream.config.names import normalize_player
 from slipstream.config.values import Json
 from slipstream.envs.controllers import Controller, is_controller, name_controller
 from slipstream.envs.families.board_games import rows as boards
@@ -179,6 +180,7 @@ def arena(
         ConfigError: what is asked for cannot be played.
     """
     check(games, opening)
+    specs = [normalize_player(spec) for spec in specs]
     names = [s for s in specs if isinstance(s, str)]
     if len(specs) < 2:
         raise ConfigError(f"players: {len(specs)} given, the minimum is 2, such as: RUN random")

@@ -15,7 +15,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from slipstream.config.values import Json
+from slipstream.config.values import Json, fold_case
 from slipstream.errors import ConfigError, Interrupted, RunFailed, abbreviate_value, unknown
 from slipstream.tools.compare.checks import check_same_test, plan_configuration
 from slipstream.tools.compare.configurations import (
@@ -72,7 +72,7 @@ def compare(
         ConfigError: the request is invalid, or the configurations cannot take the same test.
         Interrupted: Ctrl-C or SIGTERM; finished runs are kept.
     """
-    if show not in SHOWS:
+    if (show := fold_case(show)) not in SHOWS:
         raise unknown("show", str(show), SHOWS)
     if not isinstance(out, str | os.PathLike | None):
         raise ConfigError(f"out: {abbreviate_value(out)} is not the path of a directory")

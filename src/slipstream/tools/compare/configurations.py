@@ -14,7 +14,7 @@ from slipstream.config.registry import list_built_in_names, shorten_name
 from slipstream.config.request import expand_aliases
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import identify_value
-from slipstream.config.values import Json
+from slipstream.config.values import Json, fold_case, match_name
 from slipstream.envs.controller_fingerprint import compute_controller_fingerprint
 from slipstream.envs.core.fingerprint import compute_fingerprint
 from slipstream.envs.core.instances import is_instance
@@ -77,7 +77,7 @@ def _expand_keywords(given: Mapping[str, object]) -> Json:
         raise ConfigError(f"algorithm: {given['algorithm']!r} is given beside algo={given['algo']!r}; give only one")
     kept = {key: value for key, value in given.items() if key in (*OF_THE_CALL, "network")}
     expanded = expand_aliases({key: value for key, value in given.items() if key not in kept})
-    if "a2c" in [given[key] for key in ("algo", "algorithm") if isinstance(given.get(key), str)]:
+    if "a2c" in [fold_case(given[key]) for key in ("algo", "algorithm") if isinstance(given.get(key), str)]:
         expanded["algorithm"] = "a2c"  # so that `train` refuses another update rule, wherever that is given
         if "update" not in given:
             del expanded["update"]
@@ -127,6 +127,7 @@ def _read_algorithms(algos: object) -> dict[str, object]:
     by_label: dict[str, object] = {}
     for each in listed:
         label = shorten_name(each.__name__ if isinstance(each, ModuleType) else os.fspath(each))
+        label = match_name(label, _list_known_algorithms()) if label == each else label
         if label in by_label:
             raise ConfigError(f"algos: {label!r} is given twice; configurations name variants of one algorithm")
         by_label[label] = each if isinstance(each, ModuleType) else os.fspath(each)

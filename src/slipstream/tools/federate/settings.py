@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from slipstream.config.files import run_from_dict, run_to_dict
+from slipstream.config.names import normalize_options
 from slipstream.config.presets import find_preset_for_options
 from slipstream.config.registry import expand_a2c
 from slipstream.config.run import Run
@@ -60,9 +61,9 @@ def from_flower(config: Json) -> tuple[Run, Federation]:
     """
     provided = {str(name).replace("-", "_"): value for name, value in config.items()}
     env, algorithm = str(provided.pop("env", "CartPole-v1")), provided.pop("algorithm", None)
-    options = parse_yaml_value("options", provided.pop("options", ""), dict)
+    options = normalize_options(parse_yaml_value("options", provided.pop("options", ""), dict))
     if algorithm is not None:
-        options = expand_a2c({"algorithm": algorithm, **options})
+        options = expand_a2c(normalize_options({"algorithm": algorithm, **options}))
     if "client_env_kwargs" in provided:
         provided["client_env_kwargs"] = parse_yaml_value("client-env-kwargs", provided["client_env_kwargs"], list)
     for name in provided:

@@ -14,6 +14,7 @@ from slipstream.config.metrics import read_yardstick
 from slipstream.config.robust import normalize_robust
 from slipstream.config.scenario_lists import select_split
 from slipstream.config.user_objects import CallIdentity
+from slipstream.config.values import fold_case
 from slipstream.envs.controllers import Controller
 from slipstream.envs.wrappers.perturbed import check_perturbations
 from slipstream.errors import ConfigError, Interrupted, abbreviate_value
@@ -85,6 +86,7 @@ def stress(
         RunFailed: the environment cannot be made.
         Interrupted: Ctrl-C; the margins until then are kept.
     """
+    show = fold_case(show)
     torso = choose_own_code(torso, network)
     if episodes is not None and not (isinstance(episodes, Integral) and episodes >= MIN_EQUAL_EPISODES):
         least = MIN_EQUAL_EPISODES

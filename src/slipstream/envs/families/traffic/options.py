@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.values import fold_case, read_truth
 from slipstream.envs.families.traffic import diversity as diversities
 from slipstream.envs.families.traffic.scene import Scene
 from slipstream.errors import ConfigError, abbreviate_value, unknown
@@ -110,6 +111,7 @@ def parse_options(
 
 
 def _check_value(name: str, value: object) -> Any:
+    value = read_truth(fold_case(value))
     if name == "reward":
         return _parse_reward_weights(value)
     if name == "diversity":
