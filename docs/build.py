@@ -20,7 +20,7 @@ import slipstream as ss
 from slipstream.cli import main as cli
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import SCHEDULES, run_from_dict
-from slipstream.config.reference import Option, group_options, list_options
+from slipstream.config.reference import Option, format_value, group_options, list_options
 from slipstream.config.registry import find_algorithm, get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import read_request
 from slipstream.config.step_cost import NEGLIGIBLE_SECONDS, CostClass
@@ -46,16 +46,11 @@ from typing import Literal, TypedDict
 '''
 
 
-def format_default(option: Option) -> str:
-    """Write a default as the command line takes it."""
-    return " ".join(map(str, option.value)) if isinstance(option.value, tuple) else str(option.value)
-
-
 def table(options: Iterable[Option]) -> str:
     """Options as a Markdown table."""
     lines = ["| option | type | default | meaning |", "| --- | --- | --- | --- |"]
     for o in options:
-        value = format_default(o)
+        value = format_value(o.value)
         text = o.text.replace("|", r"\|")
         lines.append(f"| `{o.name}` | {o.kind.lower().replace('|', ', ')} | {value and f'`{value}`'} | {text} |")
     return "\n".join(lines) + "\n"
@@ -311,7 +306,7 @@ def tabulate_hyperparameters(algorithm: str) -> str:
     explained = {(each.name, each.text) for each in list_options(get_hyperparameter_class(relative)(), "algo.")}
     shared = [each for each in options if (each.name, each.text) in explained]
     own = [each for each in options if each not in shared]
-    defaults = ", ".join(f"`{each.name}` {format_default(each)}" for each in shared)
+    defaults = ", ".join(f"`{each.name}` {format_value(each.value)}" for each in shared)
     listed = f"These mean the same as in [{relative.upper()}]({relative}.md#hyperparameters): {defaults}.\n"
     return f"{table(own)}\n{listed}" if own else listed
 

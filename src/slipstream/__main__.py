@@ -53,13 +53,13 @@ def main() -> None:
     for stream in (sys.stdout, sys.stderr):
         stream.reconfigure(errors="replace")  # type: ignore[union-attr]  # a terminal that lacks a letter shows `?`
     launcher = None
-    # these commands use small batches
-    if arguments[:1] in (["replay"], ["eval"], ["watch"], ["play"], ["arena"], ["export"], ["serve"]):
+    command = arguments[0].lower() if arguments else ""
+    if command in ("replay", "eval", "watch", "play", "arena", "export", "serve"):  # these use small batches
         from slipstream.config.machine import SINGLE_THREADED
 
         # Set before NumPy and torch load: spinning BLAS threads starve each other on a busy machine.
         os.environ.update(SINGLE_THREADED)
-    elif arguments[:1] in (["train"], ["resume"]) and not {"-h", "--help"} & set(arguments):
+    elif command in ("train", "resume") and not {"-h", "--help"} & set(arguments):
         from slipstream.errors import SlipstreamError
         from slipstream.processes.launcher import Launcher
         from slipstream.system.processes import CAN_FORK

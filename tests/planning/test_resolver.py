@@ -15,7 +15,8 @@ from plans import plan_for
 
 import slipstream as ss
 from slipstream.cli import main as cli
-from slipstream.cli.train_options import BOOLEANS, list_option_types, parse_train_arguments, train_options
+from slipstream.cli.parsing import list_arguments
+from slipstream.cli.train_options import parse_train_arguments, train_options
 from slipstream.config import hints
 from slipstream.config.facts import Access, Facts
 from slipstream.config.files import load_config, run_to_dict
@@ -173,8 +174,8 @@ def test_a_hint_names_an_option_that_the_algorithm_takes(algorithm: str) -> None
 
 @pytest.mark.parametrize("algorithm", ["ppo", "dqn"])
 def test_every_boolean_flag_works_without_a_value(algorithm: str) -> None:
-    kinds = list_option_types(ss.Run) | list_option_types(get_hyperparameter_class(algorithm), "algo.")
-    flags = [name for name, kind in kinds.items() if kind in BOOLEANS]
+    arguments = list_arguments(ss.Run) | list_arguments(get_hyperparameter_class(algorithm), "algo.")
+    flags = [name.replace("_", "-") for name, each in arguments.items() if each.hint in (bool, bool | None)]
     assert {"exclusive", "waits", "kernels", "trace"} <= set(flags)
     negated = ["{}{}no-{}".format(*name.rpartition(".")) for name in flags]
     for spelled, value in ((flags, True), (negated, False)):

@@ -24,6 +24,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from commands import COMMANDS, list_flags
 
 import slipstream as ss
 from slipstream.assembly.builder import make_builder
@@ -33,15 +34,11 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.options import Hierarchy, Limits, Net, Replay, Residual, Rule, Split, Watch
 from slipstream.config.registry import find_algorithm, get_hyperparameter_class, list_built_in_names
 from slipstream.config.run import Run
-from slipstream.config.values import ALIASES
 from slipstream.config.yaml_files import read_yaml
 from slipstream.planning.completion import complete_run
 from slipstream.store.counters import EPISODE_RING_SIZE, Counter
 from slipstream.store.layout import Layout
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.tools.compare.grid import CompareOptions as Comparing
-from slipstream.tools.federate.settings import Federation
-from slipstream.tools.search.search import SearchOptions as Searching
 from slipstream.watch.health import Health
 from slipstream.watch.metrics import Meter
 from slipstream.watch.tensorboard import OF_WORKERS, TAGS
@@ -423,39 +420,12 @@ def test_files_named_exist(page: str, old: Path) -> None:
 
 @pytest.mark.parametrize("page", PAGES)
 def test_options_named_exist(page: str) -> None:
-    from slipstream.cli.train_options import list_option_types
-
-    flags = {f"--{name}" for name in list_option_types(Run)}
-    every = flags | {"--preset", "--resume", "--algo", "--against", "--wait"}
-    every |= {f"--{name.replace('_', '-')}" for name in (*options(), *ALIASES)}
-    every |= {
-        f"--{n}"
-        for n in ("config", "run", "show", "notify", "json", "help", "episodes", "sample", "until-update", "live")
-    }
-    every |= {
-        "--format",
-        "--out",
-        "--tolerance",
-        "--save",
-        "--baselines",
-        "--training-data",
-        "--recorded",
-        "--sizes",
-        "--max-episode-steps",
-        "--deterministic",
-        "--opset",
-        "--host",
-        "--token",
-    }
-    every |= {f"--{name.replace('_', '-')}" for name in Federation.__dataclass_fields__}
-    every |= {f"--{name.replace('_', '-')}" for name in Searching.__dataclass_fields__}
-    every |= {f"--{name.replace('_', '-')}" for name in Comparing.__dataclass_fields__}
+    every = {"--version"}.union(*map(list_flags, COMMANDS))
     every |= {"--run-config", "--insecure", "--head", "--address"}  # of Flower's and Ray's commands
     every |= {"--disable-usage-stats"}
     every |= {"--working-dir", "--entrypoint-num-cpus", "--runtime-env-json"}  # of `ray job submit`
     every |= {"--no-deps"}  # pip's
-    every |= {f"--{n}" for n in ("from", "worker", "critical-batch", "dump", "pdb", "stochastic", "version")}
-    every |= {f"--no-{f[2:]}" for f in flags | {"--preset"}} | {"--shm-size", "--logdir"}
+    every |= {"--shm-size", "--logdir"}  # of Docker and TensorBoard
     for option in re.findall(r"--[a-z][\w.-]*", " ".join(named(page))):
         assert option in every, f"{page}: {option}"
     for name in named(page):

@@ -6,11 +6,9 @@ import sys
 from dataclasses import dataclass
 from typing import Annotated
 
-import tyro
-
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
-from slipstream.config.argument_types import RunPath
+from slipstream.config.argument_types import Argument, RunPath
 
 
 @dataclass(frozen=True)
@@ -22,9 +20,7 @@ class ArenaOptions:
     small games. Searching players need a two-player board game of OpenSpiel. FILE.py:NAME is your own controller.
     """
 
-    players: Annotated[
-        tyro.conf.Positional[tuple[str, ...]], tyro.conf.arg(metavar="PLAYER [PLAYER ...]", help_behavior_hint="")
-    ]
+    players: Annotated[tuple[str, ...], Argument("PLAYER", "+", is_positional=True)]
     """Two or more players."""
     games: int = 1000
     """Games for each pair of players; an even number, half from each seat."""
@@ -74,7 +70,7 @@ def play_command(arguments: list[str]) -> int:
     from slipstream.tools.arena import human, players
 
     policy, write = players.load_player_policy(a.run), sys.stderr if a.json else sys.stdout
-    played = human.play_against(policy, a.run, a.seat, a.hints, sys.stdin, write, a.env)
+    played = human.play_against(policy, a.run, a.seat.lower(), a.hints, sys.stdin, write, a.env)
     if a.json:
         put(played.to_dict())
     return 0

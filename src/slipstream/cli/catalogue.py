@@ -6,11 +6,10 @@ import dataclasses
 from fnmatch import fnmatchcase
 from typing import Annotated
 
-import tyro
-
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
-from slipstream.config.registry import KINDS, find_algorithm, is_path
+from slipstream.config.argument_types import Argument
+from slipstream.config.registry import KINDS, find_algorithm, is_path, normalize_component
 from slipstream.tools.catalogue import list_components, list_environments
 
 
@@ -18,7 +17,8 @@ from slipstream.tools.catalogue import list_components, list_environments
 class Envs:
     """List the installed environments; a word filters the list."""
 
-    word: Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="WORD")] = ""
+    word: Annotated[str, Argument("WORD", "?", is_positional=True)] = ""
+    """A part of an id, in any letter case."""
     json: bool = False
     """Print one JSON object."""
 
@@ -44,7 +44,7 @@ def run_envs_command(arguments: list[str]) -> int:
 class Algos:
     """List algorithms, update rules, replay buffer samplers and compressors, or one algorithm's hyperparameters."""
 
-    name: Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="ALGORITHM")] = ""
+    name: Annotated[str, Argument("ALGORITHM", "?", is_positional=True)] = ""
     """An algorithm's name, or a module or file of your own, which is then validated."""
     json: bool = False
     """Print one JSON object."""
@@ -54,7 +54,7 @@ def run_algos_command(arguments: list[str]) -> int:
     """Run `slipstream algos`."""
     a = parse_options(Algos, arguments, "slipstream algos")
     if a.name:
-        return _print_component(a.name, a.json)
+        return _print_component(normalize_component("algorithm", a.name), a.json)
     by_kind = list_components()
     if a.json:
         put(by_kind)

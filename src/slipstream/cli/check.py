@@ -24,8 +24,8 @@ def run_command(arguments: list[str]) -> int:
         print(USAGE, end="", file=sys.stdout if arguments else sys.stderr)
         return 0 if arguments else 2
     asked = parse_train_arguments(arguments, "slipstream check")
-    outcome = check_env(asked.env, preset=asked.preset, **asked.settings)
-    if asked.parsed.json:
+    outcome = check_env(asked.env, preset=asked.command.preset, **asked.settings)
+    if asked.command.json:
         put(outcome.to_dict())
     else:
         print(outcome)

@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 import dataclasses
-from dataclasses import dataclass, field
-from typing import Annotated, Any
+from dataclasses import dataclass
 
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_known_options
 from slipstream.cli.train_options import parse_train_arguments
-from slipstream.config.argument_types import parse_yaml_option
 from slipstream.digits import format_figure
 from slipstream.errors import quote_shell_word
 from slipstream.tools.federate.settings import Federation
-
-ASKED = "a YAML list of mappings is needed, such as '[{length: 0.3}, {length: 0.8}]'"
 
 
 @dataclass(frozen=True)
@@ -24,22 +20,19 @@ class Federate(Federation):
     This command simulates all devices on one machine; the manual's page on federated learning covers real devices.
     """
 
-    client_env_kwargs: Annotated[list[dict[str, Any]], parse_yaml_option(list, ASKED)] = field(default_factory=list)
-    """Environment arguments of each device, which override env_kwargs; the list repeats for further devices."""
-
 
 def main(arguments: list[str]) -> int:
     """Carry out the command."""
     asked, rest = parse_known_options(Federate, arguments, "slipstream federate ENV")
-    training = parse_train_arguments(list(rest))
-    parsed = training.parsed
+    training = parse_train_arguments(rest)
+    command = training.command
     from slipstream.tools.federate.simulation import federate
 
-    quiet = parsed.json or parsed.show == "none"
+    quiet = command.json or command.show == "none"
     settings = {f.name: getattr(asked, f.name) for f in dataclasses.fields(Federation)}
     settings |= {**training.settings, "say": _discard_line if quiet else _print_line}
-    outcome = federate(training.env, preset=training.preset, run=parsed.run, **settings)
-    if parsed.json:
+    outcome = federate(training.env, preset=command.preset, run=command.run, **settings)
+    if command.json:
         put({name: value for name, value in vars(outcome).items() if name != "given"})
         return 0
     for device, mean in outcome.devices.items():

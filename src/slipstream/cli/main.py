@@ -122,7 +122,7 @@ def _dispatch(arguments: list[str], launcher: Launcher | None) -> int:
     if arguments[0] == "--version":
         print(describe_version())
         return 0
-    name, rest = arguments[0], arguments[1:]
+    name, rest = arguments[0].lower(), arguments[1:]
     if name in ("train", "resume"):
         return (train_command if name == "train" else resume_command)(rest, launcher)
     if name not in COMMANDS:
@@ -130,6 +130,3 @@ def _dispatch(arguments: list[str], launcher: Launcher | None) -> int:
         hint = f" Did you mean {close[0]!r}?" if close else ""
         raise ConfigError(f"no command {name!r}.{hint} `slipstream --help` lists them")
     return int(pkgutil.resolve_name(f"slipstream.cli.{COMMANDS[name]}")(rest))
-
-
-# -- the other commands ----------------------------------------------------------------------------

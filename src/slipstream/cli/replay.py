@@ -6,11 +6,9 @@ from bdb import BdbQuit
 from dataclasses import dataclass
 from typing import Annotated
 
-import tyro
-
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
-from slipstream.config.argument_types import RunPath
+from slipstream.config.argument_types import Argument, RunPath
 from slipstream.config.values import Json
 from slipstream.errors import format_count, quote_shell_word
 
@@ -21,7 +19,7 @@ class ReplayArguments:
 
     run: RunPath
     """A run directory."""
-    begin: Annotated[str | None, tyro.conf.arg(name="from", metavar="CHECKPOINT")] = None
+    begin: Annotated[str | None, Argument("CHECKPOINT", flags=("--from",))] = None
     """Begin with this checkpoint of the run instead of its first weights."""
     until_update: int | None = None
     """Stop after this version."""
@@ -29,7 +27,7 @@ class ReplayArguments:
     """Stop at this worker's last computation up to that version, and describe it."""
     pdb: bool = False
     """With --worker: stop in a debugger, inside its loss."""
-    dump: Annotated[str | None, tyro.conf.arg(metavar="FILE_OR_DIR")] = None
+    dump: Annotated[str | None, Argument("FILE_OR_DIR")] = None
     """With --worker: write its rollout, gradient, loss and weights there (.npz and .json)."""
     env: str | None = None
     """The environment's factory, `module:name` or `file.py:name`, for a run trained with a callable."""
@@ -113,9 +111,9 @@ def _print_worker_state(t: Json, files: str | None) -> None:
 class DiffOptions:
     """Find where two recorded runs diverge, and why. Exit code 0: identical; 1: different."""
 
-    a: Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="RUN_A")]
+    a: Annotated[str, Argument("RUN_A", is_positional=True)]
     """A run directory."""
-    b: Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="RUN_B")]
+    b: Annotated[str, Argument("RUN_B", is_positional=True)]
     """Another run directory."""
     json: bool = False
     """Print one JSON object."""

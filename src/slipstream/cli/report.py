@@ -9,10 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
-import tyro
-
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
+from slipstream.config.argument_types import Argument
 
 
 @dataclass(frozen=True)
@@ -22,9 +21,7 @@ class ReportOptions:
     The file is self-contained. Runs that differ only in their seed become one curve with a confidence interval.
     """
 
-    runs: Annotated[
-        tyro.conf.Positional[tuple[str, ...]], tyro.conf.arg(metavar="RUN [RUN ...]", help_behavior_hint="")
-    ]
+    runs: Annotated[tuple[str, ...], Argument("RUN", "+", is_positional=True)]
     """Run directories."""
     out: str | None = None
     """File; default: report.html in the (first) run directory."""
@@ -50,7 +47,7 @@ def report_command(arguments: list[str]) -> int:
 class DashboardOptions:
     """Serve a live dashboard of the runs in a directory; it can stop a run or request a checkpoint."""
 
-    runs: Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="RUNS_DIR")] = "runs"
+    runs: Annotated[str, Argument("RUNS_DIR", "?", is_positional=True)] = "runs"
     """Directory with runs."""
     host: str = "127.0.0.1"
     """Address to listen on; with any but a loopback address, other machines that have the token get access."""

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import os
 import socket
+from dataclasses import dataclass
 
+from slipstream.cli.parsing import parse_known_options
 from slipstream.cli.train import print_result
 from slipstream.cli.train_options import parse_train_arguments
 from slipstream.config.run import EXTERNAL
@@ -18,26 +19,33 @@ from slipstream.training.external.options import read_external_request
 from slipstream.training.session.result import Result
 from slipstream.training.session.stop_signals import catch_stop_signals
 
-ABOUT = """Train on simulators that connect over TCP and ask for actions, with the options of `slipstream train`,
-such as --total-steps, --run and --json. The same command continues its run. With POLICY, a run or a policy file,
-answer from that policy without learning. The protocol is one JSON object in each line; see the guide
-'Simulators in other programs'."""
 
+@dataclass(frozen=True)
+class Serve:
+    """Train on simulators that connect over TCP and ask for actions, with the options of `slipstream train`.
 
-def _build_parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser("slipstream serve", "%(prog)s [POLICY] [options]", ABOUT, allow_abbrev=False)
-    parser.add_argument("--port", type=int, default=5555, help="default: 5555; 0: a free one, which is printed")
-    parser.add_argument("--host", default="127.0.0.1", help="any but loopback needs a token; nothing is encrypted")
-    parser.add_argument("--token", default="", help="a secret that clients must send; default: $SLIPSTREAM_TOKEN")
-    parser.add_argument("--wait", action="store_true", help="clients that are faster than the learner wait for it")
-    parser.add_argument("--sample", action="store_true", help="with POLICY: sample the actions")
-    parser.add_argument("--base", help="with POLICY: its controller as FILE.py:NAME; a run finds it by itself")
-    return parser
+    Those include --total-steps, --run and --json. The same command continues its run. With POLICY, a run or a policy
+    file, answer from that policy without learning. The protocol is one JSON object in each line; see the guide
+    'Simulators in other programs'.
+    """
+
+    port: int = 5555
+    """Port; 0: a free one, which is printed."""
+    host: str = "127.0.0.1"
+    """Address to listen on; any but loopback needs a token, and nothing is encrypted."""
+    token: str = ""
+    """A secret that clients must send; default: $SLIPSTREAM_TOKEN."""
+    wait: bool = False
+    """Clients that are faster than the learner wait for it."""
+    sample: bool = False
+    """With POLICY: sample the actions."""
+    base: str | None = None
+    """With POLICY: its controller as FILE.py:NAME; a run finds it by itself."""
 
 
 def main(arguments: list[str]) -> Result | None:
     """Serve until the run ends or a signal comes; returns the result of training."""
-    a, rest = _build_parser().parse_known_args(arguments)
+    a, rest = parse_known_options(Serve, arguments, "slipstream serve [POLICY]")
     token = a.token or os.environ.get("SLIPSTREAM_TOKEN", "")
     if rest and not rest[0].startswith("-"):
         if rest[1:] or a.wait:
@@ -50,8 +58,9 @@ def main(arguments: list[str]) -> Result | None:
         raise ConfigError("--sample: is for `slipstream serve POLICY`; training always samples its actions")
     rest += ["--base", a.base] if a.base else []
     asked = parse_train_arguments([EXTERNAL, *rest], "slipstream serve")
-    parsed = asked.parsed
-    own = {"run": parsed.run, "show": "json" if parsed.json else parsed.show, "notify": parsed.notify, "wait": a.wait}
+    command = asked.command
+    show = "json" if command.json else command.show
+    own = {"run": command.run, "show": show, "notify": command.notify, "wait": a.wait}
     read_external_request(asked.settings, None)  # refuses bad options before a client connects
     service = LearningBackend(asked.settings | own)
     with listen(a.host, a.port, token) as listener:

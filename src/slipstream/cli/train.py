@@ -6,14 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.cli.json_output import put
-from slipstream.cli.train_options import (
-    expand_alias,
-    move_subject_to_front,
-    parse,
-    parse_train_arguments,
-    select_options,
-    split_env_argument,
-)
+from slipstream.cli.train_options import parse_settings, parse_train_arguments, preview_words
 from slipstream.config.files import load_config
 from slipstream.config.values import Json
 from slipstream.digits import format_figure
@@ -36,23 +29,24 @@ The spaces, the algorithm, the network and whatever else the weights were traine
 
 def train_command(arguments: list[str], launcher: Launcher | None) -> int:
     """Run `slipstream train`, and return the exit code."""
+    asked = parse_train_arguments(arguments)
     from slipstream.training.answer.conclusion import postpone_ending
     from slipstream.training.train import train
 
-    asked = parse_train_arguments(arguments)
-    parsed, show = asked.parsed, "json" if asked.parsed.json else asked.parsed.show
+    command = asked.command
+    show = "json" if command.json else command.show
     with postpone_ending():
         result = train(
             asked.env,
-            preset=asked.preset,
-            run=parsed.run,
+            preset=command.preset,
+            run=command.run,
             show=show,
             launcher=launcher,
-            notify=parsed.notify,
-            resume=parsed.resume,
+            notify=command.notify,
+            resume=command.resume,
             **asked.settings,
         )
-    return print_result(result, parsed.json, is_interactive(show))
+    return print_result(result, command.json, is_interactive(show))
 
 
 def resume_command(arguments: list[str], launcher: Launcher | None) -> int:
@@ -61,23 +55,21 @@ def resume_command(arguments: list[str], launcher: Launcher | None) -> int:
     from slipstream.training.answer.conclusion import postpone_ending
     from slipstream.training.train import resume
 
-    if {"-h", "--help"} & set(arguments) and arguments[0].startswith("-"):
+    given, rest = preview_words(arguments)
+    paths = [Path(word) for word in rest if not word.startswith("-")]  # also the values of a custom algorithm
+    if "help" in given and not paths:
         print(RESUME, end="")
         return 0
-    env, arguments = split_env_argument([expand_alias(argument) for argument in arguments])
-    arguments = move_subject_to_front(
-        arguments, "resume: which run? For example: slipstream resume runs/CartPole-v1-a3c-…"
-    )
-    directory = Path(arguments[0])
-    if not is_run(directory):
-        raise ConfigError(f"{directory}: no run there{suggest_run(directory)}")
-    old = load_config(directory / "config.yaml")
-    parsed = parse(old, [old.env, *arguments[1:]], "slipstream resume RUN")
-    changed = {"env": env, "config": parsed.config, **select_options(arguments, parsed)}
-    show = "json" if parsed.json else parsed.show
+    if not paths:
+        raise ConfigError("resume: which run? For example: slipstream resume runs/CartPole-v1-a3c-…")
+    directory = next(filter(is_run, paths), None)
+    if directory is None:
+        raise ConfigError(f"{paths[0]}: no run there{suggest_run(paths[0])}")
+    _, settings, command = parse_settings(load_config(directory / "config.yaml"), arguments, "slipstream resume RUN")
+    show = "json" if command.json else command.show
     with postpone_ending():
-        result = resume(directory, show=show, launcher=launcher, notify=parsed.notify, **changed)
-    return print_result(result, parsed.json, is_interactive(show))
+        result = resume(directory, show=show, launcher=launcher, notify=command.notify, **settings)
+    return print_result(result, command.json, is_interactive(show))
 
 
 def print_result(result: Any, as_json: bool, in_terminal: bool = False) -> int:

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+import argparse
 import textwrap
 
-from slipstream.cli.parsing import format_entry
-from slipstream.config.reference import Option, group_options
+from slipstream.cli.parsing import Arguments, declare_argument
+from slipstream.config.reference import format_value, group_options
 from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run
-from slipstream.config.values import ALIASES
 from slipstream.errors import unknown
 
-COMMON = """usage: {usage} [options]
+COMMON = """usage: {prog} [options]
 
 Train a policy. ENV is file.py:Class, module:Class or a Gymnasium id.
 
@@ -34,30 +34,30 @@ and nested options such as --algo.learning-rate X. The others are derived.
 More options, with their current values: --help all, or --help GROUP
 {groups}
 """
+SYNTAX = """A list takes spaces or commas. A boolean option is turned off by the word false, or by `no-` before its
+name, as in --no-record and --watch.no-tensorboard."""
 
 
-def format_help(run: Run, prog: str, group: str | None) -> str:
-    """The first screen, or the options of a group with the values that `run` has.
+def format_help(run: Run, arguments: Arguments, prog: str, group: str = "") -> str:
+    """Format the first screen, or the options of a group with the values that `run` has.
 
     Raises:
         ConfigError: there is no such group.
     """
     by_group = group_options(run)
-    if group is None:
+    if not group:
         groups = textwrap.fill(", ".join(by_group), 80, initial_indent="  ", subsequent_indent="  ")
-        return COMMON.format(usage=prog if prog.endswith("RUN") else f"{prog} ENV", groups=groups)
-    if group != "all" and group not in by_group:
+        return COMMON.format(prog=prog if prog.endswith("RUN") else f"{prog} ENV", groups=groups)
+    if group.lower() not in (*by_group, "all"):
         raise unknown("--help", group, [*by_group, "all"])
-    lines = []
+    parser = argparse.ArgumentParser(prog, argparse.SUPPRESS, epilog=SYNTAX, add_help=False)
     for name, (title, options) in by_group.items():
-        if group in (name, "all"):
-            lines.append(f"{name}: {title}" + (f" ({shorten_name(run.algorithm)})" if name == "algo" else ""))
-            lines += [line for option in options if option.name != "env" for line in _format_option(option)] + [""]
-    return "\n".join(lines)
-
-
-def _format_option(option: Option) -> list[str]:
-    flags = [option.name, *(alias for alias, name in ALIASES.items() if name == option.name)]
-    head = ", ".join(f"--{flag.replace('_', '-')}" for flag in flags)
-    value = " ".join(map(str, option.value)) if isinstance(option.value, tuple) else str(option.value)
-    return format_entry(f"{head} {option.kind}", f"{option.text} (default: {value or 'none'})")
+        if group.lower() not in (name, "all"):
+            continue
+        if name == "algo":
+            title += f" ({shorten_name(run.algorithm)})"
+        section = parser.add_argument_group(name, title)
+        for option in options:
+            text = f"{option.text} (default: {format_value(option.value) or 'none'})"
+            declare_argument(section.add_argument, option.name, arguments[option.name], text)
+    return parser.format_help()

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Annotated, Any
 
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_known_options
 from slipstream.cli.train_options import train_options
-from slipstream.config.argument_types import EnvName
+from slipstream.config.argument_types import Argument, EnvName
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run
 from slipstream.config.values import Json
@@ -36,7 +36,7 @@ class TuneArguments:
     """Gymnasium id, or `module:Id`."""
     max_workers: int = 0
     """Most workers to try; 0: half more than the usable cores."""
-    copies: tuple[int, ...] = COPIES
+    copies: Annotated[tuple[int, ...], Argument(nargs="+")] = COPIES
     """Numbers of parallel environments per worker to try."""
     seconds: float = 2.0
     """Seconds of training in each trial."""

@@ -5,11 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Annotated
 
-import tyro
-
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
-from slipstream.config.argument_types import Mapping, RunPath
+from slipstream.config.argument_types import Argument, Mapping, RunPath
 from slipstream.digits import format_figure
 
 
@@ -27,7 +25,7 @@ class WatchArguments:
     """Frames per second; default: the environment's render_fps, or 30. A GIF has at most 50."""
     seed: int | None = None
     """Seed of the episodes; default: the run's."""
-    stochastic: Annotated[bool, tyro.conf.arg(aliases=["--sample"])] = False
+    stochastic: Annotated[bool, Argument(flags=("--stochastic", "--sample"))] = False
     """Sample actions instead of taking the deterministic action."""
     max_steps: int = 100_000
     """Truncate an episode after this many steps."""

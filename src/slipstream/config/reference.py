@@ -55,7 +55,14 @@ def describe_type(hint: object) -> str:
         return "|".join(describe_type(a) for a in arguments if a is not type(None))
     if origin is tuple:
         return f"{describe_type(arguments[0])} ..."
-    return "YAML" if origin is dict else hint.__name__.upper() if isinstance(hint, type) else "VALUE"
+    if origin in (dict, list):
+        return "YAML"
+    return hint.__name__.upper() if isinstance(hint, type) else "VALUE"
+
+
+def format_value(value: object) -> str:
+    """Write a value as the command line takes it."""
+    return " ".join(map(str, value)) if isinstance(value, tuple) else str(value)
 
 
 def list_options(group: object, prefix: str = "") -> Iterator[Option]:
