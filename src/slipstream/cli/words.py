@@ -23,7 +23,7 @@ def parse_value(argument: Argument, words: list[str]) -> object:
     if argument.parse:
         return argument.parse(words, flag)
     if (container := typing.get_origin(argument.hint) or argument.hint) in YAML_FORMS:
-        return _parse_yaml_word(words[0], container, flag)
+        return _parse_yaml_word(words[0], typing.cast(type, container), flag)
     kinds = list_union_members(argument.hint)
     is_one_name = len(words) == 1 and words[0].isalpha()
     if is_one_name and words[0].lower() in ("none", "null") and type(None) in kinds and str not in kinds:
