@@ -20,7 +20,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import identify_value
 from slipstream.config.source_files import relocate_sources
 from slipstream.config.user_objects import ControllerSample
-from slipstream.config.values import KWARGS, Json
+from slipstream.config.values import KWARGS, TRUTH, Json
 from slipstream.envs import factories, registry
 from slipstream.envs.controllers import is_controller
 from slipstream.envs.core import instances, module_state, registrations
@@ -30,7 +30,6 @@ from slipstream.store import checkpoint
 from slipstream.store.segments_file import read_segments
 
 EnvFactory = Callable[..., Any]
-TRUTH_WORDS = ("yes", "no", "on", "off")
 FILE = "given.json"  # in a run's directory: where its callables are
 SAMPLE_FILE = "controller.json"  # likewise the sample of the controller of `base`
 
@@ -276,7 +275,7 @@ def check_truth_values(env: str | EnvFactory, kwargs: object) -> None:
     if not isinstance(kwargs, dict):
         return
     for name, value in kwargs.items():
-        if isinstance(value, str) and value.lower() in TRUTH_WORDS:
+        if isinstance(value, str) and value.lower() in TRUTH:
             parameter = (find_parameters(registry.find_factory(env)) or {}).get(name)
             if parameter is not None and isinstance(parameter.default, bool):
                 raise ConfigError(f"env_kwargs: {name}: {value!r} is a text, and not a boolean; write true or false")

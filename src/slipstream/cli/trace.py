@@ -9,6 +9,7 @@ from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
 from slipstream.config.argument_types import RunPath
 from slipstream.config.values import Json
+from slipstream.display import align_columns
 from slipstream.tools.timeline import write
 from slipstream.watch.budget import WHAT, budget
 
@@ -48,9 +49,5 @@ def run_trace_command(arguments: list[str]) -> int:
 def format_table(workers: list[Json]) -> str:
     """Fractions of each worker's time, one line each; unused phases are left out."""
     kinds = [k for k in WHAT if any(w["shares"][k] >= 0.0005 for w in workers)]
-    wide = max(len(w["name"]) for w in workers)
-    lines = [" " * wide + "".join(f"{k:>13}" for k in kinds)]
-    for w in workers:
-        cells = "".join(f"{100 * w['shares'][k]:>11.1f} %" for k in kinds)
-        lines += [f"{w['name']:<{wide}}{cells}"]
-    return "\n".join(lines)
+    rows = [[w["name"], *(f"{100 * w['shares'][k]:.1f} %" for k in kinds)] for w in workers]
+    return "\n".join(align_columns([["", *kinds], *rows], right=range(1, len(kinds) + 1)))

@@ -299,7 +299,7 @@ class Watch:
 
 @dataclass(frozen=True, kw_only=True)
 class Rule:
-    """Options of the update rule; on the command line also `--update.NAME`."""
+    """Options of the update rule."""
 
     quorum: int = option(1, AT_LEAST_ONE, needs=(IS_SERVED,))
     """Number of gradients that the parameter server averages into one update."""

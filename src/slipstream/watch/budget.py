@@ -179,13 +179,13 @@ def find_bottleneck(run: Run, workers: list[dict[str, float]], hub: dict[str, fl
         busy = _format_percent(1 - hub["wait"])
         text = (
             f"workers wait for the server {said}, which is busy {busy}: send it fewer gradients (--algo.rollout-steps, "
-            "--copies), or average several into an update (--update.quorum)"
+            "--copies), or average several into an update (--rule.quorum)"
         )
     else:
         text = (
             f"workers wait {said} until their gradients are applied, though the server is idle "
-            f"{_format_percent(hub['wait'])}: let more be in flight (--update.pipeline), or ask for a "
-            f"smaller --update.quorum"
+            f"{_format_percent(hub['wait'])}: let more be in flight (--rule.pipeline), or ask for a "
+            f"smaller --rule.quorum"
         )
     return Bottleneck("workers", "wait", mean["wait"], text)
 

@@ -152,7 +152,7 @@ def check_staleness(past: Lines, recent: Lines, run: Run) -> str | None:
         return None
     return (
         f"gradients are {now:.1f} updates old on average when they are applied (the bound is {bound:g}). Use fewer "
-        "workers, --update sync, or --update server with --update.max-staleness; --update.staleness-scaling makes "
+        "workers, --update sync, or --update server with --rule.max-staleness; --rule.staleness-scaling makes "
         "stale steps smaller"
     )
 
