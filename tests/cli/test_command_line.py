@@ -285,6 +285,11 @@ FLAGS = (
 )
 # one takes long, the others are for other algorithms or environments: they are only parsed
 PARSED = (
+    "verdict",
+    "stress",
+    "kernels",
+    "net.background",
+    "net.sparse",
     "compile",
     "split.double-buffer",
     "agent-id",

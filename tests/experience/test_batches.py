@@ -198,7 +198,7 @@ def test_td_errors_of_overwritten_transitions_are_ignored(table, kind):
 @pytest.mark.parametrize(
     ("kind", "rows", "batch"), [("uniform", 40, 32), ("prioritized", 40, 32), ("uniform", 2000, 4)]
 )
-@pytest.mark.parametrize("rollouts", [5, 50])
+@pytest.mark.parametrize("rollouts", [17, 51])
 def test_a_restored_buffer_samples_the_same(table, kind, rows, batch, rollouts):
     """The next 100 batches after a resume are those that would have been, bit for bit, with new experience between."""
     one = table(rows, actors=2, kind=kind, batch=batch)

@@ -170,7 +170,8 @@ def test_what_hardly_varies_stays_small_and_pairs_are_alike():
     nothing = np.zeros((998, 1))
     found = np.zeros(normalizer.size)
     for part in np.array_split(raw, 3):  # as gathered by several workers
-        merge(found, normalizer.gather(np.concatenate([part, part[:1]]), nothing, nothing, nothing, nothing[0]))
+        valid = np.ones((len(part), 1), bool)
+        merge(found, normalizer.gather(np.concatenate([part, part[:1]]), nothing, valid, nothing, nothing[0]))
     normalizer.use(found)
     both = raw[:, 0, 1:].ravel()
     np.testing.assert_allclose(normalizer.mean[1:], both.mean(), rtol=1e-5)

@@ -170,7 +170,7 @@ def test_parameters_and_gradients_stay_in_the_flat_vector(name: str) -> None:
     assert all(p.is_contiguous() and p.grad is not None and p.grad.is_contiguous() for p in policy.parameters())
     for p in policy.parameters():
         assert p.data_ptr() in range(weights.ctypes.data, weights.ctypes.data + weights.nbytes)
-    got = np.concatenate([p.grad.numpy().ravel() for p in policy.parameters() if p.grad is not None])
+    got = np.concatenate([p.grad.numpy().ravel() for p in policy.parameters() if p.requires_grad])
     np.testing.assert_allclose(got, expected, rtol=1e-4, atol=1e-6)
     assert np.count_nonzero(gradient) == np.count_nonzero(got) > 0
 

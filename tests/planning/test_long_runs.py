@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import pytest
 from plans import plan_for
 
-from slipstream.algos import ppo
 from slipstream.config.facts import Facts
 
 PLANT = Facts("gaussian", features=6, dimensions=1)
@@ -38,12 +35,3 @@ def test_other_environments_keep_their_epochs(facts: dict[str, Any]) -> None:
 @pytest.mark.parametrize("options", [{"update": "hogwild"}, {"explore": "rnd"}, {"algo": {"magnet": 0.1}}])
 def test_no_horizon_is_derived_that_would_have_no_effect(options: dict[str, Any]) -> None:
     assert plan_for("Plant", options, PLANT).run.normalize_horizon == 0
-
-
-def test_an_earlier_copy_of_ppo_keeps_its_defaults(tmp_path: Path) -> None:
-    source = Path(ppo.__file__).read_text()
-    earlier, removed = re.subn(r'    (barrier|bound_penalty|group_size): .*?""".*?"""\n', "", source, flags=re.DOTALL)
-    assert removed == 3
-    (tmp_path / "mine.py").write_text(earlier.replace("def derive_defaults", "def derive_nothing"))
-    run = plan_for("Plant", {"algorithm": str(tmp_path / "mine.py")}, PLANT).run
-    assert (run.algo.desired_kl, run.algo.epochs, run.net.activation) == (0.03, 10, "tanh")

@@ -38,7 +38,9 @@ def test_probabilities_are_those_of_the_sampled_actions(tmp_path: Path) -> None:
 
 def test_each_part_of_an_action_has_its_distribution(tmp_path: Path) -> None:
     policy = ss.load(run_of(tmp_path / "run", "Panel", Panel, net={"log_std": -2.0}))
-    obs = OBSERVATIONS[0]
+    valve = Panel.action_space["valve"]
+    distances = np.abs(policy.act(OBSERVATIONS)["valve"] - (valve.low + valve.high) / 2)
+    obs = OBSERVATIONS[distances.argmin()]  # near a bound, samples are clipped
     found = policy.distribution(obs)
     sampled = policy.act(np.tile(obs, (20_000, 1)), deterministic=False)
     assert found.mean == pytest.approx(policy.act(obs)["valve"])

@@ -250,7 +250,7 @@ def kill_writers(path, worker, kills, log, seed=0, alone=True, longest=2e-3):
         while True:
             with mine.update() as slot:
                 fill(slot)
-                mine.note(slot, [contribution(worker, rollout)])
+                mine.record_update(slot, [contribution(worker, rollout)])
             mine.row[Counter.UPDATES] += 1
             rollout += 1
 

@@ -52,7 +52,10 @@ def make(
     """A run directory as a finished run leaves it; `options` over the preset."""
     directory.mkdir(parents=True)
     base = run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1", (options or {}).get("algorithm"))})
-    save_config(complete_run(run_from_dict({"workers": 2, **(options or {})}, base)), directory / "config.yaml")
+    save_config(
+        complete_run(run_from_dict({"workers": 2, "exclusive": False, **(options or {})}, base)),
+        directory / "config.yaml",
+    )
     (directory / "metrics.jsonl").write_text("".join(line(100 * i, float(i)) for i in range(1, lines + 1)))
     (directory / "summary.json").write_text(json.dumps({"steps": 100 * lines, "solved_at": None}))
     said = [{"time": 1e9, "clock": i, "worker": None, "level": "info", "message": "x", **m} for i, m in enumerate(log)]
@@ -227,7 +230,7 @@ def test_the_command_has_the_options_that_a_preset_depends_on(tmp_path: Path, al
 def test_what_every_new_run_has_was_not_chosen_for_it(tmp_path: Path) -> None:
     run = make(tmp_path / "run", {"net": {"background": True, "sparse": False}})
     words = shlex.split(dict(list_commands(read_run(run)))["Train the same again"])
-    assert [word for word in words if word.startswith("--net")] == ["--net.no-sparse"]
+    assert [word for word in words if word.startswith("--net")] == ["--net.sparse"]
 
 
 def test_runs_are_grouped_by_configuration(tmp_path: Path) -> None:

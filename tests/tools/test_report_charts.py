@@ -185,7 +185,7 @@ def test_a_controller_is_drawn_at_its_own_mean_and_an_opponent_is_not() -> None:
 
 def test_the_chart_of_a_race() -> None:
     trial = {"number": 1, "name": "ppo", "history": [[2.0, 10.0], [4.0, 12.0]]}
-    budget = {"attempts": [trial], "best": 1, "rules": {"PI": 11.0}}
+    budget = {"trials": [trial], "best": 1, "rules": {"PI": 11.0}}
     chart = make_race_chart(budget)
     assert (chart["title"], chart["x"], chart["series"][0]["x"]) == (
         "Validation return",

@@ -147,7 +147,7 @@ def test_the_chart_has_the_best_trials_and_a_refinement_branches_off() -> None:
         for number in range(1, 9)
     ]
     trials.append({"number": 9, "name": "refined", "parent": 2, "history": [[30, 5]]})
-    chart = make_race_chart({"attempts": trials, "best": 8, "rules": {}})
+    chart = make_race_chart({"trials": trials, "best": 8, "rules": {}})
     assert [series["name"][0] for series in chart["series"]] == list("8912345")
     assert (chart["series"][1]["x"], chart["series"][1]["y"]) == ([20, 30], [-2, 5])
     assert "the best 7 of 9" in chart["about"]

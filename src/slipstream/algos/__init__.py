@@ -1,8 +1,4 @@
 """Algorithms, one file each; the file's name is its name on the command line."""
 
-from slipstream.algos._minibatches import advantage_sums as advantage_sums
-from slipstream.algos._minibatches import into_minibatches as into_minibatches
-from slipstream.algos._minibatches import minibatch as minibatch
-from slipstream.algos._minibatches import standardize as standardize
 from slipstream.algos._tensor_loss import tensor_loss as tensor_loss
 from slipstream.migrations.algorithm_copies import former_names as former_names

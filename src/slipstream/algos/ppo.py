@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 
-from slipstream.algos import advantage_sums as advantage_sums
-from slipstream.algos import into_minibatches as into_minibatches
-from slipstream.algos import minibatch as minibatch
-from slipstream.algos import standardize as standardize
 from slipstream.algos import tensor_loss
+from slipstream.algos._minibatches import advantage_sums as advantage_sums
+from slipstream.algos._minibatches import into_minibatches as into_minibatches
+from slipstream.algos._minibatches import minibatch as minibatch
+from slipstream.algos._minibatches import standardize as standardize
 from slipstream.config.declarations import check_declared_ranges, option, requires
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE

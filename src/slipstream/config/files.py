@@ -26,7 +26,7 @@ from slipstream.config.values import (
     replace_aliases,
 )
 from slipstream.config.yaml_files import read_yaml, to_yaml
-from slipstream.errors import ConfigError, abbreviate_value
+from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.migrations import FORMAT, Kind, Stored, check_format, lift, siblings
 from slipstream.schedule import sample_schedule
 from slipstream.system.files import replace_path
@@ -141,7 +141,8 @@ def read_config(path: str | Path, kind: Kind = "config") -> Json:
     of_a_run = path.name == "config.yaml" and path.with_name("log.jsonl").exists()
     values = read_yaml(path, limit_size=not of_a_run)  # it holds whatever arguments the run was given in Python
     check_format(values.setdefault("format", FORMAT), path)
-    values = lift(kind, Stored(values, related=siblings.read_for_config(path.parent, values)), path).values
+    with explain_read_errors(f"{path}: holds no valid options"):
+        values = lift(kind, Stored(values, related=siblings.read_for_config(path.parent, values)), path).values
     del values["format"]
     return source_files.relocate_sources(replace_aliases(values), path.parent)
 

@@ -202,11 +202,9 @@ class Run(OfAlgorithmCopies):
     wherever it acts. false: a single agent's network ignores them, and learns which actions are of no use."""
     only_mask_method: bool = option(False, documented=False, in_policy=True)
     """Take masks from `action_masks()` alone, as sb3-contrib does."""
-    adapter_omits: tuple[Literal["traffic_details", "signal_programs", "legal_moves"], ...] = option(
-        (), fixed=True, in_policy=True, documented=False
-    )
+    adapter_omits: tuple[str, ...] = option((), fixed=True, in_policy=True, documented=False)
     """What the policy has been trained without, and therefore does not get: the stages, foes and times of a SUMO
-    scenario, its NEMA controllers and ramp meters, or the legal moves of JaxMARL."""
+    scenario (traffic_details), its NEMA controllers and ramp meters (signal_programs), or JaxMARL's legal_moves."""
     divergence_limit: float = option(0.0, NOT_NEGATIVE, group="environment")
     """Truncate a training episode once a component of its Box observation exceeds this size. Default: measured, for a
     plant that diverges under random actions. 0: no limit."""

@@ -345,7 +345,7 @@ class TrainOptions(TypedDict, total=False):
     teacher: Literal["controller", "log"] | None
     cloning_steps: int
     only_mask_method: bool
-    adapter_omits: Sequence[Literal["traffic_details", "signal_programs", "legal_moves"]]
+    adapter_omits: Sequence[str]
     plant_scales: Sequence[float] | None
     walks_data: bool | None
     controller_means: Sequence[float]

@@ -49,7 +49,10 @@ def lift(kind: Kind, stored: Stored, where: str | Path) -> Stored:
 
     Raises:
         ConfigError: only a newer version can read the data; `where` names it.
+        ValueError: it is damaged.
     """
+    if not isinstance(stored.values, dict):
+        raise ValueError(f"{where} holds no mapping")
     number = stored.values.get("format", 1)
     check_format(number, where)
     if number == FORMAT:
@@ -58,7 +61,10 @@ def lift(kind: Kind, stored: Stored, where: str | Path) -> Stored:
     for target, package in STEPS.items():
         if number < target:
             steps: dict[Kind, Callable[[Stored], None]] = importlib.import_module(f"{__name__}.{package}").STEPS
-            steps[kind](lifted)
+            try:
+                steps[kind](lifted)
+            except (LookupError, TypeError, AttributeError) as error:
+                raise ValueError(f"{where} is not of format {number}: {error!r}") from error
             lifted.values["format"] = target
     return lifted
 

@@ -17,7 +17,10 @@ def read_segments(directory: Path) -> list[Json]:
     path = directory / FILE
     if not path.exists():
         return []
-    return [lift_values("segment", each, path) for each in json.loads(path.read_bytes())]
+    segments = json.loads(path.read_bytes())
+    if not isinstance(segments, list):
+        raise ValueError(f"{path} holds no list")
+    return [lift_values("segment", each, path) for each in segments]
 
 
 def write_segments(directory: Path, segments: list[Json]) -> None:

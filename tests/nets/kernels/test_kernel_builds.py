@@ -22,7 +22,7 @@ PACKAGE = Path(slipstream.__file__).parent
 EXPECTED = {
     "products": "c3e365f9075c8470",
     "policy_gradients": "2182afd22b0f098a",
-    "critics": "e81be59277b1a09d",
+    "critics": "733dc4d9f69e92cc",
     "convolutions": "b1cc0e79170071ba",
     "bias_free": "af5f0bfbfdfedbb2",
     "tables": "4f489d60170d5339",

@@ -37,7 +37,6 @@ RELEASES = {  # by an option that each has introduced, the newest first
     "whole_batch": "0.4 (commit 08393bc)",
     "init": "0.3 (commit 4956add)",
     "explore": "0.2 (commit 13d0cc3)",
-    "env": "0.1 (commit b0a9f86)",
 }
 MAX_CHANNELS = 16  # of what 0.1 took for an image
 MIN_IMAGE_SIDE = 36
@@ -45,7 +44,7 @@ MIN_IMAGE_SIDE = 36
 
 def name_release(config: Json) -> str:
     """Name the release that has written a whole configuration."""
-    return next(release for option, release in RELEASES.items() if option in config)
+    return next((release for option, release in RELEASES.items() if option in config), "0.1 (commit b0a9f86)")
 
 
 def lift_options(stored: Stored) -> None:

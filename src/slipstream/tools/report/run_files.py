@@ -75,7 +75,7 @@ class RunFiles:
     @cached_property
     def budget(self) -> Json:
         """The ledger of a time budget; empty for any other run."""
-        with suppress(LookupError, TypeError, ConfigError):  # there is none, or it is damaged
+        with suppress(ValueError, ConfigError):  # there is none, or it is damaged
             return lift_values("ledger", read_json(self.directory / "budget.json"), self.directory)
         return {}
 
@@ -223,7 +223,9 @@ def get_default_options(options: Options) -> tuple[Options, Options]:
         return {}, {}
     try:
         provided, default = (
-            flatten_options(run_to_dict(run_from_dict({**below, "env": env, "algorithm": algorithm})))
+            flatten_options(
+                run_to_dict(run_from_dict({"exclusive": False, **below, "env": env, "algorithm": algorithm}))
+            )
             for below in (find_preset_for_options(env, algorithm, options), {})
         )
     except ConfigError:

@@ -14,6 +14,7 @@ from slipstream.algos._tensor_loss import TensorLoss
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
+from slipstream.exploration.interface import Predictor
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.device import DeviceCopy, check_views, find_device
 from slipstream.nets.frozen import is_frozen
@@ -65,6 +66,10 @@ class Backward:
         """Return a network's copy on the run's device."""
         self.twins.append(DeviceCopy(network, find_device(self.run.device)))
         return self.twins[-1].network
+
+    def get_predictor(self) -> Predictor:
+        """Return the learning network's part for RND."""
+        return cast(Predictor, self.networks[0].novelty)
 
     def training_mode(self, *key: int) -> AbstractContextManager[None]:
         """Keep a user's torso in `train()` mode while a gradient is computed; `key` seeds its dropout."""

@@ -36,7 +36,6 @@ from slipstream.workers.updates.shards import ShardedBackward
 
 if TYPE_CHECKING:
     from slipstream.nets.multi_policy import Network
-    from slipstream.nets.novelty import Novelty
 
 NO_MOMENTS = np.zeros(0)
 
@@ -61,7 +60,7 @@ def make_backward(context: WorkerContext, policy: PolicyCopy) -> Differentiator:
     if run.stays_on_device and policy.magnets:
         policy.magnets = (backward.copy_to_device(cast("Network", policy.magnets[0])),)
     if policy.exploration.has_loss:
-        policy.exploration.attach(cast("Novelty", backward.networks[0].novelty))
+        policy.exploration.attach(backward.get_predictor())
     return backward
 
 
