@@ -79,8 +79,8 @@ def make_request(
     borrow = request.exclusive and request.stated.get("backend") != "process"
     kwargs = request.stated.get("env_kwargs", request.config.env_kwargs if request.config else None)
     objects = collect_user_objects(request.env if env is None else env, torso, kwargs, borrow)
-    for arguments in (kwargs, request.stated.get("evaluate_env_kwargs")):
-        check_truth_values(objects.env or request.env, arguments)
+    for given in (kwargs, request.stated.get("evaluate_env_kwargs")):
+        check_truth_values(objects.env or request.env, given)
     for option, name_player in (("against", name_opponent), ("base", name_base), ("pool.anchors", name_anchors)):
         if option in request.stated:
             name, objects = name_player(request.stated[option], objects)
