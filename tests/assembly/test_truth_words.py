@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
+from gymnasium.envs.classic_control import CartPoleEnv
 
 import slipstream as ss
-from slipstream.assembly.user_objects import check_truth_values
 from slipstream.config.scenario_csv import read_table
 
 REMEDY = "sutton_barto_reward: '(no|Off)' is a text, and not a boolean; write true or false"
 
 
-def test_a_configuration_is_refused_before_anything_is_written(tmp_path: Path) -> None:
+@pytest.mark.trains
+def test_a_configuration_is_refused(tmp_path: Path) -> None:
     file = tmp_path / "mine.yaml"
     file.write_text("env_kwargs: {sutton_barto_reward: no}\n")
     with pytest.raises(ss.ConfigError, match=REMEDY):
@@ -26,13 +28,21 @@ def test_an_evaluation_is_refused() -> None:
         ss.evaluate(lambda obs: 0, env="CartPole-v1", env_kwargs={"sutton_barto_reward": "Off"})
 
 
-def test_another_argument_takes_such_a_text() -> None:
-    def make_market(country: str = "SE", is_open: bool = True) -> None:
-        """Only its signature counts."""
+class Market(CartPoleEnv):
+    def __init__(self, country: str = "SE", **others: Any) -> None:
+        super().__init__(**others)
 
-    check_truth_values(make_market, {"country": "NO", "is_open": False})
-    with pytest.raises(ss.ConfigError, match="is_open: 'NO'"):
-        check_truth_values(make_market, {"is_open": "NO"})
+
+def test_another_argument_takes_such_a_text_and_one_that_is_passed_on_does_not() -> None:
+    assert ss.evaluate(lambda obs: 0, 1, env=Market, env_kwargs={"country": "NO"}).mean > 0
+    with pytest.raises(ss.ConfigError, match=REMEDY):
+        ss.evaluate(lambda obs: 0, env=lambda **others: Market(**others), env_kwargs={"sutton_barto_reward": "no"})
+
+
+def test_a_scenario_is_refused() -> None:
+    scenarios = [{"env_kwargs": {"sutton_barto_reward": value}} for value in (True, "no")]
+    with pytest.raises(ss.ConfigError, match=REMEDY):
+        ss.evaluate(lambda obs: 0, env=Market, scenarios=scenarios)
 
 
 def test_a_spreadsheet_in_another_language_keeps_its_booleans() -> None:

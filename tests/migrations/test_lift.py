@@ -92,7 +92,7 @@ def test_a_shortened_configuration_gets_todays_defaults(tmp_path: Path) -> None:
 def test_rnd_loses_its_backgrounds_in_the_weights_and_in_the_optimizer() -> None:
     stored = read_state("runs-format-2/cartpole-rnd-best")
     names = "torso.background", "novelty.torso.background", "novelty.guess.weight"
-    stored.values["parts"]["pieces"] = [[name, [10], 16 * index] for index, name in enumerate(names)]
+    stored.values["parts"]["pieces"] = [[name, [16], 16 * index] for index, name in enumerate(names)]
     stored.arrays = {"weights": np.arange(48), "optimizer.replicas": np.arange(96), "optimizer.step": np.ones(1)}
     stored.arrays["moments"] = np.arange(5)
     lifted = lift("checkpoint", stored, "")
@@ -104,14 +104,15 @@ def test_rnd_loses_its_backgrounds_in_the_weights_and_in_the_optimizer() -> None
         "moments": [0, 1, 2],
     }
     np.testing.assert_equal(lifted.arrays, expected)
-    assert lifted.values["parts"]["pieces"] == [[names[0], [10], 0], [names[2], [10], 16]]
+    assert lifted.values["parts"]["pieces"] == [[names[0], [16], 0], [names[2], [16], 16]]
 
 
 @pytest.mark.parametrize("typed", [{"rates": {1: 0.5}}, {"rates": {"$type": "dict", "items": [[1, 0.5]]}}])
 def test_keys_that_json_made_texts_are_those_of_the_configuration(typed: dict[str, object]) -> None:
     stored = read_state("runs-format-2/pendulum-sac")
     stored.related = {"env_kwargs": typed}
-    for in_json, expected in (({"rates": {"1": 0.5}}, typed), ({"rates": {"1": 0.7}}, {"rates": {"1": 0.7}})):
+    marked = {"rates": {"$type": "dict", "items": [[1, 0.5]]}}
+    for in_json, expected in (({"rates": {"1": 0.5}}, marked), ({"rates": {"1": 0.7}}, {"rates": {"1": 0.7}})):
         stored.values["config"]["env_kwargs"] = in_json
         assert lift("checkpoint", stored, "").values["config"]["env_kwargs"] == expected
 

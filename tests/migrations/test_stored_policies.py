@@ -38,7 +38,7 @@ from stored_pairs import (
 import slipstream as ss
 
 pytestmark = pytest.mark.guarantee
-COUNTS = [15, 9, 7, 3, 3, 2, 1, 3, 8, 14]  # of each release
+COUNTS = [15, 9, 8, 3, 3, 2, 1, 3, 8, 14]  # of each release
 TOLERANCE = 1e-4  # the last digits depend on the CPU and the libraries
 SIMULATED = [name for name in FOLDERS if Path(name).name.startswith(("sumo", "gymnax", "smax", "hanabi"))]
 # An episode in JAX follows from its seed otherwise since 0.10, and these begin at random.

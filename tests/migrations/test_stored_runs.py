@@ -48,6 +48,7 @@ IN_CI = [  # each learner, each release and each case that a migration treats; t
     "runs-format-2/sumo-signals",
     "runs-format-2/sumo-vehicles",
     "runs-format-3/cartpole-appo",
+    "runs-format-3/image-codes",
     "runs-format-3/sumo-nema",
     "runs-format-4/car-counts",
     "runs-format-4/pendulum-rounds",
@@ -126,7 +127,9 @@ def test_it_resumes_and_reports(name: str, tmp_path: Path) -> None:
     assert ss.resume(run, total_steps=before.steps + 100, **QUICK, **scenario).steps >= before.steps + 100
     after = ss.load(run, "last")
     assert after.steps >= before.steps + 100
-    assert (after.weights.shape, after.deterministic) == (before.weights.shape, before.deterministic)
+    assert after.weights.shape == before.weights.shape
+    is_mixed = run.name == "duel-teams"  # what today's version trains for simultaneous moves samples them
+    assert after.deterministic == (before.deterministic and not is_mixed)
     assert after.description.fits(before.description)
     for option in ("algorithm", "seed", "reward_scale", "normalize_observations", "normalize_rewards", "algo"):
         assert getattr(after.run, option) == getattr(before.run, option)  # nothing is derived for a stored run

@@ -15,6 +15,7 @@ from gymnasium import spaces
 
 from slipstream.assembly.features import list_features
 from slipstream.assembly.metrics import make_meter
+from slipstream.assembly.truth_words import check_truth_words
 from slipstream.config import arguments
 from slipstream.config.contracts import Critics
 from slipstream.config.env_indices import assign_env_indices
@@ -150,6 +151,7 @@ def make_environment(
     if isinstance(asked.env, instances.Instance) and not asked.env.borrowed:
         generators.seed_copies(sequence, list_single_environments(made))
     try:
+        check_truth_words(asked, list_single_environments(made))
         if training and made.copies != copies and family.copies is None:
             raise ConfigError(f"copies: {copies} is not the {made.copies} of the vectorized environment")
         may_be_privileged = is_examined and isinstance(made, FirstOfBatch)

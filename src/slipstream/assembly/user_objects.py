@@ -20,11 +20,11 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import identify_value
 from slipstream.config.source_files import relocate_sources
 from slipstream.config.user_objects import ControllerSample
-from slipstream.config.values import KWARGS, TRUTH, Json
+from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
 from slipstream.envs.controllers import is_controller
 from slipstream.envs.core import instances, module_state, registrations
-from slipstream.envs.signatures import find_parameters, list_keywords
+from slipstream.envs.signatures import list_keywords
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.store import checkpoint
 from slipstream.store.segments_file import read_segments
@@ -270,22 +270,10 @@ def _warn_of_replaced_keywords(env: functools.partial[Any], kwargs: Json) -> Non
             warnings.warn(text, stacklevel=5)
 
 
-def check_truth_values(env: str | EnvFactory, kwargs: object) -> None:
-    """Refuse a word such as `off`, which is a text in YAML, for a boolean argument. Python would take it for true."""
-    if not isinstance(kwargs, dict):
-        return
-    for name, value in kwargs.items():
-        if isinstance(value, str) and value.lower() in TRUTH:
-            parameter = (find_parameters(registry.find_factory(env)) or {}).get(name)
-            if parameter is not None and isinstance(parameter.default, bool):
-                raise ConfigError(f"env_kwargs: {name}: {value!r} is a text, and not a boolean; write true or false")
-
-
 def override_env_kwargs(run: Run, objects: UserObjects, directory: Path, kwargs: dict[str, Any] | None = None) -> Run:
     """The run with `kwargs` over its `env_kwargs`; `objects` gets the values of those that are in `directory`."""
     if kwargs is not None and not isinstance(kwargs, dict):
         raise ConfigError(f"env_kwargs: {abbreviate_value(kwargs)} is not a dictionary")
-    check_truth_values(objects.env or run.env, kwargs)
     if kwargs and isinstance(objects.env, instances.Instance):
         objects.env(**kwargs)
     if kwargs:

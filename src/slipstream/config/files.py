@@ -142,7 +142,7 @@ def read_config(path: str | Path, kind: Kind = "config") -> Json:
     values = read_yaml(path, limit_size=not of_a_run)  # it holds whatever arguments the run was given in Python
     check_format(values.setdefault("format", FORMAT), path)
     with explain_read_errors(f"{path}: holds no valid options"):
-        values = lift(kind, Stored(values, related=siblings.read_for_config(path.parent, values)), path).values
+        values = lift(kind, Stored(values, related=siblings.read_related(path.parent, values)), path).values
     del values["format"]
     return source_files.relocate_sources(replace_aliases(values), path.parent)
 

@@ -14,7 +14,6 @@ from slipstream.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.assembly.network_source import NetworkSource, choose_own_code
 from slipstream.assembly.user_objects import (
     capture_further_modules,
-    check_truth_values,
     collect_user_objects,
     find_unsendable,
     name_own_code,
@@ -79,8 +78,6 @@ def make_request(
     borrow = request.exclusive and request.stated.get("backend") != "process"
     kwargs = request.stated.get("env_kwargs", request.config.env_kwargs if request.config else None)
     objects = collect_user_objects(request.env if env is None else env, torso, kwargs, borrow)
-    for given in (kwargs, request.stated.get("evaluate_env_kwargs")):
-        check_truth_values(objects.env or request.env, given)
     for option, name_player in (("against", name_opponent), ("base", name_base), ("pool.anchors", name_anchors)):
         if option in request.stated:
             name, objects = name_player(request.stated[option], objects)

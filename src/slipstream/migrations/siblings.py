@@ -11,18 +11,14 @@ import yaml
 from slipstream.migrations import Json
 
 
-def read_for_config(directory: Path, config: Json) -> Json:
-    """Read the shape of the observations, by which 0.1 chose its torso."""
-    if config["format"] <= 4:
-        with suppress(OSError, ValueError, LookupError, TypeError):  # the run has ended before its first step
-            return {"shape": json.loads((directory / "parts.json").read_bytes())[-1]["parts"]["observations"]["shape"]}
-    return {}
-
-
-def read_for_checkpoint(directory: Path, state: Json) -> Json:
-    """Read `env_kwargs` with the types of their keys, which only config.yaml had in formats 1 and 2."""
-    if state["format"] not in (1, 2):
-        return {}
-    with suppress(OSError, yaml.YAMLError, LookupError, TypeError):
-        return {"env_kwargs": yaml.safe_load((directory / "config.yaml").read_bytes())["env_kwargs"]}
-    return {}
+def read_related(directory: Path, values: object) -> Json:
+    """Read the `parts` with which the run has begun, and `env_kwargs` with the types of their keys."""
+    related: Json = {}
+    if not isinstance(values, dict) or values.get("format", 1) not in (1, 2, 3, 4):
+        return related
+    with suppress(OSError, ValueError, LookupError, TypeError):  # the run may have ended before its first step
+        related["parts"] = json.loads((directory / "parts.json").read_bytes())[0]["parts"]
+    if "config" in values and "machine" not in values and values.get("format", 1) < 3:  # a checkpoint or a segment
+        with suppress(OSError, yaml.YAMLError, LookupError, TypeError):
+            related["env_kwargs"] = yaml.safe_load((directory / "config.yaml").read_bytes())["env_kwargs"]
+    return related

@@ -187,7 +187,8 @@ def _read_marked(path: Path) -> PolicyFile:
     if stated != _compute_checksum(values, arrays):
         raise ConfigError(f"{path}: the policy file is damaged (its checksum differs)")
     del values[MARKER]
-    values = lift("policy", Stored(values | {"format": number}), path).values
+    lifted = lift("policy", Stored(values | {"format": number}, arrays), path)
+    values, arrays = lifted.values, lifted.arrays
     del values["format"]
     weights = {name: arrays[PREFIX + name] for name in values.pop("order")}
     values["usage"] = Usage(**values.get("usage", {}))

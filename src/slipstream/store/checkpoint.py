@@ -177,7 +177,7 @@ def poll_request(directory: Path) -> bool:
 
 def lift_state(state: Json, arrays: Arrays, path: Path, directory: Path) -> tuple[Json, Arrays]:
     """Return a checkpoint or a kept policy of a run in today's form, with the run's files where they are now."""
-    lifted = lift("checkpoint", Stored(state, arrays, siblings.read_for_checkpoint(directory, state)), path)
+    lifted = lift("checkpoint", Stored(state, arrays, siblings.read_related(directory, state)), path)
     return relocate_sources(lifted.values, directory), lifted.arrays
 
 

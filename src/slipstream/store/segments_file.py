@@ -7,7 +7,7 @@ from pathlib import Path
 
 from slipstream.config.files import write_file
 from slipstream.config.values import Json
-from slipstream.migrations import FORMAT, lift_values
+from slipstream.migrations import FORMAT, Stored, lift, siblings
 
 FILE = "parts.json"
 
@@ -20,7 +20,9 @@ def read_segments(directory: Path) -> list[Json]:
     segments = json.loads(path.read_bytes())
     if not isinstance(segments, list):
         raise ValueError(f"{path} holds no list")
-    return [lift_values("segment", each, path) for each in segments]
+    return [
+        lift("segment", Stored(each, related=siblings.read_related(directory, each)), path).values for each in segments
+    ]
 
 
 def write_segments(directory: Path, segments: list[Json]) -> None:

@@ -10,7 +10,6 @@ from pathlib import Path
 from slipstream.assembly import compute_path
 from slipstream.assembly.user_objects import (
     capture_modules,
-    check_truth_values,
     override_env_kwargs,
     separate_large_arguments,
 )
@@ -149,8 +148,6 @@ def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: P
     """Apply `settings` to a run's options, and check the result."""
     if settings.get("scenarios"):  # without its list, training would draw the test's scenarios too
         settings = settings | {"scenarios": old.scenarios | settings["scenarios"]}
-    for name in ("env_kwargs", "evaluate_env_kwargs"):
-        check_truth_values(objects.env or old.env, settings.get(name))
     new = override_env_kwargs(
         separate_large_arguments(run_from_dict(nest_options(settings), old), objects), objects, directory
     )

@@ -54,7 +54,17 @@ def lift_options(stored: Stored) -> None:
 
 def lift_config(stored: Stored) -> None:
     """Lift the config.yaml of a run."""
-    lift_run(stored.values, stored.related.get("shape", ()))
+    lift_run(stored.values, get_shape(stored))
+
+
+def get_parts(stored: Stored) -> Json:
+    """Return the description of the environment and the network, which a configuration and a kept policy may lack."""
+    return dict(stored.values.get("parts") or stored.related.get("parts", {}))
+
+
+def get_shape(stored: Stored) -> list[int]:
+    """Return that of the observations, by which 0.1 chose its torso."""
+    return list(get_parts(stored).get("observations", {}).get("shape", ()))
 
 
 def lift_run(config: Json, shape: Sequence[int]) -> None:
@@ -109,10 +119,21 @@ def drop_switches(options: Json) -> None:
                 values.pop(prefix + name, None)
 
 
-def restore_keys(config: Json, typed: Json) -> None:
-    """The JSON of formats 1 and 2 turned the keys in `env_kwargs` into text. `typed` are those of config.yaml."""
-    if _convert_as_json(typed) == config["env_kwargs"]:
-        config["env_kwargs"] = typed
+def restore_keys(config: Json, related: Json) -> None:
+    """The JSON of formats 1 and 2 turned the keys in `env_kwargs` into text. config.yaml has them as they were."""
+    if "env_kwargs" in related and _convert_as_json(related["env_kwargs"]) == config["env_kwargs"]:
+        config["env_kwargs"] = _mark_typed_keys(related["env_kwargs"])
+
+
+def _mark_typed_keys(value: object) -> object:
+    """Write a dictionary whose keys are not all texts as today's JSON does."""
+    if isinstance(value, list):
+        return [_mark_typed_keys(each) for each in value]
+    if not isinstance(value, dict):
+        return value
+    if all(isinstance(key, str) for key in value):
+        return {key: _mark_typed_keys(each) for key, each in value.items()}
+    return {"$type": "dict", "items": [[key, _mark_typed_keys(each)] for key, each in value.items()]}
 
 
 def _convert_as_json(value: object) -> object:

@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
-
-import numpy as np
-
-from slipstream.migrations import Json, Stored
-from slipstream.migrations.format_5 import options, verdicts
+from slipstream.migrations import Stored
+from slipstream.migrations.format_5 import options, verdicts, weights
 
 RND_MEANS = 2  # the last numbers among the moments of a run with RND
 
@@ -20,15 +16,14 @@ def lift_checkpoint(stored: Stored) -> None:
     state.setdefault("recent_returns", " ".join(map(repr, state.get("returns", ()))))
     if not config.get("mixed_moves"):
         state["has_pure_moves"] = True
-    if "env_kwargs" in stored.related:
-        options.restore_keys(config, stored.related["env_kwargs"])
+    options.restore_keys(config, stored.related)
     if "proof" in state:
         verdicts.rename_outcomes(state["proof"])
-    if _has_raw_rnd(config):
-        _drop_rnd_backgrounds(stored)
+    weights.convert_flat_weights(stored)
+    if weights.has_raw_rnd(config):
         stored.arrays["moments"] = stored.arrays["moments"][:-RND_MEANS]  # they are of errors on another scale
         state["lacks_last_moments"] = True
-    options.lift_run(config, _get_shape(state))
+    options.lift_run(config, options.get_shape(stored))
 
 
 def lift_segment(stored: Stored) -> None:
@@ -39,7 +34,8 @@ def lift_segment(stored: Stored) -> None:
     segment["slipstream"] = version if "commit" in version else release
     segment.setdefault("machine", {})
     segment.setdefault("given", {name: {"import": None, "defined": "a callable"} for name in segment["callables"]})
-    options.lift_run(segment["config"], _get_shape(segment))
+    options.restore_keys(segment["config"], stored.related)
+    options.lift_run(segment["config"], options.get_shape(stored))
 
 
 def lift_policy_file(stored: Stored) -> None:
@@ -47,34 +43,6 @@ def lift_policy_file(stored: Stored) -> None:
     values = stored.values
     if not values["options"].get("mixed_moves"):
         values.setdefault("usage", {})["has_pure_moves"] = True
-    if _has_raw_rnd(values["options"]):
-        values["order"] = [name for name in values["order"] if not _is_rnd_background(name)]
+    weights.convert_named_weights(stored)
     shape = (values.get("description") or {}).get("shape", {}).get("items", ())
     options.lift_policy_options(values["options"], str(values.get("env")), shape)
-
-
-def _get_shape(values: Json) -> list[int]:
-    return list(values.get("parts", {}).get("observations", {}).get("shape", ()))
-
-
-def _has_raw_rnd(config: Json) -> bool:
-    """The RND of 0.2 saw observations as the policy did, and not standardized by statistics of its own."""
-    return config.get("explore") == "rnd" and not config["net"].get("standardize_rnd")
-
-
-def _is_rnd_background(name: str) -> bool:
-    return name.startswith("novelty.") and name.endswith(".background")
-
-
-def _drop_rnd_backgrounds(stored: Stored) -> None:
-    """Cut them out of the weights, and out of each state of the optimizer that has a number for each weight."""
-    size = len(stored.arrays["weights"])
-    pieces = stored.values["parts"]["pieces"]
-    is_kept = np.ones(size, bool)
-    for (name, _, begin), (_, _, end) in pairwise([*pieces, ("", [], size)]):
-        is_kept[begin:end] = not _is_rnd_background(name)
-    for name, array in stored.arrays.items():
-        if name != "moments" and array.size % size == 0:
-            stored.arrays[name] = array.reshape(-1, size)[:, is_kept].ravel()
-    kept = [piece for piece in pieces if not _is_rnd_background(piece[0])]
-    stored.values["parts"]["pieces"] = [[name, shape, int(is_kept[:begin].sum())] for name, shape, begin in kept]

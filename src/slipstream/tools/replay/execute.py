@@ -114,7 +114,7 @@ def _name_recording_version(recorded: RecordedRun) -> Iterator[None]:
         original = quote_shell_word(find_backup(recorded.directory) or recorded.directory)
         lines = [
             f"Slipstream {version} has recorded this, and its arithmetic may differ from today's. "
-            f"With that commit, `slipstream replay {original}` repeats it."
+            f"To repeat it with its own, install that commit and run `slipstream replay {original}`."
         ]
         later = [each for each in recorded.segments[index:] if each["slipstream"] == describe_version()]
         if later and "checkpoint" in later[0]:

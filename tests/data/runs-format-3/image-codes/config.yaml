@@ -1,0 +1,152 @@
+format: 3
+env: stored_envs:make_small_image
+env_kwargs: {}
+algorithm: a3c
+update: lock
+compress: none
+workers: 1
+copies: 2
+exclusive: false
+backend: thread
+cluster: ''
+self_play: mirror
+policies: shared
+agent_id: false
+seed: 0
+init: ''
+total_steps: 100
+time_limit: 0
+target_return: null
+target_window: 100
+population: 1
+population_every: 0
+evaluate_every: 0
+evaluate_episodes: 10
+evaluate_env_kwargs: {}
+evaluate_target: null
+evaluate_patience: 0
+normalize_observations: false
+normalize_epsilon: 0.0
+observation_offset: []
+observation_scale: []
+normalize_rewards: true
+unit_invariant: true
+reward_scale: 1.0
+explore: none
+explore_bonus: 0.0
+hindsight_info: true
+revised_traffic: true
+record: true
+trace: false
+check_reads: false
+kernels: true
+precision: float32
+compile: false
+device: cpu
+net:
+  torso: codes
+  parts: true
+  centre: true
+  background: true
+  hidden:
+  - 64
+  - 64
+  activation: tanh
+  sparse: true
+  standardize_rnd: true
+  relative_goals: false
+  core: none
+  core_size: 64
+  fast_lstm: true
+  window: 16
+  heads: 4
+  critic: auto
+  log_std: -0.7
+algo:
+  rollout_steps: 16
+  gamma: 0.99
+  gae_lambda: 1.0
+  optimizer: adam
+  learning_rate: 0.0007
+  learning_rate_schedule: linear
+  epsilon: 1.0e-05
+  rmsprop_decay: 0.99
+  entropy: 0.01
+  entropy_schedule: constant
+  schedule_steps: 0
+  value_coefficient: 0.5
+  max_gradient_norm: 0.5
+  normalize_advantages: false
+  hindsight: 0
+rule:
+  quorum: 1
+  max_staleness: null
+  stale: accept
+  pipeline: 0
+  neighbours: random
+  every: 1
+  staleness_scaling: false
+  delay_compensation: none
+  delay_lambda: 0.04
+  delay_momentum: 0.95
+split:
+  queue: 1
+  batch: 1
+  max_lag: 64
+  threads: 1
+  double_buffer: false
+  inference: local
+  inference_batch: 0
+  inference_wait: 0.001
+replay:
+  kind: prioritized
+  capacity: 100000
+  place: ''
+  batch: 64
+  sequence: 16
+  burn_in: 4
+  start: 1000
+  samples_per_insert: 8.0
+  updates_per_step: 0.0
+  alpha: 0.6
+  beta: 0.4
+  hindsight: none
+  relabelled: 0.8
+  moved: false
+  filtered: false
+  demonstrations: ''
+  demonstrated: 0.25
+  clip_demonstrations: null
+  list_cells: null
+  learners: 1
+  save_mib: 1024
+pool:
+  every: 0
+  share: 0.5
+  weighting: hard
+  anchors:
+  - random
+  epsilon: 0.05
+hierarchy:
+  every: 0
+  reach: 1.0
+  lower: ''
+  frozen: false
+limits:
+  max_restarts: 5
+  max_env_failures: 20
+  max_nonfinite: 20
+  hang_seconds: 120.0
+  lock_seconds: 5.0
+  max_seconds: 0.0
+  stop_seconds: 6.0
+watch:
+  every: 1.0
+  tensorboard: false
+  wandb: ''
+  mlflow: ''
+  histograms_every: 30.0
+  checkpoint_every: 60.0
+  keep_checkpoints: 1
+  video_every: 0
+  max_staleness: 0.0
