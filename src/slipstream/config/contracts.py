@@ -37,7 +37,7 @@ class Contract:
         """
         provided, missing = {}, []
         for f in fields(cls):
-            if f.name in vars(module) and f.name != "name":
+            if f.name in vars(module) and f.name != "name" and "internal" not in f.metadata:
                 provided[f.name] = vars(module)[f.name]
             elif f.default is MISSING and f.default_factory is MISSING and f.name != "name":
                 missing.append(cls.FORMS[f.name])
@@ -101,6 +101,8 @@ class Algorithm(Contract):
     """`loss(hyper, policy, rollout, steps, horizon) -> (loss, terms)`, with the target network last if there is one."""
     learning_rate: Callable[..., float] = learning_rate
     """`learning_rate(hyper, steps, horizon)`."""
+    differentiate: Callable[..., dict[str, float]] | None = field(default=None, metadata={"internal": True})
+    """The compiled twin of a built-in `loss`, which `algos/compiled/` sets; no module provides it."""
     prepare: Callable[..., dict[str, Any]] | None = None
     """`prepare(hyper, policy, rollout, rng) -> data`: prepares a rollout for minibatching."""
     minibatch: Callable[..., Any] | None = None

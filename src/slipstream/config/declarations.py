@@ -10,10 +10,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import MISSING, dataclass, field, fields, is_dataclass, replace
 from operator import attrgetter
 from types import SimpleNamespace
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from slipstream.config.ranges import Range
-from slipstream.migrations.algorithm_copies import on_in_new_runs as on_in_new_runs
 
 Value = TypeVar("Value")
 KEY = "declaration"  # in a field's metadata
@@ -100,7 +99,7 @@ def option(
     in_policy: bool | None = None,
     documented: bool = True,
     recent: bool = False,
-    kw_only: bool = False,
+    kw_only: Any = MISSING,  # a boolean; by default as its class says
 ) -> Value:
     """Declare a field of a dataclass as an option; see `Declaration`. Help leaves out one that is not `documented`."""
     metadata = {KEY: Declaration(within, group, needs, acts_if, fixed, in_policy, recent), "documented": documented}
@@ -108,6 +107,11 @@ def option(
         factory: Callable[[], Value] = default.copy  # type: ignore[assignment]
         return field(default_factory=factory, kw_only=kw_only, metadata=metadata)
     return field(default=default, kw_only=kw_only, metadata=metadata)
+
+
+def on_in_new_runs(documented: bool = False) -> bool:
+    """Give the default of a hyperparameter in users' copies of tqc.py and cmaes.py."""
+    return True
 
 
 @functools.lru_cache(maxsize=64)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import os
-from dataclasses import KW_ONLY, dataclass, fields, replace
+from dataclasses import dataclass, fields, replace
 from typing import Any, Literal
 
 from slipstream.config.argument_values import are_same
@@ -30,7 +30,6 @@ from slipstream.config.registry import find_algorithm, find_rule, get_hyperparam
 from slipstream.config.user_objects import LocalValue as LocalValue
 from slipstream.config.user_objects import ModuleState as ModuleState
 from slipstream.config.user_objects import UserObjects as UserObjects
-from slipstream.migrations.algorithm_copies import OfAlgorithmCopies
 
 EXTERNAL = "external"  # the `env` of a run whose experience comes from a program that owns its loop
 MAX_WORKERS = 1024  # far more than a machine has cores, so a larger number is a typing error
@@ -50,18 +49,17 @@ IS_RESET_HERE = (
 MAX_LEARNERS = 2  # of a replay buffer, unless the user asks for more
 
 
-@dataclass(frozen=True)
-class Run(OfAlgorithmCopies):
+@dataclass(frozen=True, kw_only=True)
+class Run:
     """The whole configuration of a run."""
 
-    env: str = option("CartPole-v1", group="environment", fixed=True)
+    env: str = option("CartPole-v1", group="environment", fixed=True, kw_only=False)
     """The environment: a Gymnasium id, `file.py:Name` or `module:Name` of a class or function, or `module:Id`."""
-    env_kwargs: dict[str, Any] = option({}, group="environment")
+    env_kwargs: dict[str, Any] = option({}, group="environment", kw_only=False)
     """Keyword arguments of the environment's constructor."""
-    algorithm: str = option("a3c", fixed=True, in_policy=True)
+    algorithm: str = option("a3c", fixed=True, in_policy=True, kw_only=False)
     """The algorithm: ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, cmaes, lqr, mbpg, or a
     file of your own."""
-    _: KW_ONLY
     update: str = "lock"
     """The update rule, by which gradients become new weights: lock, sync, server, gossip or hogwild."""
     compress: str = option(
@@ -452,6 +450,8 @@ class Run(OfAlgorithmCopies):
     """Timeouts and failure limits."""
     watch: Watch = option(Watch())
     """Logging, checkpoints and videos."""
+
+    autograd = True  # users' copies of ppo.py ask for it
 
     def __reduce__(self) -> Any:
         """Hyperparameters travel as values: another process finds their class by the algorithm's name."""

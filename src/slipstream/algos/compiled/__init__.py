@@ -4,19 +4,11 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Callable
-from dataclasses import dataclass, fields, replace
+from dataclasses import replace
 from typing import Any
 
 from slipstream.config.contracts import Algorithm
 from slipstream.config.registry import list_built_in_names
-
-
-@dataclass(frozen=True, kw_only=True)
-class CompiledAlgorithm(Algorithm):
-    """A built-in algorithm whose `prepare` and `minibatch` take a compiled network."""
-
-    differentiate: Callable[..., dict[str, float]]
-    """`differentiate(hyper, net, rollout, steps, horizon) -> terms`: the twin of `loss`, which sets the gradient."""
 
 
 def has_kernels(algorithm: Algorithm) -> bool:
@@ -24,14 +16,13 @@ def has_kernels(algorithm: Algorithm) -> bool:
     return algorithm.name in list_built_in_names("algorithm") and hasattr(algorithm.loss, "compiled_twin")
 
 
-def get_compiled_algorithm(algorithm: Algorithm) -> CompiledAlgorithm:
-    """Return the compiled twin of a built-in algorithm."""
+def get_compiled_algorithm(algorithm: Algorithm) -> Algorithm:
+    """Return a built-in algorithm whose `prepare`, `minibatch` and `differentiate` take a compiled network."""
     if algorithm.prepare is not None:
         algorithm = replace(
             algorithm, prepare=_import_twin(algorithm.prepare), minibatch=_import_twin(algorithm.minibatch)
         )
-    members = {each.name: vars(algorithm)[each.name] for each in fields(algorithm)}
-    return CompiledAlgorithm(**members, differentiate=_import_twin(algorithm.loss))
+    return replace(algorithm, differentiate=_import_twin(algorithm.loss))
 
 
 def _import_twin(function: object) -> Callable[..., Any]:

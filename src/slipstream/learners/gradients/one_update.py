@@ -18,7 +18,6 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.algos.compiled import CompiledAlgorithm
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.experience.collector import Collector
@@ -63,9 +62,10 @@ class Look:
         actor = worker if isinstance(worker, Actor) else worker.actor if isinstance(worker, Worker) else None
         if not isinstance(worker, Actor):
             learning = worker.gradients.learning
-            name = "differentiate" if isinstance(learning.algorithm, CompiledAlgorithm) else "loss"
-            watched = partial(self._compute_loss, vars(learning.algorithm)[name])
-            learning.algorithm = replace(learning.algorithm, **{name: watched})
+            own = {n: f for n in ("loss", "differentiate") if (f := getattr(learning.algorithm, n)) is not None}
+            learning.algorithm = replace(
+                learning.algorithm, **{n: partial(self._compute_loss, f) for n, f in own.items()}
+            )
         no_loss = e["kind"] == Kind.TAKEN or (e["kind"] == Kind.DROPPED and e["loss"] == e["norm"] == 0)
         if actor is not None and no_loss:
             actor.check_finite = partial(self._stop, actor.check_finite)  # type: ignore[method-assign]

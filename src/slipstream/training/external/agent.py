@@ -129,7 +129,7 @@ class Agent:
 
     def _prepare(self) -> None:
         """Check the options now, so that no error waits until after random play."""
-        with closing(probe.open_environment(Run(EXTERNAL), self._objects)[1]) as env:
+        with closing(probe.open_environment(Run(env=EXTERNAL), self._objects)[1]) as env:
             first = FirstEpisodes(Run(), describe(env))
         plan, self._objects = make_external_plan(self._request, self._objects, first.collect_facts)
         run = plan.run

@@ -19,7 +19,7 @@ from typing import cast
 
 import numpy as np
 
-from slipstream.algos.compiled import CompiledAlgorithm, ppo, sac
+from slipstream.algos.compiled import ppo, sac
 from slipstream.assembly.network import target_update
 from slipstream.assembly.updates import get_rate_factor, get_weight_decay
 from slipstream.config.run import Rule, Run
@@ -311,7 +311,7 @@ def _make_burst(gradients: Gradients, store: Store, rule: object, source: object
     elif run.update != "lock" and (run.update, run.worker_count) != ("sync", 1):
         return None
 
-    differentiate = cast(CompiledAlgorithm, gradients.learning.algorithm).differentiate
+    differentiate = gradients.learning.algorithm.differentiate
     if differentiate is ppo.differentiate and run.algo.magnet_tau < 1 and not (rounds and run.algo.magnet):
         return Bursts(gradients, store, rounds).learn_from_minibatches
     if differentiate is sac.differentiate and isinstance(source, ReplayBatches):

@@ -5,9 +5,8 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-from slipstream.algos.compiled import CompiledAlgorithm, get_compiled_algorithm
+from slipstream.algos.compiled import get_compiled_algorithm
 from slipstream.assembly.flat_network import Compiled
-from slipstream.config.contracts import Algorithm
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.rollout import Array
@@ -19,9 +18,7 @@ class CompiledBackward:
 
     def __init__(self, run: Run, policy: Compiled, target: object) -> None:
         """`target` is the compiled target network, or None."""
-        self.run = run
-        self.policy = policy
-        self.algorithm: Algorithm = get_compiled_algorithm(find_algorithm(run.algorithm))
+        self.run, self.policy, self.algorithm = run, policy, get_compiled_algorithm(find_algorithm(run.algorithm))
         self.targets = () if target is None else (target,)
 
     def get_network(self) -> Compiled:
@@ -33,7 +30,7 @@ class CompiledBackward:
         self, batch: object, steps: int, auxiliary: Callable[[], dict[str, float]], key: tuple[int, ...]
     ) -> dict[str, float]:
         """Set the gradient of the loss; returns its terms. Compiled networks have no auxiliary loss or dropout."""
-        assert isinstance(self.algorithm, CompiledAlgorithm)
+        assert self.algorithm.differentiate is not None
         return self.algorithm.differentiate(
             self.run.algo, self.policy, batch, steps, self.run.total_steps, *self.targets
         )
