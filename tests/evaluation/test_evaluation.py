@@ -115,7 +115,7 @@ def test_evaluation_uses_the_simulators_of_training_and_shows_progress(
     run = ss.train(Logged, total_steps=500, run=tmp_path / "run", show="none", **options)
     for file in tmp_path.glob("steps-*"):
         file.unlink()
-    monkeypatch.setattr("slipstream.evaluation.evaluate.FIRST_PROGRESS_SECONDS", 0.0)
+    monkeypatch.setattr("slipstream.evaluation.asked_episodes.FIRST_PROGRESS_SECONDS", 0.0)
     assert ss.evaluate(run, 16).episodes == 16
     assert {file.name for file in tmp_path.glob("steps-*")} == {"steps-0", "steps-1", "steps-2"}
     assert "of 16 episodes" in capsys.readouterr().err

@@ -5,28 +5,16 @@ from __future__ import annotations
 import functools
 import os
 import sys
-import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import replace
-from numbers import Integral
 from pathlib import Path
-from statistics import fmean
-from typing import Any, ParamSpec
+from typing import Any, NamedTuple, ParamSpec
 
 from slipstream.assembly.network_source import choose_own_code
 from slipstream.assembly.program_settings import explain_other_program
-from slipstream.assembly.user_objects import (
-    check_truth_values,
-    collect_user_objects,
-    drop_foreign_arguments,
-    override_env_kwargs,
-    resolve_environment,
-    separate_large_arguments,
-)
-from slipstream.config.files import run_from_dict
 from slipstream.config.machine import use_one_thread
-from slipstream.config.run import Run, UserObjects
+from slipstream.config.run import Run
 from slipstream.config.scenario_lists import (
     label_arguments,
     list_scenarios,
@@ -34,55 +22,49 @@ from slipstream.config.scenario_lists import (
     select_split,
     warn_of_overridden_arguments,
 )
-from slipstream.config.values import Json
-from slipstream.digits import format_figure
-from slipstream.envs import registry
 from slipstream.envs.controllers import (
     Controller,
-    import_controller,
-    is_controller,
-    is_copyable,
-    name_controller,
 )
 from slipstream.envs.core import instances
 from slipstream.envs.core.generators import GeneratorStates
 from slipstream.envs.description import Description
 from slipstream.envs.families.traffic import scenes
-from slipstream.errors import ConfigError, SlipstreamError, abbreviate_value
 from slipstream.evaluation import players, traces, traffic_baselines, yardstick
+from slipstream.evaluation.asked_episodes import AskedEpisodes, show_progress
 from slipstream.evaluation.episodes import require_completed
-from slipstream.evaluation.last_test import read_horizon, read_scenarios
-from slipstream.evaluation.layout import BASELINE_LENGTH_FACTOR, MIN_BASELINE_STEPS, get_step_limit
+from slipstream.evaluation.layout import get_step_limit
 from slipstream.evaluation.matches.evaluate import add_fixed_matches, enter_match_opponent, evaluate_match
 from slipstream.evaluation.matches.games import is_competitive
 from slipstream.evaluation.observers import Details
-from slipstream.evaluation.player_setup import OURS, THEIRS, ControllerChanged, PlayerSetup, Schedule, sort_episodes
-from slipstream.evaluation.protocol.control import Control, join_controls
-from slipstream.evaluation.protocol.scenarios import DEFAULT_STREAMS, MAX_EPISODE_STEPS, Scenarios
+from slipstream.evaluation.player_setup import OURS, THEIRS, PlayerSetup, Schedule
+from slipstream.evaluation.protocol.scenarios import MAX_EPISODE_STEPS, Scenarios
 from slipstream.evaluation.recorder import record_episodes
+from slipstream.evaluation.request import (
+    Request,
+    Subject,
+    check_counts,
+    enter_opponent,
+    enter_policy,
+    enter_subject,
+    plan_episodes,
+    read_request,
+    select_data,
+)
 from slipstream.evaluation.result import Evaluation, list_caveats, summarize_episodes
-from slipstream.evaluation.result_findings import add_findings, find_test_number, record_evaluation
+from slipstream.evaluation.result_findings import add_findings, find_test_number
 from slipstream.evaluation.scenario_check import check_scenarios
-from slipstream.evaluation.shared_draws import ROUNDS, SHARED, keep_independent
-from slipstream.examination.given_players import adopt_controller
-from slipstream.planning.allotment import MANY_EPISODES
-from slipstream.policies.corrected import find_base
+from slipstream.evaluation.scheduler import PlayedEpisodes, Round
+from slipstream.evaluation.shared_draws import ROUNDS, SHARED
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, announce_steps, exists_once
-from slipstream.store import checkpoint
 from slipstream.verdict.assessment import Assessment
-from slipstream.verdict.episode import PlayedEpisode, list_completed, list_returns
+from slipstream.verdict.episode import PlayedEpisode, list_completed
 from slipstream.verdict.perturbations import describe_ranges
-from slipstream.verdict.record import FINAL, PlayerId, Role, TestRecord
+from slipstream.verdict.record import FINAL, TestRecord
 from slipstream.verdict.statistics.estimate import Estimate
 from slipstream.verdict.statistics.repeats import do_copies_repeat
 from slipstream.watch.wrong_behaviour import explain_evaluation_gap
 
-FIRST_PROGRESS_SECONDS = 5.0
-PROGRESS_SECONDS = 10.0
-OF_PLANT = ("env", "env_kwargs", "robust", "plant_scales", "walks_data")
-SHARED_OPTIONS = (*OF_PLANT, "scenarios", "metrics", "constraints", "seed", "exclusive", "backend")
-Subject = str | os.PathLike[str] | Policy | Controller
 Arguments = ParamSpec("Arguments")
 
 
@@ -156,117 +138,147 @@ def evaluate(
     torso = choose_own_code(torso, network)
     if env is None and (isinstance(episodes, str) or callable(episodes) or instances.is_instance(episodes)):
         env, episodes = episodes, None
-    for name, value in (("episodes", episodes), ("copies", copies), ("max_episode_steps", max_episode_steps)):
-        if value is None:
-            continue
-        if not isinstance(value, Integral):
-            raise ConfigError(f"{name}: {abbreviate_value(value)} is not int")
-        if int(value) < 1:
-            raise ConfigError(f"{name}: {value} is too small; the minimum is 1")
+    check_counts(episodes=episodes, copies=copies, max_episode_steps=max_episode_steps)
     if base is not None:
         run = load(run, env=env, torso=torso, base=base)  # type: ignore[arg-type]
-    ours = _enter_subject(run, deterministic, env, torso, env_kwargs)
-    data = "" if env_kwargs or ours.policy is None else "training"
-    if ours.run.evaluate_env_kwargs and not (training_data or isinstance(ours.objects.env, instances.Instance)):
-        asked = {name: ours.run.env_kwargs[name] for name in env_kwargs or {}}
-        ours.run = replace(ours.run, env_kwargs=ours.run.env_kwargs | ours.run.evaluate_env_kwargs | asked)
-        data = "" if asked.keys() & ours.run.evaluate_env_kwargs.keys() else "test"
-    elif env is not None or (ours.policy is not None and ours.policy.file):
-        data = ""
-    ours.run, split = yardstick.apply_scenarios(ours.run, ours.objects, scenarios, "train" if training_data else "test")
-    ours.run = yardstick.apply_metrics(ours.run, ours.objects, metrics, constraints)
-    against, absent = yardstick.find_limiting_controller(ours.run, ours.objects, constraints or (), against)
-    episodes = yardstick.count_episodes(ours.run, ours.objects, episodes, scenarios is not None and not split)
-    if ours.run.scenarios and split != "train" and data == "training":
-        data = ""
-    policy = ours.policy
-    home = None if policy is None or policy.file else checkpoint.find_run_directory(policy.checkpoint)
-    seeds = Scenarios(ours.run.seed) if home is None else read_scenarios(home, ours.run.seed)
-    if seed is not None:
-        seeds = replace(seeds, seed=run_from_dict({"seed": seed}, ours.run).seed)
-    if max_episode_steps == MAX_EPISODE_STEPS:
-        max_episode_steps = read_horizon(home, ours.run)
-    is_game = policy is not None and is_competitive(ours.run, policy.description)
-    if is_game and against is not None:
-        if save is not None:
-            traces.check_destination(Path(save), ours.description)
-        schedule = _plan_episodes(ours, episodes, copies, max_episode_steps, Details(), seeds)
-        opponent = enter_match_opponent(against, ours, deterministic, torso)
-        evaluation = evaluate_match(ours, opponent, schedule, baselines, home)
-        return replace(evaluation, data=data)
-    baselines = baselines and not is_game  # its matches have them
-    theirs = None if against is None else _enter_opponent(against, ours, deterministic, torso)
+    ours = enter_subject(run, deterministic, env, torso, env_kwargs)
+    request = read_request(
+        ours,
+        select_data(ours, env is not None, env_kwargs, training_data),
+        episodes=episodes,
+        copies=copies,
+        seed=seed,
+        max_steps=max_episode_steps,
+        against=against,
+        training_data=training_data,
+        scenarios=scenarios,
+        metrics=metrics,
+        constraints=constraints,
+    )
     file = None if save is None else Path(save)
     if file is not None:
         traces.check_destination(file, ours.description)
-    details = Details(ranges=True, trace_all=file is not None, trace_first=traces.MAX_PLOTTED_STEPS)
+    if request.is_game and request.against is not None:
+        opponent = enter_match_opponent(request.against, ours, deterministic, torso)
+        return replace(evaluate_match(ours, opponent, request.schedule, baselines, request.home), data=request.data)
+    theirs = None if request.against is None else enter_opponent(request.against, ours, deterministic, torso)
+    baselines = baselines and not request.is_game  # its matches have them
+    played = _play_request(
+        request, theirs, baselines, file, has_new_list=scenarios is not None, may_narrow=copies is None
+    )
+    place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
+    evaluation = _summarize_request(request, played, place)
+    warnings = [*played.warnings, evaluation.warning]
+    warnings += warn_of_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(ours.run, ours.objects))
+    warnings += _list_warnings(played.test, evaluation, has_own_env=env is None)
+    for text in filter(None, warnings):
+        print(f"warning: {text}", file=sys.stderr)
+    return replace(evaluation, warning="\n".join(filter(None, warnings)))
+
+
+class _Played(NamedTuple):
+    """A finished test. `traffic` has the figures of SUMO's controllers, if they have played."""
+
+    test: AskedEpisodes
+    record: TestRecord
+    traffic: dict[str, traffic_baselines.Figures]
+    warnings: list[str]
+
+
+def _play_request(
+    request: Request,
+    theirs: PlayerSetup | None,
+    baselines: bool,
+    file: Path | None,
+    has_new_list: bool,
+    may_narrow: bool,
+) -> _Played:
+    """Play all episodes, and save ours in `file`. `may_narrow`: one copy may take the place of several that repeat."""
+    ours = request.ours
     schedule = replace(
-        _plan_episodes(ours, episodes, copies, max_episode_steps, details, seeds),
+        request.schedule,
+        details=Details(ranges=True, trace_all=file is not None, trace_first=traces.MAX_PLOTTED_STEPS),
         paired=baselines or theirs is not None,
-        outputs=home and home / "outputs" / "evaluation",
+        outputs=request.home and request.home / "outputs" / "evaluation",
     )
     if theirs is not None:
         schedule = replace(schedule, width=-(-schedule.episodes // ROUNDS))
     others = " and those of the baselines, which include random ones" if baselines else ""
     announce_steps(ours.run, ours.objects, "eval", f"the actions of {schedule.episodes} episodes{others}")
-    place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
-    needs_torch = any(side and side.policy and not side.policy.compiled for side in (ours, theirs))
+    test = AskedEpisodes(ours, theirs, schedule)
+    needs_torch = any(side.policy and not side.policy.compiled for side in test.sides.values())
     with use_one_thread(needs_torch=needs_torch), _keep_global_generators():
-        with _show_progress(ours.name, [], schedule):
-            warnings = check_scenarios(ours.make_scheduler(schedule)) if scenarios is not None else []
-            schedule = replace(schedule, control=_run_controls(ours, theirs, schedule))
-        figures: dict[str, dict[str, float]] = {}
-        if baselines and policy is not None and scenes.owns(ours.objects.env or ours.run.env):
-            own, figures = traffic_baselines.play_with_baselines(ours, schedule)
-            played = {OURS: own} | ({} if theirs is None else _play_opponent(theirs, schedule))
+        with show_progress(ours.name, [], schedule):
+            warnings = check_scenarios(ours.make_scheduler(schedule)) if has_new_list else []
+            test.stage()
+        traffic = {}
+        if baselines and ours.policy is not None and scenes.owns(ours.objects.env or ours.run.env):
+            traffic = test.play_traffic()
         else:
-            played, schedule = _play_mending_leaks(ours, theirs, schedule)
-        if copies is None and schedule.control.is_vectorized and do_copies_repeat(played[OURS]):
-            # One environment gets further in its data than many do.
-            schedule = replace(schedule, scenarios=replace(schedule.scenarios, streams=1))
-            played = _play_both(ours, theirs, schedule)
-        require_completed(played[OURS], ours.name)
-        assert ours.description is not None
+            test.play_sides()
+        if may_narrow and test.control.is_vectorized and do_copies_repeat(test.played.episodes[OURS]):
+            test.play_in_one_stream()
+        own = test.played.episodes[OURS]
+        require_completed(own, ours.name)
         if file is not None:
-            traces.save_episodes(file, list_completed(played[OURS]), ours.description)
-        longest = max(episode.length for episode in played[OURS])
-        weak = _play_baselines(ours, schedule, longest) if baselines and not figures else {}
-        independent = keep_independent(played, list(played))
-        if len(independent[OURS]) < len(played[OURS]):
-            warnings.append(SHARED.format(len(independent[OURS])))
-            played = independent
-        record = replace(record_evaluation(ours, theirs, played, weak, schedule, home), absent_controller=absent)
-        if theirs is not None and split != "train":
-            record = _add_training_episodes(record, ours, theirs, schedule)
-    assessment = Assessment(record)
-    curves = {"policy" if policy else ours.name: traces.extract_curves(played[OURS], ours.description)}
-    if theirs is not None:
-        curves[f"against {theirs.name}"] = traces.extract_curves(played[THEIRS], ours.description)
-    evaluation = _summarize(ours, played[OURS], assessment.estimates[FINAL], place, schedule)
-    evaluation = replace(evaluation, baselines=figures, curves=curves, data=data, split=split)
-    evaluation = add_findings(evaluation, assessment, "policy" if policy else ours.name, find_test_number(ours, home))
-    if is_game:
-        evaluation = add_fixed_matches(evaluation, ours, schedule, home)
-        warnings.append(evaluation.warning)
-    warnings += warn_of_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(ours.run, ours.objects))
+            assert ours.description is not None
+            traces.save_episodes(file, list_completed(own), ours.description)
+        if baselines and not traffic:
+            test.play_baselines()
+        test.played = test.keep_independent(test.sides)
+        if (counted := len(test.played.episodes[OURS])) < len(own):
+            warnings.append(SHARED.format(counted))
+        return _Played(test, _complete_record(request, test), traffic, warnings)
+
+
+def _complete_record(request: Request, test: AskedEpisodes) -> TestRecord:
+    """Record a test, with the scenarios of training if a comparison needs them."""
+    ours = request.ours
+    record = replace(test.record_test(request.home), absent_controller=request.absent)
+    if test.theirs is None or ours.policy is None or request.split == "train" or exists_once(ours.run, ours.objects):
+        return record
+    test.play_training_scenarios(record, [FINAL], [OURS, THEIRS], ours.policy.run, ours.objects)
+    return replace(record, plays=test.record_test(request.home).plays) if test.of_training else record
+
+
+def _summarize_request(request: Request, played: _Played, place: str) -> Evaluation:
+    """Compute the figures and the findings. A game's policy also meets its fixed opponents."""
+    ours = request.ours
+    test = played.test
+    episodes = test.played.episodes
+    assert ours.description is not None
+    name = "policy" if ours.policy else ours.name
+    curves = {name: traces.extract_curves(episodes[OURS], ours.description)}
+    if test.theirs is not None:
+        curves[f"against {test.theirs.name}"] = traces.extract_curves(episodes[THEIRS], ours.description)
+    assessment = Assessment(played.record)
+    evaluation = _summarize(ours, episodes[OURS], assessment.estimates[FINAL], place, test.schedule)
+    evaluation = replace(evaluation, baselines=played.traffic, curves=curves, data=request.data, split=request.split)
+    evaluation = add_findings(evaluation, assessment, name, find_test_number(ours, request.home))
+    return add_fixed_matches(evaluation, ours, test.schedule, request.home) if request.is_game else evaluation
+
+
+def _list_warnings(test: AskedEpisodes, evaluation: Evaluation, has_own_env: bool) -> list[str]:
+    """List what qualifies the figures; an entry may be empty."""
+    ours = test.ours
+    policy = ours.policy
+    episodes = [episode for role in test.sides for episode in test.played.episodes[role]]
+    warnings = []
     if ours.run.robust:
         warnings.append(f"these episodes have the perturbations of robust: {describe_ranges(ours.run.robust)}")
-    if policy is not None and env is None:
+    if policy is not None and has_own_env:
         warnings.append(explain_other_program(policy.program))
-    warnings += yardstick.list_metric_errors(episode for episodes in played.values() for episode in episodes)
-    warnings += [schedule.control.objection, *list_caveats(evaluation)]
-    if any(episode.was_clipped for episodes in played.values() for episode in episodes):
+    warnings += yardstick.list_metric_errors(episodes)
+    warnings += [test.control.objection, *list_caveats(evaluation)]
+    if any(episode.was_clipped for episode in episodes):
         warnings.append("the controller's actions have exceeded the bounds of the action space, and were clipped")
-    if theirs is not None:
-        unchanged = [side.name for side in (ours, theirs) if side.policy and side.policy.usage.follows_base]
+    if test.theirs is not None:
+        unchanged = [side.name for side in test.sides.values() if side.policy and side.policy.usage.follows_base]
         warnings += [f"the figures of {name} are those of its unchanged controller" for name in unchanged]
-    if policy and data == "training" and not policy.is_controller_alone:
-        warnings.append(
-            compare_with_training(evaluation, policy.run, policy.description, policy.training_returns) or ""
-        )
-    for text in filter(None, warnings):
-        print(f"warning: {text}", file=sys.stderr)
-    return replace(evaluation, warning="\n".join(filter(None, warnings)))
+    if policy and evaluation.data == "training" and not policy.is_controller_alone:
+        gap = compare_with_training(evaluation, policy.run, policy.description, policy.training_returns)
+        warnings.append(gap or "")
+    return warnings
 
 
 @contextmanager
@@ -277,190 +289,6 @@ def _keep_global_generators() -> Iterator[None]:
         yield
     finally:
         generators.restore()
-
-
-def _enter_policy(policy: Policy, run: Run, objects: UserObjects, deterministic: bool | None) -> PlayerSetup:
-    player = players.PolicyPlayer(policy, policy.deterministic if deterministic is None else deterministic)
-    controllers: dict[str, Controller] = {}
-    if policy.needs_base:
-        controllers[f"the controller {name_controller(run.base)}"] = find_base(run, objects)
-    name = str(checkpoint.find_run_directory(policy.checkpoint))
-    return PlayerSetup(name, run, objects, player, policy.description.outer, controllers)
-
-
-def _enter_controller(controller: Any, run: Run, objects: UserObjects) -> PlayerSetup:
-    bound, objects = adopt_controller(controller, objects)
-    is_shared = not is_copyable(import_controller(bound))
-    make = functools.partial(players.ControllerPlayer, bound)
-    name = name_controller(controller)
-    return PlayerSetup(name, run, objects, make, controllers={f"the controller {name}": bound}, is_shared=is_shared)
-
-
-def _enter_subject(
-    subject: Any, deterministic: bool | None, env: object, torso: Callable[..., Any] | None, env_kwargs: Json | None
-) -> PlayerSetup:
-    """Load the evaluated policy or controller, with the options of its environment."""
-    if is_controller(subject):
-        if env is None:
-            raise ConfigError("env: a controller has no environment of its own; give env= in Python, or --env")
-        objects = collect_user_objects(env, None, env_kwargs)
-        name = registry.find(str(env)) if objects.env is None else registry.get_env_name(objects.env)
-        check_truth_values(objects.env or name, env_kwargs)
-        run = run_from_dict({"env": name, "env_kwargs": env_kwargs or {}, "workers": 1, "copies": 1})
-        return _enter_controller(subject, separate_large_arguments(run, objects), objects)
-    if not isinstance(subject, Policy):
-        policy = load(subject, env=env, torso=torso, env_kwargs=env_kwargs)
-        return _enter_policy(policy, policy.run, policy.objects, deterministic)
-    objects = replace(subject.objects, arguments=dict(subject.objects.arguments))
-    run = subject.run
-    if env is not None:
-        objects = replace(objects, env=resolve_environment(env, borrow=bool(run.exclusive)))
-        run = drop_foreign_arguments(run, objects)
-    run = override_env_kwargs(run, objects, checkpoint.find_run_directory(subject.checkpoint), env_kwargs)
-    return _enter_policy(subject, run, objects, deterministic)
-
-
-def _enter_opponent(
-    subject: Any, ours: PlayerSetup, deterministic: bool | None, torso: Callable[..., Any] | None
-) -> PlayerSetup:
-    """Load the other side of a comparison, for the environment and the seeds of `ours`."""
-    if is_controller(subject):
-        theirs = replace(_enter_controller(subject, ours.run, ours.objects), role=THEIRS)
-        ours.objects = theirs.objects  # both meet the same seeds, so their environments are made alike
-        return theirs
-    policy = subject if isinstance(subject, Policy) else load(subject, torso=torso)
-    shared: Json = {name: vars(ours.run)[name] for name in SHARED_OPTIONS}
-    if policy.needs_base or ours.run.base:
-        ours.objects = replace(ours.objects, reads_environment=True)
-    objects = replace(ours.objects, torso=policy.objects.torso, base=policy.objects.base, description=None)
-    return replace(_enter_policy(policy, replace(policy.run, **shared), objects, deterministic), role=THEIRS)
-
-
-def _plan_episodes(
-    side: PlayerSetup, episodes: int | None, copies: int | None, max_steps: int, details: Details, scenarios: Scenarios
-) -> Schedule:
-    episodes = int(episodes or registry.find_family(side.objects.env or side.run.env).episodes)
-    if exists_once(side.run, side.objects):
-        return Schedule(episodes, replace(scenarios, streams=1), max_steps, details)
-    # Nothing is known of the environment of a controller, which may be the client of a single simulator.
-    simulators = side.policy.count_simulators(side.objects) if side.policy else int(copies is None)
-    if simulators and copies:
-        simulators = copies
-    streams = min(copies or DEFAULT_STREAMS, episodes)
-    return Schedule(episodes, replace(scenarios, streams=streams), max_steps, details, simulators)
-
-
-def _run_controls(ours: PlayerSetup, theirs: PlayerSetup | None, schedule: Schedule) -> Control:
-    """The other side plays a control experiment of its own if it has a controller, or if ours may show too little."""
-    for side in filter(None, (ours, theirs)):
-        side.keep_pristine()
-    control = ours.run_control(schedule)
-    if theirs is None or not (theirs.controllers or control.may_be_blind):
-        return control
-    return join_controls(control, theirs.run_control(_leave_out_files(schedule)))
-
-
-def _leave_out_files(schedule: Schedule) -> Schedule:
-    return replace(schedule, outputs=None, details=replace(schedule.details, trace_all=False))
-
-
-def _play_both(ours: PlayerSetup, theirs: PlayerSetup | None, schedule: Schedule) -> dict[str, list[PlayedEpisode]]:
-    if theirs is None:
-        return _play(ours, schedule)
-    described = ours.description
-    is_single = described is not None and described.team is None and not described.two_players
-    if schedule.control.staging.shares_environments and is_single:
-        return _play(ours, schedule, theirs)
-    return _play(ours, schedule) | _play_opponent(theirs, schedule)
-
-
-def _play_mending_leaks(
-    ours: PlayerSetup, theirs: PlayerSetup | None, schedule: Schedule
-) -> tuple[dict[str, list[PlayedEpisode]], Schedule]:
-    try:
-        return _play_both(ours, theirs, schedule), schedule
-    except ControllerChanged as change:
-        schedule = replace(schedule, control=change.control)
-        return _play_both(ours, theirs, schedule), schedule
-
-
-def _play_opponent(theirs: PlayerSetup, schedule: Schedule) -> dict[str, list[PlayedEpisode]]:
-    return _play(theirs, _leave_out_files(schedule))
-
-
-@contextmanager
-def _show_progress(name: str, played: list[PlayedEpisode], schedule: Schedule) -> Iterator[None]:
-    """Print lines of progress on standard error, if the block takes long."""
-    finished = threading.Event()
-
-    def report_progress() -> None:
-        wait = FIRST_PROGRESS_SECONDS
-        while not finished.wait(wait):
-            limit = f"an episode is cut after {schedule.max_steps:,} steps"
-            returns = list_returns(played[:])
-            state = f"mean return {format_figure(fmean(returns))}" if returns else limit
-            print(f"{name}: {len(played)} of {schedule.episodes} episodes; {state}", file=sys.stderr, flush=True)
-            wait = PROGRESS_SECONDS
-
-    threading.Thread(target=report_progress, daemon=True).start()
-    try:
-        yield
-    finally:
-        finished.set()
-
-
-def _play(side: PlayerSetup, schedule: Schedule, guest: PlayerSetup | None = None) -> dict[str, list[PlayedEpisode]]:
-    played: dict[str, list[PlayedEpisode]] = {each.role: [] for each in (side, guest) if each is not None}
-    try:
-        with _show_progress(side.name, played[side.role], schedule), closing(side.play(schedule, guest)) as rounds:
-            for role, episodes in rounds:
-                played[role] += episodes
-    finally:
-        if side.policy is not None:
-            side.policy.reset()
-    return {role: sort_episodes(episodes, schedule) for role, episodes in played.items()}
-
-
-def _play_baselines(ours: PlayerSetup, schedule: Schedule, longest: int) -> dict[PlayerId, list[PlayedEpisode]]:
-    assert ours.description is not None
-    makers: dict[PlayerId, players.MakePlayer] = {PlayerId(Role.RANDOM, players.RANDOM_PLAY): players.Player}
-    for index, (name, action) in enumerate(players.list_constant_actions(ours.description).items()):
-        makers[PlayerId(Role.CONSTANT, name, index)] = functools.partial(players.ConstantPlayer, action)
-    # A baseline may never reach the goal that ends an episode.
-    limit = min(schedule.max_steps, max(MIN_BASELINE_STEPS, BASELINE_LENGTH_FACTOR * longest))
-    schedule = replace(schedule, outputs=None, max_steps=limit, details=Details())
-    sides = {
-        each: PlayerSetup(each.name, ours.run, ours.objects, make, role=each.name) for each, make in makers.items()
-    }
-    return {player: _play(side, schedule)[side.role] for player, side in sides.items()}
-
-
-def _add_training_episodes(
-    record: TestRecord, ours: PlayerSetup, theirs: PlayerSetup, schedule: Schedule
-) -> TestRecord:
-    """As a verdict does, show whether the catastrophes of training are scenarios that are hard for both sides."""
-    if ours.policy is None or exists_once(ours.run, ours.objects):
-        return record
-    training = select_split(ours.policy.run, "train")
-    with suppress(SlipstreamError):  # the catastrophes then stay the policy's own
-        units = number_units(list_scenarios(training, ours.objects))
-        if not (units and Assessment(record).needs_training_episodes([FINAL])):
-            return record
-        data: Json = {"scenarios": training.scenarios, "env_kwargs": training.env_kwargs}
-        ours, theirs = (replace(side, run=replace(side.run, **data)) for side in (ours, theirs))
-        schedule = replace(
-            _leave_out_files(schedule),
-            episodes=min(MANY_EPISODES, len(units)),
-            max_steps=training.time_limit or schedule.max_steps,
-            control=Control(schedule.control.staging),
-        )
-        played = _play_both(ours, theirs, schedule)
-        plays = {
-            player: replace(record.plays[player], training_episodes=record_episodes(played[role], units))
-            for player, role in ((FINAL, OURS), (record.opponents[0], THEIRS))
-        }
-        return replace(record, plays=record.plays | plays)
-    return record
 
 
 def _summarize(
@@ -502,26 +330,29 @@ def play_shared_episodes(policy: Policy, episodes: int | None, seed: int) -> tup
         The episodes, and the control experiment's objection to them.
     """
     run = replace(policy.run, env_kwargs=policy.run.env_kwargs | policy.run.evaluate_env_kwargs)
-    side = _enter_policy(policy, select_split(run, "test"), policy.objects, None)
+    side = enter_policy(policy, select_split(run, "test"), policy.objects, None)
     episodes = yardstick.count_episodes(side.run, side.objects, episodes, is_given=False)
     horizon = run.evaluate_time_limit or MAX_EPISODE_STEPS
-    schedule = _plan_episodes(side, episodes, None, horizon, Details(), Scenarios(seed))
+    schedule = plan_episodes(side, episodes, None, horizon, Details(), Scenarios(seed))
     schedule = replace(schedule, paired=True, width=-(-schedule.episodes // ROUNDS))
     announce_steps(side.run, side.objects, "compare", f"the actions of {schedule.episodes} episodes")
+    test = AskedEpisodes(side, None, schedule)
     with use_one_thread(needs_torch=not policy.compiled), _keep_global_generators():
-        schedule = replace(schedule, control=_run_controls(side, None, schedule))
-        played, schedule = _play_mending_leaks(side, None, schedule)
-    require_completed(played[OURS], side.name)
+        test.stage()
+        test.play_sides()
+    require_completed(test.played.episodes[OURS], side.name)
     units = number_units(list_scenarios(side.run, side.objects))
-    return record_episodes(keep_independent(played, [OURS])[OURS], units), schedule.control.objection
+    return record_episodes(test.keep_independent([OURS]).episodes[OURS], units), test.control.objection
 
 
 def measure(policy: Policy, options: Run, episodes: int, copies: int | None = None) -> Evaluation:
     """Evaluate a loaded policy in the environment of `options`, without a control experiment or any output."""
-    side = _enter_policy(policy, options, policy.objects, None)
-    schedule = _plan_episodes(
+    side = enter_policy(policy, options, policy.objects, None)
+    schedule = plan_episodes(
         side, episodes, copies, get_step_limit(options), Details(ranges=True), Scenarios(options.seed)
     )
-    played = [episode for _, ended in side.play(schedule) for episode in ended]
-    assessment = Assessment(record_evaluation(side, None, {OURS: played}, {}, schedule, None))
+    test = AskedEpisodes(side, None, schedule)
+    played = [episode for report in side.play(schedule) if isinstance(report, Round) for episode in report.episodes]
+    test.played = PlayedEpisodes({OURS: played})
+    assessment = Assessment(test.record_test(None))
     return add_findings(_summarize(side, played, assessment.estimates[FINAL], "", schedule), assessment, "policy")

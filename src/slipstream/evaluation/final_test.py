@@ -26,7 +26,6 @@ from slipstream.evaluation.recorder import (
     record_plays,
     record_untested_plays,
 )
-from slipstream.evaluation.shared_draws import keep_independent
 from slipstream.evaluation.stress.after_win import add_stress_test, count_run_stresses
 from slipstream.evaluation.traces import Curves, extract_curves
 from slipstream.planning.allotment import POLICY_EPISODES
@@ -150,16 +149,17 @@ def _play_fresh_episodes(finished: FinishedRun, limits: VerdictLimits) -> Played
     tested = [name for name, player in ids.items() if player in first.estimates]
     estimates = [first.estimates[ids[name]] for name in tested]
     test.play_further_rounds(tested, _count_further_episodes(test, tested, estimates))
-    if (mended := test.mend_leak()) is not None:
-        return _play_fresh_episodes(finished, mended)
+    if test.mend_leak():
+        return _play_fresh_episodes(finished, replace(limits, control=test.control))
     tested = [name for name in tested if name not in played.errors]
     test.keep_common_scenarios(tested)
     require_completed(played.episodes[next(filter(tested.__contains__, others), chosen.role)], "the policy")
     if not test.has_whole_episode(tested):
         raise _explain_cut(test, max(each.length for name in tested for each in played.episodes[name]))
     record = _record_so_far(test, tested)
-    if finished.run.scenarios and Assessment(record).needs_training_episodes([chosen, PROOF, TUNED]):
-        test.play_training_scenarios(tested)
+    if finished.has_test_data:
+        test.play_training_scenarios(record, [chosen, PROOF, TUNED], tested, finished.run, finished.objects)
+    if test.of_training:
         record = _record_so_far(test, tested)
     record = replace(
         record,
@@ -183,7 +183,7 @@ def _explain_cut(test: FreshEpisodes, steps: int) -> _NotMeasured:
 
 def _record_so_far(test: FreshEpisodes, tested: Sequence[str]) -> TestRecord:
     checks = test.list_checks(tested)
-    played = replace(test.played, episodes=keep_independent(test.played.episodes, tested))
+    played = test.keep_independent(tested)
     return record_plays(test.finished, test.quotas, played, checks, test.limits.split, test.of_training)
 
 

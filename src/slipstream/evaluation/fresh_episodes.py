@@ -17,28 +17,27 @@ import numpy as np
 
 from slipstream.assembly.architecture import is_value_based
 from slipstream.config.files import run_from_dict
-from slipstream.config.scenario_lists import Split, count_listed_episodes, select_split
+from slipstream.config.run import Run
+from slipstream.config.scenario_lists import Split, count_listed_episodes
 from slipstream.config.step_cost import CostClass
-from slipstream.errors import ConfigError, RunFailed, SlipstreamError
+from slipstream.errors import ConfigError, RunFailed
 from slipstream.evaluation import players
 from slipstream.evaluation.costs import Episode, classify_steps, describe_test, estimate_start_seconds, is_trial
+from slipstream.evaluation.driver import Driver, limit_baseline_steps, list_baselines
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.last_test import read_scenarios
 from slipstream.evaluation.layout import (
-    BASELINE_LENGTH_FACTOR,
     COMPARED,
-    MIN_BASELINE_STEPS,
     PLOTTED,
     get_step_limit,
     lay_out_test,
 )
 from slipstream.evaluation.progress import Progress
-from slipstream.evaluation.protocol.control import Control, join_controls, mend_leak, run_control
+from slipstream.evaluation.protocol.control import Control, run_control
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
 from slipstream.evaluation.shared_draws import ROUNDS, count_round_episodes
 from slipstream.evaluation.stress.data_walk import examine_data_walk
-from slipstream.planning import allotment
 from slipstream.planning.allotment import POLICY_EPISODES, allot_control_seconds, count_asked_test, count_test
 from slipstream.planning.costs import Costs, Phase, TestCosts, classify_action_cost, classify_player_steps
 from slipstream.planning.timeline import Timeline
@@ -48,7 +47,7 @@ from slipstream.system.processes import START_SECONDS
 from slipstream.verdict.episode import PlayedEpisode
 from slipstream.verdict.perturbations import draws_arguments
 from slipstream.verdict.record import Role
-from slipstream.verdict.statistics.claims import CHANGED, MIN_EQUAL_EPISODES, NO_CONTROL, Checks
+from slipstream.verdict.statistics.claims import MIN_EQUAL_EPISODES, NO_CONTROL, Checks
 
 # A scheduler knows the run's own players by their roles.
 DETERMINISTIC = Role.FINAL.value
@@ -129,16 +128,13 @@ def list_players(finished: FinishedRun, limits: VerdictLimits) -> dict[str, play
     return makers
 
 
-def list_baselines(finished: FinishedRun, limits: VerdictLimits) -> dict[str, players.MakePlayer]:
+def choose_baselines(finished: FinishedRun, limits: VerdictLimits) -> dict[str, players.MakePlayer]:
     """List random play and the constant actions. Those may harm what is being fine-tuned."""
     assert finished.env is not None
     is_wanted = limits.split == "test" and not (limits.episodes and finished.rules)
     if not is_wanted or (finished.run.has_start and not limits.has_own_start):
         return {}
-    constants = players.list_constant_actions(finished.env)
-    return {players.RANDOM_PLAY: players.Player} | {
-        name: partial(players.ConstantPlayer, action) for name, action in constants.items()
-    }
+    return {player.name: make for player, make in list_baselines(finished.env).items()}
 
 
 def choose_scenarios(finished: FinishedRun, limits: VerdictLimits) -> Scenarios:
@@ -148,25 +144,24 @@ def choose_scenarios(finished: FinishedRun, limits: VerdictLimits) -> Scenarios:
     return Scenarios(limits.seed)
 
 
-class FreshEpisodes:
+class FreshEpisodes(Driver):
     """The test of a finished run.
 
     Attributes:
         counts: the episodes that are allotted, by the costs so far.
         quotas: those of the first rounds.
         horizon: the steps after which an episode counts as whole.
-        played: the episodes so far.
         planned: the scenarios of the tested players' last rounds, if the deadline has stopped those; else 0.
-        of_training: those in the scenarios of training; `lacks_training_episodes`: the time allowed only some.
     """
 
     def __init__(self, finished: FinishedRun, limits: VerdictLimits) -> None:
+        super().__init__()
         assert finished.env is not None
         self.finished = finished
         self.limits = limits
         self.phase = Phase.TEST if limits.split == "test" else Phase.CHOICE
         self.makers = list_players(finished, limits)
-        self.baselines = list_baselines(finished, limits)
+        self.baselines = choose_baselines(finished, limits)
         self.further = [name for name in self.makers if name in (SAMPLED, *finished.kept_policies)]
         if limits.chosen:
             self.further = []
@@ -174,11 +169,7 @@ class FreshEpisodes:
         self.usual_length = round(fmean(finished.state["lengths"] or [0]))
         self.longest = max(finished.state["lengths"], default=1)
         self.horizon = get_step_limit(finished.run)
-        self.control = Control()
-        self.played = PlayedEpisodes()
         self.planned = 0
-        self.of_training: dict[str, list[PlayedEpisode]] = {}
-        self.lacks_training_episodes = False
         widest = lay_out_test(
             finished.run, finished.objects, finished.rules, finished.directory, limits.parallel_runs, limits.split
         )
@@ -300,7 +291,7 @@ class FreshEpisodes:
         run = self.finished.run
         if draws_arguments(run.robust):
             self.follow_data_walk("robust")
-        self.control = control = self._complete_control()
+        self.control = control = self.complete_control(self._find_first_control(), DETERMINISTIC)
         self.horizon = control.find_horizon(run)
         if control.has_no_end and run.time_limit and not (run.evaluate_time_limit or self.test_costs.has_question):
             self.horizon = run.time_limit
@@ -331,7 +322,7 @@ class FreshEpisodes:
         if is_tested and (plays_to_horizon or self.limits.episodes):
             return self.horizon
         if self.limits.episodes or (is_tested and not is_limited):
-            return min(self.horizon, max(MIN_BASELINE_STEPS, BASELINE_LENGTH_FACTOR * self.longest))
+            return limit_baseline_steps(self.horizon, self.longest)
         affordable = self.counts.steps // (self.scheduler.processes * self.scheduler.copies)
         if not is_policy or self.finished.rules:
             affordable //= len(self.quotas)
@@ -346,19 +337,12 @@ class FreshEpisodes:
                 raise RunFailed(NO_CONTROL)
             self.scheduler = replace(self.scheduler, run=replace(self.scheduler.run, walks_data=walks))
 
-    def _complete_control(self) -> Control:
-        """Take the control experiment from before training if it still holds, or let a rule or the policy play it."""
+    def _find_first_control(self) -> Control | None:
+        """Take the control experiment from before training if it still holds, or let the first rule play it."""
         control = self._get_earlier_control()
-        first_rule = next(iter(self.finished.rules), None)
-        if control is None and first_rule is not None:
-            try:
-                control = self._run_control(first_rule)
-            except ConfigError:  # the first rounds report it
-                control = None
-        if control is None:
-            return self._run_control(DETERMINISTIC)
-        if control.may_be_blind:
-            return join_controls(control, self._run_control(DETERMINISTIC))
+        if control is None and self.finished.rules:
+            with suppress(ConfigError):  # the first rounds report it
+                control = self._run_control(next(iter(self.finished.rules)))
         return control
 
     def _run_control(self, name: str) -> Control:
@@ -434,30 +418,16 @@ class FreshEpisodes:
             self.played.episodes |= more.episodes
             self.played.unfinished = more.unfinished
 
-    def play_training_scenarios(self, names: Sequence[str]) -> None:
-        """Show whether the catastrophes of training are scenarios that are hard for all these players."""
-        finished = self.finished
-        count = min(allotment.MANY_EPISODES, count_listed_episodes(finished.run, finished.objects, "train"))
-        if not count or not finished.has_test_data:
-            return
-        training = replace(select_split(finished.run, "train"), backend=self.scheduler.run.backend)
-        scheduler = replace(self.scheduler, run=training, reference=None)
-        quotas = {name: Quota(self.quotas[name].make, count, max_steps=training.time_limit) for name in names}
-        with suppress(SlipstreamError):  # the catastrophes then stay the policy's own
-            played = scheduler.play(quotas)
-            self.of_training = played.episodes
-            fewest = min(len(played.episodes.get(name, ())) for name in names)
-            self.lacks_training_episodes = fewest < count and not played.errors
+    def _play_training(self, names: Sequence[str], training: Run, episodes: int) -> PlayedEpisodes:
+        training = replace(training, backend=self.scheduler.run.backend)
+        quotas = {name: Quota(self.quotas[name].make, episodes, max_steps=training.time_limit) for name in names}
+        return replace(self.scheduler, run=training, reference=None).play(quotas)
 
-    def mend_leak(self) -> VerdictLimits | None:
-        """Return the limits of another test, if the episodes have changed a controller. Without time, object."""
-        if not self.played.leaks:
-            return None
-        mended = mend_leak(self.control, next(iter(self.finished.rules.controllers)), self.scheduler.run)
-        if self.left > ASSURED_SECONDS and not (mended.objection or self.limits.should_stop()):
-            return replace(self.limits, control=mended)
-        self.control = replace(self.control, objection=mended.objection or CHANGED)
-        return None
+    def _locate_leak(self) -> tuple[str, Run]:
+        return next(iter(self.finished.rules.controllers)), self.scheduler.run
+
+    def _can_repeat(self) -> bool:
+        return self.left > ASSURED_SECONDS and not self.limits.should_stop()
 
     def has_whole_episode(self, names: Sequence[str]) -> bool:
         """Tell whether one of these players has played an episode to its end, or to the horizon."""

@@ -19,7 +19,7 @@ from slipstream.errors import ConfigError
 from slipstream.evaluation import players
 from slipstream.evaluation.observers import Details
 from slipstream.evaluation.players import MakePlayer, Player, PolicyPlayer, StoredPolicy
-from slipstream.evaluation.protocol.control import Control, mend_leak, run_control
+from slipstream.evaluation.protocol.control import Control, run_control
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import Leak, PlayerError, Quota, Round, Scheduler
 from slipstream.policies.policy import Policy, check_spaces
@@ -28,13 +28,6 @@ from slipstream.verdict.episode import PlayedEpisode
 from slipstream.verdict.staging import Staging
 
 OURS, THEIRS = "ours", "theirs"
-
-
-class ControllerChanged(Exception):
-    """The episodes so far do not count. `control` has the remedy."""
-
-    def __init__(self, control: Control) -> None:
-        self.control = control
 
 
 @dataclass(frozen=True)
@@ -144,11 +137,10 @@ class PlayerSetup:
         quota = self.make_quota(schedule, scheduler)
         return run_control(scheduler, self.role, quota, self.controllers, is_deterministic=is_deterministic)
 
-    def play(self, schedule: Schedule, guest: PlayerSetup | None = None) -> Generator[Round, None, None]:
+    def play(self, schedule: Schedule, guest: PlayerSetup | None = None) -> Generator[Round | Leak, None, None]:
         """Yield the schedule's episodes as they end, and those of a guest that takes turns in the same environments.
 
         Raises:
-            ControllerChanged: the episodes have changed a controller.
             SlipstreamError: a player or the environment has failed.
         """
         sides = [self] if guest is None else [self, guest]
@@ -168,10 +160,7 @@ class PlayerSetup:
             for report in reports:
                 if isinstance(report, PlayerError):
                     raise ConfigError(report.text)
-                if isinstance(report, Leak):
-                    side = next(side for side in sides if side.role == report.player)
-                    raise ControllerChanged(mend_leak(schedule.control, next(iter(side.controllers)), widest.run))
-                if isinstance(report, Round):
+                if isinstance(report, Round | Leak):
                     yield report
 
 

@@ -18,6 +18,7 @@ from slipstream.errors import ConfigError
 from slipstream.evaluation import conditions, players
 from slipstream.evaluation.advice import label_advice
 from slipstream.evaluation.corrections import summarize_corrections
+from slipstream.evaluation.driver import list_baselines
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.observers import name_actuators
 from slipstream.evaluation.protocol.scenarios import Scenarios
@@ -73,11 +74,9 @@ def identify_player(finished: FinishedRun, name: str) -> PlayerId:
         return PlayerId(finished.rules[name].role, name)
     if name in list(Role):
         return PlayerId(Role(name), "the proven policy" if name == Role.PROOF else "")
-    if name == players.RANDOM_PLAY:
-        return PlayerId(Role.RANDOM, name)
     if name in finished.kept_policies:
         return PlayerId(Role.CHECKPOINT, name, list(finished.kept_policies).index(name))
-    return PlayerId(Role.CONSTANT, name, list(players.list_constant_actions(finished.env)).index(name))
+    return next(player for player in list_baselines(finished.env) if player.name == name)
 
 
 def record_plays(

@@ -2,58 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from slipstream.config.metrics import read_yardstick
-from slipstream.config.scenario_lists import list_scenarios, number_units
 from slipstream.evaluation.conditions import identify_scenarios
-from slipstream.evaluation.episodes import require_completed
-from slipstream.evaluation.last_test import read_declared_horizon
-from slipstream.evaluation.player_setup import PlayerSetup, Schedule
-from slipstream.evaluation.recorder import list_logged_metrics, record_episodes
+from slipstream.evaluation.player_setup import PlayerSetup
 from slipstream.evaluation.result import Evaluation, summarize_info
 from slipstream.store import delivery
 from slipstream.verdict.assessment import Assessment
-from slipstream.verdict.episode import PlayedEpisode, list_completed
-from slipstream.verdict.record import FINAL, Play, PlayerId, Role, TestRecord, Training
-from slipstream.verdict.statistics.claims import Checks, decide_comparison
+from slipstream.verdict.episode import list_completed
+from slipstream.verdict.record import FINAL
+from slipstream.verdict.statistics.claims import decide_comparison
 from slipstream.verdict.statistics.comparison import Comparison, compare_infos
 from slipstream.verdict.statistics.feasibility import list_violations
 from slipstream.verdict.statistics.metric_results import list_scenario_rows
-from slipstream.watch.episode_metrics import EXTREMES
-from slipstream.watch.reader import read_json
-
-
-def record_evaluation(
-    ours: PlayerSetup,
-    theirs: PlayerSetup | None,
-    played: Mapping[str, list[PlayedEpisode]],
-    baselines: Mapping[PlayerId, list[PlayedEpisode]],
-    schedule: Schedule,
-    home: Path | None,
-) -> TestRecord:
-    """Raise RunFailed if the environment has raised in all episodes of a side. `home` is the policy's run."""
-    run = ours.run
-    units = number_units(list_scenarios(run, ours.objects))
-    sides = {FINAL: ours}
-    if theirs is not None:
-        sides[PlayerId(Role.AGAINST, theirs.name)] = theirs
-    plays = {}
-    for player, side in sides.items():
-        require_completed(played[side.role], side.name)
-        earlier = side.policy.earlier_returns if side.policy else []
-        plays[player] = Play(record_episodes(played[side.role], units), earlier_returns=earlier)
-    plays |= {player: Play(record_episodes(episodes, units)) for player, episodes in baselines.items()}
-    training = Training()
-    if home is not None and ours.policy is not None:
-        summary = {} if ours.policy.is_controller_alone else read_json(home / "summary.json")
-        training = Training(extremes=summary.get(EXTREMES, {}), occurred=list_logged_metrics(run, home, plays.values()))
-    control = schedule.control
-    is_declared = schedule.max_steps == read_declared_horizon(home, run)
-    checks = Checks(control.staging, schedule.max_steps, control.objection, listed=len(units), is_declared=is_declared)
-    return TestRecord(plays, checks, read_yardstick(run), has_list=bool(run.scenarios), training=training)
 
 
 def find_test_number(ours: PlayerSetup, home: Path | None) -> int:
