@@ -27,6 +27,7 @@ from slipstream.evaluation.player_setup import OURS, THEIRS, PlayerSetup, Schedu
 from slipstream.evaluation.protocol.control import Control
 from slipstream.evaluation.recorder import list_logged_metrics, record_episodes
 from slipstream.evaluation.scheduler import Leak, PlayedEpisodes
+from slipstream.evaluation.shared_draws import count_round_width
 from slipstream.verdict.episode import PlayedEpisode, list_returns
 from slipstream.verdict.record import FINAL, Play, PlayerId, Role, TestRecord, Training
 from slipstream.verdict.statistics.claims import Checks
@@ -52,12 +53,17 @@ class AskedEpisodes(Driver):
         self.sides = {side.role: side for side in (ours, theirs) if side is not None}
         self.baselines: dict[str, PlayerId] = {}
         self.control = schedule.control
-        self._schedule = schedule
+        self._schedule = replace(schedule, width=count_round_width(schedule.episodes))
 
     @property
     def schedule(self) -> Schedule:
         """The episodes, in the staging of the control experiment."""
         return replace(self._schedule, control=self.control)
+
+    @property
+    def has_claim(self) -> bool:
+        """See `Driver`. A side that is `paired` is compared with others, if only by the caller."""
+        return self._schedule.paired or bool(self.ours.run.constraints)
 
     def stage(self) -> None:
         """Play the control experiment; raises SlipstreamError if the environment or a player fails."""

@@ -22,7 +22,13 @@ from slipstream.evaluation.players import MakePlayer
 from slipstream.evaluation.protocol.control import CHEAP_RENEWAL_SECONDS, MAX_REPLAY_SECONDS, PROCESS_SECONDS, Control
 from slipstream.evaluation.protocol.scenarios import CONTROL_SEEDS
 from slipstream.evaluation.scheduler import Scheduler
-from slipstream.evaluation.shared_draws import MIN_ROUNDS, ROUNDS, count_round_episodes
+from slipstream.evaluation.shared_draws import (
+    MIN_ROUNDS,
+    ROUNDS,
+    count_round_episodes,
+    makes_claim,
+    needs_several_rounds,
+)
 from slipstream.examination.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.planning import allotment
 from slipstream.planning.costs import TestCosts, classify_player_steps
@@ -53,9 +59,9 @@ def describe_test(
     staging = control.staging if control is not None else None
     least = min(MIN_EPISODES, listed or MIN_EPISODES) if opponents else 1
     decisive = count_decisive_episodes(staging) if has_end else MIN_EPISODES
-    batch = count_round_episodes(run, bool(opponents))
+    batch = count_round_episodes(run, objects, makes_claim(run, bool(opponents)))
     policy = policy._replace(seconds=policy.seconds * max(1, run.vector_size) / batch)  # the other copies idle along
-    if run.has_one_seed and opponents:
+    if needs_several_rounds(run, objects):
         least, decisive = MIN_ROUNDS * batch, ROUNDS * batch
     test = TestCosts(
         episode_steps=policy.steps,
@@ -65,14 +71,16 @@ def describe_test(
         has_question=has_question,
         has_opponents=bool(opponents),
         least=least,
-        decisive=decisive if has_question else 1,
+        decisive=decisive if has_question or needs_several_rounds(run, objects) else 1,
         most=listed or allotment.MANY_EPISODES,
         is_fixed=bool(listed),
         is_robust=bool(run.robust),
         batch=batch,
     )
     if control is None:
-        return replace(test, start_seconds=test.start_seconds + _estimate_control_seconds(run, policy, processes))
+        return replace(
+            test, start_seconds=test.start_seconds + _estimate_control_seconds(run, policy, processes, batch)
+        )
     return _follow_control(test, run, control, policy)
 
 
@@ -84,9 +92,9 @@ def estimate_start_seconds(run: Run, control: Control) -> float:
     return START_SECONDS + opening + (CLUSTER_SECONDS if run.cluster else 0.0)
 
 
-def _estimate_control_seconds(run: Run, policy: Episode, processes: int) -> float:
+def _estimate_control_seconds(run: Run, policy: Episode, processes: int, batch: int) -> float:
     if run.vector_size:  # only a controller plays it
-        return policy.seconds * count_round_episodes(run, True) * bool(run.against or run.base or run.teacher)
+        return policy.seconds * batch * bool(run.against or run.base or run.teacher)
     seconds = policy.seconds + REPLAYS * min(MAX_REPLAY_SECONDS, policy.seconds)
     if run.waits:  # many processes share a core, and each starts for the control experiment and for the test
         seconds += 2 * processes * PROCESS_SECONDS / count_usable_cores()

@@ -64,6 +64,11 @@ class Driver(ABC):
     def _play_training(self, names: Sequence[str], training: Run, episodes: int) -> PlayedEpisodes:
         """Let these players play the first scenarios of `training`, in the staging of the test."""
 
+    @property
+    @abstractmethod
+    def has_claim(self) -> bool:
+        """Whether the policy is held against another player, a target or a limit."""
+
     def _can_repeat(self) -> bool:
         """Tell whether there is time to play the test again."""
         return True
@@ -92,7 +97,7 @@ class Driver(ABC):
 
     def keep_independent(self, compared: Collection[str]) -> PlayedEpisodes:
         """Return the episodes that count, as far as those of the `compared` players are independent."""
-        return replace(self.played, episodes=keep_independent(self.played.episodes, compared))
+        return replace(self.played, episodes=keep_independent(self.played.episodes, compared, self.has_claim))
 
     def play_training_scenarios(
         self, record: TestRecord, candidates: Sequence[PlayerId], names: Sequence[str], run: Run, objects: UserObjects

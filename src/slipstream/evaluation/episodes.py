@@ -150,10 +150,10 @@ class EpisodeLoop:
         self._raised.clear()
         # Any other batch has told of its failure at once, and repeats that of a reset with its next step.
         if failures and not raised and self.open and not has_own_generators(self.env):
-            # A vectorized environment is recreated as a whole, and does not say which of its episodes has raised.
-            raised.append((min(self.open), None, format_one_line(failures[0].strip().splitlines()[-1])))
+            # A vectorized environment is recreated as a whole, so its failure loses all open episodes.
+            error = format_one_line(failures[0].strip().splitlines()[-1])
+            raised = [(copy, None, error) for copy in self.open]
             self._failures.forget()
-            self._restart_episodes(keep=min(self.open))
         failed = []
         for copy, seed, error in raised:
             if copy in self.open:
@@ -165,12 +165,11 @@ class EpisodeLoop:
             self.totals[copy] = self.lengths[copy] = 0
         return failed
 
-    def _restart_episodes(self, keep: int | None = None) -> None:
+    def _restart_episodes(self) -> None:
         """Begin the open episodes again, where the batch can only reset all of its copies."""
         for copy, episode in self.open.items():
-            if copy != keep:
-                self.open[copy] = PlayedEpisode(episode.key, episode.origin)
-                self.totals[copy] = self.lengths[copy] = 0
+            self.open[copy] = PlayedEpisode(episode.key, episode.origin)
+            self.totals[copy] = self.lengths[copy] = 0
 
     def _close_ended_episodes(self, step: Step) -> list[PlayedEpisode]:
         if isinstance(self.env, Agents):

@@ -54,7 +54,7 @@ from slipstream.evaluation.result import Evaluation, list_caveats, summarize_epi
 from slipstream.evaluation.result_findings import add_findings, find_test_number
 from slipstream.evaluation.scenario_check import check_scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Round
-from slipstream.evaluation.shared_draws import ROUNDS, SHARED
+from slipstream.evaluation.shared_draws import SHARED
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, announce_steps, exists_once
 from slipstream.verdict.assessment import Assessment
@@ -201,8 +201,6 @@ def _play_request(
         paired=baselines or theirs is not None,
         outputs=request.home and request.home / "outputs" / "evaluation",
     )
-    if theirs is not None:
-        schedule = replace(schedule, width=-(-schedule.episodes // ROUNDS))
     others = " and those of the baselines, which include random ones" if baselines else ""
     announce_steps(ours.run, ours.objects, "eval", f"the actions of {schedule.episodes} episodes{others}")
     test = AskedEpisodes(ours, theirs, schedule)
@@ -334,7 +332,7 @@ def play_shared_episodes(policy: Policy, episodes: int | None, seed: int) -> tup
     episodes = yardstick.count_episodes(side.run, side.objects, episodes, is_given=False)
     horizon = run.evaluate_time_limit or MAX_EPISODE_STEPS
     schedule = plan_episodes(side, episodes, None, horizon, Details(), Scenarios(seed))
-    schedule = replace(schedule, paired=True, width=-(-schedule.episodes // ROUNDS))
+    schedule = replace(schedule, paired=True)
     announce_steps(side.run, side.objects, "compare", f"the actions of {schedule.episodes} episodes")
     test = AskedEpisodes(side, None, schedule)
     with use_one_thread(needs_torch=not policy.compiled), _keep_global_generators():

@@ -36,7 +36,13 @@ from slipstream.evaluation.progress import Progress
 from slipstream.evaluation.protocol.control import Control, run_control
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
-from slipstream.evaluation.shared_draws import ROUNDS, count_round_episodes
+from slipstream.evaluation.shared_draws import (
+    ROUNDS,
+    count_round_episodes,
+    count_round_width,
+    makes_claim,
+    needs_several_rounds,
+)
 from slipstream.evaluation.stress.data_walk import examine_data_walk
 from slipstream.planning.allotment import POLICY_EPISODES, allot_control_seconds, count_asked_test, count_test
 from slipstream.planning.costs import Costs, Phase, TestCosts, classify_action_cost, classify_player_steps
@@ -174,11 +180,9 @@ class FreshEpisodes(Driver):
             finished.run, finished.objects, finished.rules, finished.directory, limits.parallel_runs, limits.split
         )
         scenarios = choose_scenarios(finished, limits)
-        self.scheduler = replace(widest, scenarios=scenarios, should_stop=limits.should_stop, is_test=True)
-        if finished.run.has_one_seed and finished.rules:
-            width = count_round_episodes(finished.run, has_opponents=True)
-            width = min(width, math.ceil(limits.episodes / ROUNDS) or width)
-            self.scheduler = replace(self.scheduler, width=width)
+        self.scheduler = replace(
+            widest, scenarios=scenarios, should_stop=limits.should_stop, is_test=True, width=self._count_width()
+        )
         self.most_copies = widest.copies
         self.is_trial = not (limits.episodes or limits.timeline.is_budget) and is_trial(finished, limits.steps)
         self.cost_class = self._classify_steps()
@@ -190,6 +194,20 @@ class FreshEpisodes(Driver):
             least_seconds=min(seconds, ASSURED_SECONDS),
         )
         self._count_episodes(seconds)
+
+    @property
+    def has_claim(self) -> bool:
+        """See `Driver`."""
+        return makes_claim(self.finished.run, bool(self.finished.rules))
+
+    def _count_width(self) -> int:
+        """Count the most episodes of a round, should the batch turn out to be one whose copies may share a draw."""
+        finished = self.finished
+        width = count_round_width(self.limits.episodes or POLICY_EPISODES)
+        if not needs_several_rounds(finished.run, finished.objects):
+            return width
+        planned = count_round_episodes(finished.run, finished.objects, self.has_claim)
+        return min(planned, width) if self.limits.episodes else planned
 
     def _classify_steps(self) -> CostClass:
         """A budget counts by measured times alone, and no step is measured for a trial of the set-up."""
@@ -226,10 +244,9 @@ class FreshEpisodes(Driver):
         """Count the episodes for so much time, and make the quotas of the first rounds."""
         limits = self.limits
         self.counts = count_test(seconds, limits.timeline.is_budget, limits.steps, self.costs)
-        first = min(
-            self.counts.episodes,
-            self.finished.listed_episodes or max(POLICY_EPISODES, self.test_costs.batch, ROUNDS * self.scheduler.width),
-        )
+        rounds = ROUNDS if needs_several_rounds(self.finished.run, self.finished.objects) else 1
+        usual = max(POLICY_EPISODES, rounds * self.test_costs.batch)
+        first = min(self.counts.episodes, self.finished.listed_episodes or usual)
         if limits.episodes:
             first = count_listed_episodes(self.finished.run, self.finished.objects, limits.split) or limits.episodes
             self.counts = count_asked_test(first, self.counts.steps, bool(self.finished.listed_episodes))

@@ -24,7 +24,6 @@ from slipstream.assembly.environment import make_environment, seed_worker
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
 from slipstream.envs.controller_copies import list_controller_generators
-from slipstream.envs.core.batch_types import takes_copy_seeds
 from slipstream.envs.core.generators import GeneratorStates, seed_generators
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.native_vector import Native
@@ -50,6 +49,7 @@ from slipstream.evaluation.protocol.scenarios import (
     Scenarios,
     Share,
 )
+from slipstream.evaluation.shared_draws import may_share_draws
 from slipstream.evaluation.stage import Stage
 from slipstream.processes.simulator_pool import find_open_pool
 from slipstream.rollout import Environment
@@ -448,14 +448,15 @@ class Scheduler:
                         return
 
     def _may_share_draws(self, env: Environment) -> bool:
-        is_users = bool(self.width) and registry.is_python(self.objects.env or self.run.env)
-        return is_users and isinstance(env, Native) and not takes_copy_seeds(env.env)
+        return bool(self.width) and may_share_draws(env, self.run, self.objects)
 
     def _count_round_episodes(self, env: Environment) -> int:
         return min(env.copies, self.width) if self._may_share_draws(env) else env.copies
 
     def _is_by_episode(self, stage: Stage, players: int) -> bool:
         if self.plays_rounds or not self.staging.is_plain:
+            return True
+        if stage.env is not None and self._may_share_draws(stage.env):  # only a reset may draw anew
             return True
         return (self.paired and isinstance(stage.env, Native)) or (players > 1 and self.staging.takes_turns)
 
@@ -478,12 +479,12 @@ class Scheduler:
         assert env is not None
         number, index = place
         begun = read_clock()
+        shares_draws = self._may_share_draws(env)
         if self.plays_rounds:
             set_episode_seeds(env, self.scenarios.derive_own_seeds(index, number))
-        elif self.paired and isinstance(env, Native):
+        elif self.paired and (shares_draws or isinstance(env, Native)):
             set_episode_seeds(env, self.derive_batch_seeds(number * self.processes + index))
         steps = itertools.count()
-        shares_draws = self._may_share_draws(env)
 
         def should_stop() -> bool:
             next(steps)
