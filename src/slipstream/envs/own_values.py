@@ -79,8 +79,8 @@ class OwnValues:
     def get_next_action(self, row: int) -> Any:
         """Return the action of `set_next_action`."""
         if self.native is not None:
-            assert isinstance(self.native.next_actions, dict)
-            return self.native.next_actions.get(row)
+            actions = self.native.next_actions
+            return actions.get(row) if isinstance(actions, dict) else actions[row]
         return None if self.batch is None else self.batch.envs[row].next_action
 
     def get_last_action(self, row: int, raw: Array) -> object:
