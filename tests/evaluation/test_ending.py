@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import html
+import re
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from slipstream.evaluation.ending import summarize_verdict
+from slipstream.tools.report.answer import render_answer
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.statistics.comparison import ONE_EPISODE, Comparison
 from slipstream.verdict.statistics.estimate import Rate
@@ -94,3 +98,19 @@ def test_options_of_groups_become_keywords() -> None:
     text = "(try --net.core lstm); (try --algo.gamma 0.999); (--total-steps); --replay.throttle."
     expected = "(try net=dict(core='lstm')); (try algo=dict(gamma=0.999)); (total_steps=); --replay.throttle."
     assert translate_advice(text) == expected
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"failures": Rate.from_count(9, 50), "first_error": "ValueError", "lacks_rule": True},
+        {"comparisons": (WORSE,), "base": PI, "base_mean": 7.0, "learned_mean": 5.0, "clipped": (PI,)},
+        {"fresh": False, "reason": "no time", "feasible": False, "is_unchanged": True},
+    ],
+)
+def test_the_report_says_each_sentence_of_a_verdict_once(changes: dict[str, Any]) -> None:
+    verdict = add_decision(replace(WON, **changes))
+    run: Any = SimpleNamespace(verdict=verdict, evaluation={})
+    page = html.unescape(re.sub("<[^>]*>", "", render_answer(run)))
+    for sentence in re.split(r"(?<=\.)\s", str(verdict).replace("`", "").replace("+/-", "±")):
+        assert page.count(sentence) == 1, sentence

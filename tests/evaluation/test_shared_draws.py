@@ -114,7 +114,8 @@ def test_the_resets_of_a_registered_batch_count(monkeypatch: pytest.MonkeyPatch)
 
 def test_one_copy_of_a_batch_meets_a_new_draw_in_each_episode() -> None:
     returns = ss.evaluate(push, 12, env=Weather, copies=1).returns
-    assert min(returns) < -4 and max(returns) > 2
+    assert min(returns) < -4
+    assert max(returns) > 2
 
 
 def test_independent_copies_keep_the_episodes_of_an_interval() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, replace
 
 from slipstream.digits import format_figure
@@ -12,6 +13,7 @@ from slipstream.verdict.decision import DeliveredPolicy, NextStep, StressResult,
 from slipstream.verdict.episode import Json
 from slipstream.verdict.perturbations import describe_ranges
 from slipstream.verdict.record import Trend
+from slipstream.verdict.rows import Level, Row, join_paragraphs, make_caution
 from slipstream.verdict.staging import Order
 from slipstream.verdict.statistics.comparison import ONE_EPISODE, Comparison
 from slipstream.verdict.statistics.estimate import Rate, describe_interval, describe_seed
@@ -257,33 +259,58 @@ class Verdict:
         return decode(cls, lift_values("verdict", values, "the verdict"))
 
     def __str__(self) -> str:
-        *first, advice = self._describe_returns().split("\n")
-        metrics = [f"{name}: {result}" for name, result in label_metrics(self).items()]
-        lines = [state_outcome(self), describe_infeasibility(self), *first, *metrics, describe_yardstick(self)]
-        lines += [f"{label.capitalize()}: {text}." for label, text in list_plant_rows(self) + list_tuning_rows(self)]
-        return "\n".join([*filter(None, lines), advice])
+        return "\n".join(join_paragraphs(list_rows(self)))
 
-    def _describe_returns(self) -> str:
-        if self.delivers_base:
-            return _describe_delivered_base(self)
-        if self.matches:
-            lines = [f"The policy is {match}." for match in self.matches]
-            return "\n".join(filter(None, [*lines, describe_missing_players(self), self.advice]))
-        if self.mean is None:
-            advice = join_sentences(UNCHANGED if self.is_unchanged else "", self.advice)
-            return f"The policy was not measured, as {self.reason}.\n{advice}"
-        lines = [
-            join_sentences(_describe_defeat(self), describe_return(self, self.mean)),
-            join_sentences(describe_comparisons(self), describe_missing_players(self), describe_clipping(self)),
-            join_sentences(
-                describe_corrections(self),
-                describe_risks(self),
-                describe_repeats(self),
-                describe_gap_to_training(self),
-            ),
-            join_sentences(_describe_trend(self), self.advice),
+
+def list_rows(verdict: Verdict) -> list[Row]:
+    """List all that a verdict says, in the order of `print`."""
+    outcome = state_outcome(verdict)
+    rows = [Row("outcome", Level.OUTCOME, outcome, outcome), make_caution("limits", describe_infeasibility(verdict))]
+    rows += _list_base_rows(verdict) if verdict.delivers_base else _list_policy_rows(verdict)
+    rows += [make_caution("risks", describe_repeats(verdict)), make_caution("risks", describe_gap_to_training(verdict))]
+    for name, result in label_metrics(verdict).items():
+        rows.append(Row("metric", Level.FIGURE, f"{name}: {result}", f"{name}: {result}"))
+    rows.append(make_caution("evidence", describe_yardstick(verdict)))
+    for label, text in list_plant_rows(verdict) + list_tuning_rows(verdict):
+        rows.append(Row(label, Level.FIGURE, f"{label.capitalize()}: {text}.", text))
+    if verdict.is_unchanged and not verdict.delivers_base:
+        rows.append(make_caution("next", UNCHANGED))
+    elif verdict.mean is not None and not (verdict.delivers_base or verdict.matches):
+        rows.append(Row("next", Level.DETAIL, _describe_trend(verdict)))
+    rows.append(Row("next", Level.FIGURE, verdict.advice, verdict.next_step))
+    return [row for row in rows if row.text or row.short]
+
+
+def _list_policy_rows(verdict: Verdict) -> list[Row]:
+    """List the figures and the risks of a policy that is delivered."""
+    missing = _make_missing_row(verdict)
+    if verdict.matches:
+        rows = [Row("match", Level.FIGURE, f"The policy is {match}.", str(match)) for match in verdict.matches]
+    elif verdict.mean is None:
+        text = f"The policy was not measured, as {verdict.reason}."
+        rows = [Row("return", Level.FIGURE, text, _summarize_return(verdict))]
+        missing = missing._replace(text="")
+    else:
+        rows = [
+            Row("return", Level.DETAIL, _describe_defeat(verdict)),
+            Row("return", Level.FIGURE, describe_return(verdict, verdict.mean), _summarize_return(verdict)),
+            Row("compared", Level.FIGURE, describe_comparisons(verdict), _summarize_comparisons(verdict)),
         ]
-        return "\n".join(filter(None, lines))
+    has_failures = (verdict.failures and verdict.failures.count) or verdict.training_failures
+    is_risky = bool(verdict.catastrophe is not None or verdict.successes or has_failures)
+    rows += [missing, make_caution("compared", describe_clipping(verdict))]
+    for text, is_caution in (
+        (describe_corrections(verdict), verdict.form == "input"),
+        (describe_risks(verdict), is_risky),
+    ):
+        rows.append(make_caution("risks", text) if is_caution else Row("risks", Level.DETAIL, text))
+    return rows
+
+
+def _make_missing_row(verdict: Verdict) -> Row:
+    """The ending says nothing of the baselines' weakness."""
+    short = describe_missing_players(replace(verdict, comparisons=()))
+    return Row("compared", Level.CAUTION, describe_missing_players(verdict), short)
 
 
 def state_outcome(verdict: Verdict) -> str:
@@ -387,7 +414,8 @@ def get_base_comparison(verdict: Verdict) -> Comparison:
     return next(other for other in verdict.comparisons if other.name == verdict.base)
 
 
-def _describe_delivered_base(verdict: Verdict) -> str:
+def _list_base_rows(verdict: Verdict) -> list[Row]:
+    """List the figures and the risks of a run that delivers its controller."""
     kind = "policy" if verdict.feasible is None else "feasible policy"
     kind = f"robust {kind}" if verdict.robust else kind
     when = " under today's conditions" if verdict.is_suspended else ""
@@ -396,6 +424,7 @@ def _describe_delivered_base(verdict: Verdict) -> str:
     if verdict.base_mean is None:
         reason = verdict.reason or "; ".join(verdict.unmeasured)
         second = f"The learned policy was not compared with it{', as' if verdict.reason else ':'} {reason}."
+        rest = [_make_missing_row(verdict)._replace(text="")]
     else:
         other = get_base_comparison(verdict)
         interval = "" if verdict.is_one_episode else describe_interval(other.low, other.high)
@@ -408,11 +437,53 @@ def _describe_delivered_base(verdict: Verdict) -> str:
         if other.withheld:
             second += f" That decides nothing, as {other.withheld}."
         others = replace(verdict, comparisons=tuple(each for each in verdict.comparisons if each is not other))
-        compared = describe_comparisons(others, "The learned policy")
-        second = join_sentences(second, describe_doubted_lead(verdict), compared, describe_missing_players(verdict))
-    third = join_sentences(describe_failures(verdict), describe_repeats(verdict), describe_gap_to_training(verdict))
-    lines = [first, join_sentences(second, describe_clipping(verdict)), third, verdict.advice]
-    return "\n".join(filter(None, lines))
+        rest = [
+            make_caution("compared", describe_doubted_lead(verdict)),
+            Row("compared", Level.DETAIL, describe_comparisons(others, "The learned policy")),
+            _make_missing_row(verdict),
+        ]
+    delivery = join_sentences("The controller is delivered unchanged.", describe_lost_proof(verdict))
+    return [
+        Row("delivery", Level.CAUTION, first, delivery),
+        Row("return", Level.FIGURE, "", _summarize_return(verdict)),
+        Row("compared", Level.FIGURE, second, _summarize_comparisons(verdict)),
+        *rest,
+        make_caution("compared", describe_clipping(verdict)),
+        make_caution("risks", describe_failures(verdict)),
+    ]
+
+
+def _summarize_return(verdict: Verdict) -> str:
+    mean = verdict.base_mean if verdict.delivers_base else verdict.mean
+    if mean is None:
+        return f"not measured, as {verdict.reason}" if verdict.reason else "not measured"
+    is_earlier_policy = verdict.delivers_clone or verdict.peak_steps or verdict.proven_steps
+    if not verdict.delivers_base and (is_earlier_policy or not verdict.fresh):
+        return describe_return(verdict, mean)
+    actions = "" if verdict.deterministic or verdict.delivers_base else ", with sampled actions"
+    return f"{describe_mean(verdict, mean)} in {describe_fresh_episodes(verdict)}{actions}"
+
+
+def _summarize_comparisons(verdict: Verdict) -> str:
+    """Name the user's own players, and the baselines only if there is none or the policy has not beaten them."""
+    if not verdict.delivers_base:
+        shown = [other for other in verdict.comparisons if other.name in verdict.rules or other.outcome != "better"]
+        return ". ".join(_list_relations(verdict, shown or verdict.comparisons, ""))
+    if verdict.learned_mean is None:
+        return ""
+    has_two_rivals = verdict.tuning is not None and verdict.tuning.network is not None
+    rivals = "both it and the tuned controller" if has_two_rivals else "it"
+    text = f"{name_learned_policy(verdict)} ({format_figure(verdict.learned_mean)}) has not beaten {rivals}"
+    if verdict.robust:
+        text += " robustly"
+    if verdict.feasible is False:
+        text += " within the limits"
+    other = get_base_comparison(verdict)
+    if other.withheld:
+        text += f", as {other.withheld}"
+    elif not verdict.is_one_episode and (interval := describe_interval(other.low, other.high)):
+        text += f"; its lead over the controller is {format_figure(other.difference)} ({interval})"
+    return text
 
 
 def describe_doubted_lead(verdict: Verdict) -> str:
@@ -552,9 +623,14 @@ def _describe_player(other: Comparison, verdict: Verdict) -> str:
 
 def describe_comparisons(verdict: Verdict, subject: str = "That") -> str:
     """Give the outcome against each player."""
+    return " ".join(f"{sentence}." for sentence in _list_relations(verdict, verdict.comparisons, f"{subject} is "))
+
+
+def _list_relations(verdict: Verdict, comparisons: Sequence[Comparison], opening: str) -> list[str]:
+    """List sentences without their full stops. That of the decided comparisons begins with `opening`."""
     by_relation: dict[str, list[str]] = {}
     by_reason: dict[str, list[str]] = {}
-    for other in sorted(verdict.comparisons, key=lambda other: other.outcome, reverse=True):
+    for other in sorted(comparisons, key=lambda other: other.outcome, reverse=True):
         if other.withheld:
             by_reason.setdefault(other.withheld, []).append(_describe_player(other, verdict))
         else:
@@ -562,13 +638,13 @@ def describe_comparisons(verdict: Verdict, subject: str = "That") -> str:
     sentences = []
     if by_relation:
         clauses = [f"{relation} {' and '.join(names)}" for relation, names in by_relation.items()]
-        sentences.append(f"{subject} is {', and '.join(clauses)}.")
+        sentences.append(opening + ", and ".join(clauses))
     for reason, names in by_reason.items():
         if reason == ONE_EPISODE:
-            sentences.append(f"In this one episode that is above {' and '.join(names)}.")
+            sentences.append(f"In this one episode that is above {' and '.join(names)}")
         else:
-            sentences.append(f"The comparison with {' and '.join(names)} is not decided, as {reason}.")
-    return join_sentences(*sentences)
+            sentences.append(f"The comparison with {' and '.join(names)} is not decided, as {reason}")
+    return sentences
 
 
 def describe_missing_players(verdict: Verdict) -> str:
@@ -641,8 +717,6 @@ def describe_gap_to_training(verdict: Verdict) -> str:
 
 
 def _describe_trend(verdict: Verdict) -> str:
-    if verdict.is_unchanged:
-        return UNCHANGED
     if verdict.proven_steps or verdict.delivery == "tuned":
         return ""
     if not verdict.trend_returns:

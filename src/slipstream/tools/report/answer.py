@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from slipstream.evaluation.ending import describe_cautions
 from slipstream.tools.report.charts import MATCH_SCORE, name_opponent
 from slipstream.tools.report.markup import (
     DASH,
@@ -19,14 +18,17 @@ from slipstream.tools.report.run_files import RunFiles
 from slipstream.verdict.result import (
     Verdict,
     describe_fresh_episodes,
-    list_plant_rows,
+    join_sentences,
+    list_rows,
     name_learned_policy,
     state_outcome,
 )
+from slipstream.verdict.rows import Level, Row, join_paragraphs
 from slipstream.verdict.statistics.comparison import Comparison
 from slipstream.verdict.tuning import describe_network, format_new_value, format_value
 
 Figures = Sequence[float | None]  # a mean, and the ends of its interval
+REST = "The rest of the verdict"
 
 
 def render_answer(run: RunFiles) -> str:
@@ -34,19 +36,31 @@ def render_answer(run: RunFiles) -> str:
     verdict = run.verdict
     if verdict is None:
         return _render_interruption(run) if run.state == "interrupted" else ""
-    step = verdict.next_step
-    of_plant = [f"{label.capitalize()}: {text}." for label, text in list_plant_rows(verdict) if label != "travel"]
-    notes = describe_cautions(verdict), *of_plant, step and f"Next: {step}."
-    details = _render_lines(notes) + _link_evaluation(run)
-    banner = f'<div class="outcome {e(verdict.outcome)}"><strong>{e(state_outcome(verdict))}</strong>{details}</div>'
-    lines = [line for line in run.summary["verdict"].get("lines", []) if line != state_outcome(verdict)]
-    whole = f'<div class="verdict">{_render_lines(lines)}</div>'
+    rows = list_rows(verdict)
+    banner = _render_banner(verdict, rows, _link_evaluation(run))
+    # The table of the tuned values has the row of the network.
+    lines = join_paragraphs(row for row in rows if not _is_in_banner(row) and row.label != "network")
+    whole = f'<div class="verdict">{_render_lines(lines)}</div>' if lines else ""
     if not verdict.fresh:
         return banner + _render_tuning(verdict) + whole
     if verdict.matches:
-        return banner + _render_matches(verdict) + render_fold("The whole verdict", whole)
+        return banner + _render_matches(verdict) + render_fold(REST, whole)
     figures = _render_returns(verdict) + _render_tuning(verdict) + _render_metrics(verdict) + _render_travel(verdict)
-    return banner + figures + render_fold("The whole verdict", whole)
+    return banner + figures + render_fold(REST, whole)
+
+
+def _is_in_banner(row: Row) -> bool:
+    is_next_step = row.label == "next" and row.level is Level.FIGURE
+    return row.level in (Level.OUTCOME, Level.CAUTION) or row.label in ("robust", "stress") or is_next_step
+
+
+def _render_banner(verdict: Verdict, rows: Sequence[Row], link: str) -> str:
+    """Render the outcome, the cautions and the next steps."""
+    cautions = join_sentences(*(row.text or row.short for row in rows if row.level is Level.CAUTION))
+    figures = [row for row in rows if _is_in_banner(row) and row.level is Level.FIGURE]
+    notes = [f"Next: {row.text or row.short}" if row.label == "next" else row.text for row in figures]
+    details = _render_lines([cautions, *notes]) + link
+    return f'<div class="outcome {e(verdict.outcome)}"><strong>{e(state_outcome(verdict))}</strong>{details}</div>'
 
 
 def list_scores(run: RunFiles) -> dict[str, float]:
