@@ -12,7 +12,8 @@ import pytest
 
 from slipstream.evaluation.ending import summarize_verdict
 from slipstream.tools.report.answer import render_answer
-from slipstream.verdict.result import Verdict
+from slipstream.verdict.result import Verdict, list_rows
+from slipstream.verdict.rows import Level
 from slipstream.verdict.statistics.comparison import ONE_EPISODE, Comparison
 from slipstream.verdict.statistics.estimate import Rate
 from slipstream.verdict.statistics.metric_results import MetricResult
@@ -112,5 +113,7 @@ def test_the_report_says_each_sentence_of_a_verdict_once(changes: dict[str, Any]
     verdict = add_decision(replace(WON, **changes))
     run: Any = SimpleNamespace(verdict=verdict, evaluation={})
     page = html.unescape(re.sub("<[^>]*>", "", render_answer(run)))
-    for sentence in re.split(r"(?<=\.)\s", str(verdict).replace("`", "").replace("+/-", "±")):
-        assert page.count(sentence) == 1, sentence
+    page = page.replace("±", "+/-")
+    for row in list_rows(verdict):
+        text = row.short if row.level is Level.CAUTION else row.text
+        assert not text or page.count(text.replace("`", "")) == 1, row

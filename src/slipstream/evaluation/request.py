@@ -131,6 +131,7 @@ def read_request(
 
 
 def enter_policy(policy: Policy, run: Run, objects: UserObjects, deterministic: bool | None) -> PlayerSetup:
+    """Return the side of a loaded policy, in the environment of `run`."""
     player = players.PolicyPlayer(policy, policy.deterministic if deterministic is None else deterministic)
     controllers: dict[str, Controller] = {}
     if policy.needs_base:
@@ -190,6 +191,7 @@ def enter_opponent(
 def plan_episodes(
     side: PlayerSetup, episodes: int | None, copies: int | None, max_steps: int, details: Details, scenarios: Scenarios
 ) -> Schedule:
+    """Divide the episodes among as many environments as a side may open."""
     episodes = int(episodes or registry.find_family(side.objects.env or side.run.env).episodes)
     if exists_once(side.run, side.objects):
         return Schedule(episodes, replace(scenarios, streams=1), max_steps, details)

@@ -430,7 +430,7 @@ def _list_base_rows(verdict: Verdict) -> list[Row]:
         interval = "" if verdict.is_one_episode else describe_interval(other.low, other.high)
         difference = ", ".join(filter(None, [format_figure(other.difference), interval]))
         second = (
-            f"It returns {describe_mean(verdict, verdict.base_mean)}, and {name_learned_policy(verdict)} "
+            f"The controller returns {describe_mean(verdict, verdict.base_mean)}, and {name_learned_policy(verdict)} "
             f"{format_figure(verdict.learned_mean or 0.0)}. The difference in {describe_fresh_episodes(verdict)} is "
             f"{difference}."
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from slipstream.evaluation.ending import describe_cautions
 from slipstream.tools.report.charts import MATCH_SCORE, name_opponent
 from slipstream.tools.report.markup import (
     DASH,
@@ -18,7 +19,6 @@ from slipstream.tools.report.run_files import RunFiles
 from slipstream.verdict.result import (
     Verdict,
     describe_fresh_episodes,
-    join_sentences,
     list_rows,
     name_learned_policy,
     state_outcome,
@@ -56,10 +56,9 @@ def _is_in_banner(row: Row) -> bool:
 
 def _render_banner(verdict: Verdict, rows: Sequence[Row], link: str) -> str:
     """Render the outcome, the cautions and the next steps."""
-    cautions = join_sentences(*(row.text or row.short for row in rows if row.level is Level.CAUTION))
     figures = [row for row in rows if _is_in_banner(row) and row.level is Level.FIGURE]
     notes = [f"Next: {row.text or row.short}" if row.label == "next" else row.text for row in figures]
-    details = _render_lines([cautions, *notes]) + link
+    details = _render_lines([describe_cautions(verdict), *notes]) + link
     return f'<div class="outcome {e(verdict.outcome)}"><strong>{e(state_outcome(verdict))}</strong>{details}</div>'
 
 
