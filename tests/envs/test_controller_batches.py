@@ -65,7 +65,7 @@ def play(controller: Any, has_variants: bool = False, space: Any = FORCE) -> tup
         return ControlledEpisode(controller, make_action_decoder(space), parameters={"kp": kp} if kp else {})
 
     rng = np.random.default_rng(0)
-    batch = ControlledBatch(make, COPIES)
+    batch = ControlledBatch(make, COPIES, may_guess=True)
     batch.variants = [0.1 + row % 8 / 10 if has_variants else None for row in range(COPIES)]
     singles = [make(kp) for kp in batch.variants]
     calls = 0
@@ -110,13 +110,49 @@ def test_discrete_actions_come_in_batches_too() -> None:
     assert play(lambda obs: (obs[..., 0] > 0).astype(int), space=gym.spaces.Discrete(2))[0].takes_batch
 
 
-def test_a_rare_branch_that_mixes_the_rows_is_found_while_it_plays() -> None:
-    def control(obs: Any) -> Any:
+class Interlocked:
+    def __call__(self, obs: Any) -> Any:
         return obs[..., :1] * (0 if np.abs(obs).max() > 100 else 1)
 
-    batch = ControlledBatch(lambda _: ControlledEpisode(control, make_action_decoder(FORCE)), COPIES)
+
+class Declared(Interlocked):
+    takes_batches = True
+
+
+def spare_the_last_row(obs: Any) -> Any:
+    """The row that is watched shows nothing."""
+    return np.where((obs[..., 1:] > 0) & (np.abs(obs).max() > 100), 0, obs[..., :1])
+
+
+def raise_at_a_spike(obs: Any) -> Any:
+    return np.zeros(1) if np.abs(obs).max() > 100 and obs[0] > 100 else obs[..., :1]
+
+
+def ask_with_a_spike(controller: Any, may_guess: bool) -> tuple[ControlledBatch, list[float]]:
+    decoder = make_action_decoder(FORCE)
+    batch = ControlledBatch(lambda _: ControlledEpisode(controller, decoder), COPIES, may_guess=may_guess)
     obs = np.full((COPIES, 2), 0.5, np.float32)
+    obs[-1, 1] = -1
     batch.ask(obs, np.ones(COPIES, bool))
+    assert batch.takes_batch == (may_guess or controller is Declared)
     obs[0] = 200
+    return batch, batch.ask(obs, np.ones(COPIES, bool))[:, 0].tolist()
+
+
+@pytest.mark.parametrize("controller", [Interlocked, spare_the_last_row, raise_at_a_spike])
+def test_a_test_gives_no_batch_to_a_controller_that_has_not_declared_it(controller: Any) -> None:
+    _, actions = ask_with_a_spike(controller, may_guess=False)
+    assert actions == [0] + [0.5] * (COPIES - 1)
+
+
+@pytest.mark.parametrize("controller", [Interlocked, raise_at_a_spike])
+def test_training_calls_each_row_from_the_first_difference_on(controller: Any) -> None:
+    batch, actions = ask_with_a_spike(controller, may_guess=True)
+    assert actions == [0] + [0.5] * (COPIES - 1)
+    assert not batch.takes_batch
+
+
+@pytest.mark.parametrize("may_guess", [False, True])
+def test_the_first_difference_refutes_a_declaration(may_guess: bool) -> None:
     with pytest.raises(ss.ConfigError, match="takes_batches = False"):
-        [batch.ask(obs, np.ones(COPIES, bool)) for _ in range(5)]
+        ask_with_a_spike(Declared, may_guess)

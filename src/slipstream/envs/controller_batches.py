@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+import inspect
 import warnings
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
@@ -20,8 +22,7 @@ from slipstream.rollout import Array
 
 MakeEpisode = Callable[[Hashable], ControlledEpisode]  # for a variant of the controller, such as tuned values
 CHECKED_STEPS, CHECKED_ROWS = 6, 4
-TOLERANCE = 1e-4  # of the largest action
-MAX_DISAGREEMENTS = 3  # in one episode; rounding may move a threshold
+ROUNDING = 1e-5  # of an action's size; a product of matrices adds in another order for a batch
 OPTION = "takes_batches"
 NOBODY = -1
 
@@ -29,6 +30,10 @@ NOBODY = -1
 def has_plain_actions(space: Space) -> bool:
     """Tell whether a `ControlledBatch` can give actions of this space."""
     return isinstance(space, spaces.Discrete) or (isinstance(space, spaces.Box) and not is_integer_box(space))
+
+
+class _BatchDiffers(Exception):
+    """The controller has acted otherwise in a batch than on each row. The text says how."""
 
 
 @dataclass
@@ -47,13 +52,18 @@ class ControlledBatch:
     Rows that begin together get a new instance. After its first call their state moves into an older one, if that can
     be done. One row is always also computed alone, as the first check cannot reach every branch of a controller.
 
+    No check shows that all rows are right. So a controller gets a batch only if it declares that it takes one, or if it
+    `may_guess`, as in training, where no result counts. A guess ends at the first difference.
+
     Attributes:
         takes_batch: None until the first observations have been seen.
         takes_variants: the values in which variants differ may be arrays; None until several have begun together.
         failed: the rows whose controller has failed, if it `may_fail`.
     """
 
-    def __init__(self, make_episode: MakeEpisode, copies: int, may_fail: bool = False) -> None:
+    def __init__(self, make_episode: MakeEpisode, copies: int, may_fail: bool = False, may_guess: bool = False) -> None:
+        self.may_guess = may_guess
+        self.is_declared = False
         self.make_episode = make_episode
         self.may_fail = may_fail
         self.example = make_episode(None)
@@ -72,7 +82,7 @@ class ControlledBatch:
         self.cohorts: list[Cohort] = []
         self.singles: dict[int, ControlledEpisode] = {}
         self.watched = NOBODY
-        self.disagreements = 0
+        self.usual_size = 0.0  # of an action
 
     def reset(self, rows: int | Array | slice) -> None:
         """Let these rows begin an episode when they act next."""
@@ -90,14 +100,28 @@ class ControlledBatch:
         beginning = self.is_new & acting
         acting = acting & ~self.failed
         if self.takes_batch:
-            self._ask_cohorts(obs, beginning, acting)
-        else:
+            try:
+                self._ask_cohorts(obs, beginning, acting)
+            except _BatchDiffers as difference:
+                self._end_batches(difference)
+        if not self.takes_batch:
             for row in np.flatnonzero(acting).tolist():
-                if beginning[row]:
+                if beginning[row] or row not in self.singles:
                     self.singles[row] = self.make_episode(self.variants[row])
                 self._ask_alone(self.singles[row], obs, row, beginning[row])
         self.is_new &= ~beginning
         return self.actions.copy()
+
+    def _end_batches(self, difference: _BatchDiffers) -> None:
+        """A shared state cannot be split, so the open episodes go on with new instances."""
+        if self.is_declared:
+            raise ConfigError(
+                f"controller: {self.example.name} has {OPTION} = True, but called with a batch of observations it "
+                f"{difference}; give it {OPTION} = False, so that it is called for each copy"
+            ) from difference.__cause__
+        self.takes_batch = False
+        self.cohorts = []
+        self.singles = {}
 
     def _ask_alone(self, episode: ControlledEpisode, obs: Any, row: int, is_first: bool = False) -> None:
         own = select_rows(obs, row)
@@ -152,7 +176,7 @@ class ControlledBatch:
             actions = self._call(cohort.episode, obs)
         except USER_ERRORS as error:
             if not self.may_fail:
-                raise self._refuse(f"raised {type(error).__name__}: {error}") from error
+                raise _BatchDiffers(f"raised {type(error).__name__}: {error}") from error
             self.failed |= cohort.rows
             return
         is_valid, clipped = self._conform(actions)
@@ -194,19 +218,11 @@ class ControlledBatch:
             if row == NOBODY:
                 return
             self.singles = {row: self.make_episode(self.variants[row])}
-            self.disagreements = 0
         together = self.actions[row].copy()
         self._ask_alone(self.singles[row], obs, row)
-        self.disagreements += not _agree(together, self.actions[row])
+        if not _agree(together, self.actions[row], self.usual_size):
+            raise _BatchDiffers(f"has given {together}, and {self.actions[row]} for the same observations alone")
         self.actions[row] = together
-        if self.disagreements > MAX_DISAGREEMENTS:
-            raise self._refuse("has given another action than for the same observations alone")
-
-    def _refuse(self, problem: str) -> ConfigError:
-        return ConfigError(
-            f"controller: {self.example.name}, called with a batch of observations, {problem}; give it the attribute "
-            f"{OPTION} = False, so that it is called for each copy"
-        )
 
     def check_batches(self, first: Any, variants: Sequence[Hashable] = (None,)) -> bool:
         """Compare a few steps on varied observations with those of single instances."""
@@ -221,22 +237,30 @@ class ControlledBatch:
         with suppress(*USER_ERRORS), warnings.catch_warnings():
             warnings.simplefilter("ignore")
             joined = self._join_variants({variant: owners == i for i, variant in enumerate(variants)}, first)
-            if joined is None or _declines_batches(controller, joined.function):
+            if joined is None:
+                return False
+            declared = _read_declaration(controller, joined.function)
+            self.is_declared = bool(declared)
+            if not (self.may_guess if declared is None else declared):
                 return False
             for _ in range(CHECKED_STEPS):
                 obs = map_leaves(lambda leaf: _vary(np.asarray(leaf), rng), first)
                 _, actions = self._conform(self._call(joined.episode, obs))
-                if not all(
-                    _agree(actions[row], own.ask(Situation(select_rows(obs, row)))) for row, own in singles.items()
-                ):
-                    return False
+                self.usual_size = float(np.median(np.abs(actions).reshape(copies, -1).max(1)))
+                for row, own in singles.items():
+                    if not _agree(actions[row], own.ask(Situation(select_rows(obs, row))), self.usual_size):
+                        return False
             return True
         return False
 
 
-def _declines_batches(controller: object, function: object) -> bool:
-    owners = controller, function, getattr(function, "__self__", None)
-    return not all(getattr(owner, OPTION, True) for owner in owners)
+def _read_declaration(controller: object, function: object) -> bool | None:
+    """Return None if the controller does not say whether it takes batches."""
+    owners = [controller, function]
+    owners += [owner.func for owner in owners if isinstance(owner, functools.partial)]
+    owners += [owner.__self__ for owner in owners if inspect.ismethod(owner)]
+    declared = [getattr(owner, OPTION) for owner in owners if hasattr(owner, OPTION)]
+    return all(declared) if declared else None
 
 
 def _vary(leaf: Array, rng: np.random.Generator) -> Array:
@@ -250,9 +274,9 @@ def _vary(leaf: Array, rng: np.random.Generator) -> Array:
     return np.asarray(leaf + sizes * scale * rng.standard_normal(leaf.shape), leaf.dtype)
 
 
-def _agree(together: Any, alone: Any) -> bool:
+def _agree(together: Any, alone: Any, usual_size: float) -> bool:
     difference = np.abs(np.subtract(together, alone, dtype=np.float64)).max()
-    return bool(difference <= TOLERANCE * (np.abs(alone).max() + TOLERANCE))
+    return bool(difference <= ROUNDING * max(np.abs(alone).max(), usual_size, ROUNDING))
 
 
 def _has_diverged(obs: Any) -> bool:

@@ -64,7 +64,7 @@ class BatchParameters:
                 return make_episode(None)
             return make_episode(form.parameters.name_values(form.parameters.decode(np.array(coordinates))))
 
-        self.controller = ControlledBatch(make_variant, copies, may_fail=True)
+        self.controller = ControlledBatch(make_variant, copies, may_fail=True, may_guess=True)
         self.observation_space = form.observation_space
         self.action_space = form.action_space
 
@@ -148,7 +148,7 @@ def make_correction(
 
     form = make_form(observations, actions, options)
     if isinstance(form, OutputForm) and corrects_at_once(actions, options):
-        return BatchOutput(form, ControlledBatch(lambda _: make_episode(None), copies))
+        return BatchOutput(form, ControlledBatch(lambda _: make_episode(None), copies, may_guess=True))
     if isinstance(form, ParameterForm) and has_plain_actions(actions):
         return BatchParameters(form, make_episode, copies)
     return RowForms(observations, actions, options, make_episode, copies)
