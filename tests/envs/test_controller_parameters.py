@@ -12,11 +12,12 @@ import numpy as np
 import pytest
 import simple_pid
 
+import slipstream as ss
 from slipstream.cli.train_options import parse_train_arguments
 from slipstream.config.request import read_request
 from slipstream.config.tuning import normalize_tune
 from slipstream.envs import controller_parameters
-from slipstream.envs.controller_dependents import Setting, choose_setting
+from slipstream.envs.controller_dependents import Setting, choose_setting, is_shared
 from slipstream.envs.controllers import is_factory, make_episode_controller
 from slipstream.envs.residual.parameters import Parameter, Parameters
 from slipstream.errors import ConfigError
@@ -125,6 +126,91 @@ def test_a_value_outlasts_a_reset_that_makes_a_new_part() -> None:
     assert make_episode_controller(Renewed, parameters={"inner.kp": 5.0})(3.0) == 15
 
 
+SETTINGS = {"kp": 2.0, "rows": [2.0]}
+
+
+class Borrowing:
+    def reset(self) -> None:
+        self.settings = SETTINGS
+        self.rows = SETTINGS["rows"]
+        self.inner = SHARED
+
+    def __call__(self, obs: float) -> float:
+        return self.settings["kp"] * self.rows[0] * self.inner(obs) / 4
+
+
+def make_borrowing_function() -> Any:
+    helper = Borrowing()
+    return lambda obs: helper(obs)
+
+
+@pytest.mark.parametrize("name", ["settings.kp", "rows.0", "inner.kp"])
+@pytest.mark.parametrize(
+    ("controller", "prefix"), [(Borrowing, ""), (Borrowing(), ""), (make_borrowing_function(), "helper.")]
+)
+def test_what_a_reset_shares_is_copied_before_a_value_is_set(controller: Any, prefix: str, name: str) -> None:
+    assert make_episode_controller(controller, parameters={prefix + name: 5.0})(3.0) == 15
+    assert SETTINGS == {"kp": 2.0, "rows": [2.0]}
+    assert SHARED.kp == 2
+
+
+class GlobalSetter:
+    kp = property(lambda _: SETTINGS["kp"], lambda _, value: SETTINGS.update(kp=value))
+
+    def __call__(self, obs: Any) -> Any:
+        return self.kp * obs[:1]
+
+
+class GlobalArgument:
+    def __init__(self, kp: float = 2.0) -> None:
+        self.settings = SETTINGS
+        self.settings["kp"] = kp
+
+    def __call__(self, obs: Any) -> Any:
+        return self.settings["kp"] * obs[:1]
+
+
+class Numbered(Gain):
+    count = 0
+
+    def reset(self) -> None:
+        Numbered.count += 1
+
+
+@pytest.mark.parametrize(
+    ("controller", "shares"), [(GlobalSetter, True), (GlobalSetter(), True), (GlobalArgument, True), (Numbered, False)]
+)
+def test_a_value_that_the_controller_itself_shares_is_found_and_restored(controller: Any, shares: bool) -> None:
+    def make(values: Any, constants: Any) -> Any:
+        return make_episode_controller(controller, parameters=values, constants=constants)
+
+    assert is_shared(make, "kp", 2.0, 2.5) is shares
+    assert SETTINGS["kp"] == 2
+
+
+class DerivedInReset:
+    def reset(self) -> None:
+        self.kp = 2.0
+        self.half = self.kp / 2
+
+    def __call__(self, obs: Any) -> Any:
+        return (self.kp + self.half) * obs[:1]
+
+
+class FollowedByReset(Gain):
+    def reset(self) -> None:
+        self.half = self.kp / 2
+
+
+@pytest.mark.trains
+@pytest.mark.parametrize(
+    ("controller", "message"), [(DerivedInReset, "kp is read by .* typed in"), (GlobalArgument, "stores kp where all")]
+)
+def test_a_name_whose_tuned_value_could_not_be_trusted_is_refused(tmp_path: Any, controller: Any, message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
+        ss.train("Pendulum-v1", base=controller, tune=["kp"], run=tmp_path, show="none", backend="thread")
+
+
 class Constant:
     KP = 2.0
 
@@ -192,6 +278,8 @@ class ReadLiteral(Constant):
         (ReadInConstructor, "KP", Setting.AS_CLASS_CONSTANT),
         (partial(ReadInConstructor, 1.0), "KP", Setting.AS_CLASS_CONSTANT),
         (ReadByHelper, "KP", Setting.AS_CLASS_CONSTANT),
+        (FollowedByReset(), "kp", Setting.AS_ATTRIBUTE),
+        (DerivedInReset, "kp", Setting.IMPOSSIBLE),
         (Derived(), "kp", Setting.IMPOSSIBLE),
         (ReadInConstructor(), "KP", Setting.IMPOSSIBLE),
         (ReadByHelperFromClass, "KP", Setting.IMPOSSIBLE),

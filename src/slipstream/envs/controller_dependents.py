@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import copy
 import dis
 import inspect
 import itertools
@@ -15,7 +16,14 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.envs.controller_parameters import convert_like, find_holders, list_numbers
+from slipstream.envs.controller_parameters import (
+    convert_like,
+    find_attribute,
+    find_holders,
+    is_numeric,
+    list_numbers,
+    list_stored_numbers,
+)
 from slipstream.errors import ConfigError
 
 CONSTRUCTORS = ("__init__", "__post_init__")
@@ -35,6 +43,8 @@ def choose_setting(make: MakeController, name: str, probe: object, is_class: boo
     """Read the controller's code, and construct it with the `probe` value where that is a class constant."""
     holders, last = find_holders(make({}, ()), name)
     is_read = any(_is_read_by_constructor(type(holder), last) for holder in holders)
+    if any(_is_replaced_and_read_by_reset(type(holder), name, last) for holder in holders):
+        return Setting.IMPOSSIBLE
     holder = holders[-1]
     owner = next((kind for kind in type(holder).__mro__ if _is_constant_of(kind, last)), None)
     if owner is None or last in getattr(holder, "__dict__", ()):
@@ -52,6 +62,33 @@ def choose_setting(make: MakeController, name: str, probe: object, is_class: boo
     except (ConfigError, TypeError, AttributeError):  # the class cannot be changed, or has refused the value
         return Setting.IMPOSSIBLE if is_read else Setting.AS_ATTRIBUTE
     return Setting.IMPOSSIBLE
+
+
+def is_shared(make: MakeController, name: str, own: object, probe: object) -> bool:
+    """Tell whether the controller's own code hands a value on to other instances, as a setter of a global does.
+
+    Its `own` value is in place again afterwards.
+    """
+    witness = make({}, ())
+    first = _copy_numbers(witness, name)
+    make({name: own}, ())
+    usual = _copy_numbers(witness, name)
+    steady = [key for key in usual if np.array_equal(usual[key], first.get(key, ()))]  # unlike a count of instances
+    try:
+        with suppress(ConfigError):  # it may refuse the value
+            make({name: probe}, ())
+        changed = _copy_numbers(witness, name)
+    finally:
+        make({name: own}, ())
+    return not all(np.array_equal(usual[key], changed.get(key, ())) for key in steady)
+
+
+def _copy_numbers(controller: object, name: str) -> dict[str, Any]:
+    numbers = list_stored_numbers(controller)
+    found = find_attribute(controller, name)
+    if found is not None and is_numeric(found.value):  # it may be a property
+        numbers[name] = found.value
+    return copy.deepcopy(numbers)
 
 
 def _is_constant_of(kind: type, name: str) -> bool:
@@ -83,21 +120,34 @@ def _has_numbers(controller: object, numbers: Mapping[str, Any]) -> bool:
 def _is_read_by_constructor(kind: type, name: str) -> bool:
     """An argument of that name is read once where it is stored, and any further read computes something."""
     reads = 0
-    for code in _list_constructor_code(kind):
+    for code in _list_method_code(kind, CONSTRUCTORS):
         steps = list(dis.get_instructions(code))
-        for step, following in itertools.pairwise(steps):
-            is_key = step.opname == "LOAD_CONST" and following.opname in ("BINARY_SUBSCR", "BINARY_OP")
-            if (step.opname == "LOAD_ATTR" or is_key) and step.argval == name:
-                return True
+        if _reads_member(steps, name):
+            return True
         if code.co_name in CONSTRUCTORS:
             local = [step.argval for step in steps if step.opname.startswith(("LOAD_FAST", "LOAD_DEREF"))]
             reads = max(reads, [each for names in local for each in np.ravel(names)].count(name))  # one may load two
     return reads > 1
 
 
-def _list_constructor_code(kind: type) -> list[CodeType]:
-    """List the constructors of a class and its bases, and the methods that they call. `reset` follows the values."""
-    names = list(CONSTRUCTORS)
+def _is_replaced_and_read_by_reset(kind: type, name: str, last: str) -> bool:
+    """A value that `reset` replaces is set again after it, which is too late for what it has computed from that."""
+    steps = [step for code in _list_method_code(kind, ["reset"]) for step in dis.get_instructions(code)]
+    is_replaced = any(step.opname == "STORE_ATTR" and step.argval in name.split(".") for step in steps)
+    return is_replaced and _reads_member(steps, last)
+
+
+def _reads_member(steps: list[dis.Instruction], name: str) -> bool:
+    for step, following in itertools.pairwise(steps):
+        is_key = step.opname == "LOAD_CONST" and following.opname in ("BINARY_SUBSCR", "BINARY_OP")
+        if (step.opname == "LOAD_ATTR" or is_key) and step.argval == name:
+            return True
+    return False
+
+
+def _list_method_code(kind: type, methods: Collection[str]) -> list[CodeType]:
+    """List some methods of a class and its bases, and those that they call, except `reset`: it follows the values."""
+    names = list(methods)
     found = []
     for name in names:
         for function in (vars(base).get(name) for base in kind.__mro__):

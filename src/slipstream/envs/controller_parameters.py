@@ -8,7 +8,7 @@ import dataclasses
 import functools
 import inspect
 import itertools
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -194,6 +194,17 @@ def find_holders(instance: object, name: str) -> tuple[list[object], str]:
     while len(path) > 1 and path[-1].isdecimal():
         path.pop()
     return list(itertools.accumulate(path[:-1], _read_member, initial=_find_root(instance, name))), path[-1]
+
+
+def list_parts(instance: object, names: Iterable[str]) -> list[object]:
+    """List the parts of an episode's controller into which `set_attributes` writes these dotted names."""
+    parts = []
+    for name in names:
+        holder = _find_root(instance, name)
+        for step in name.split(".")[:-1]:
+            holder = _read_member(holder, step)
+            parts.append(holder)
+    return parts
 
 
 def list_attributes(instance: object) -> list[str]:

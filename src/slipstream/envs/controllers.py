@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import operator
 import os
 import traceback
 from collections.abc import Callable, Collection, Mapping
@@ -21,7 +22,7 @@ from slipstream.envs import factories
 from slipstream.envs.columns import split_leaves
 from slipstream.envs.controller_calls import Call
 from slipstream.envs.controller_copies import copy_controller, is_environment, list_owners
-from slipstream.envs.controller_parameters import bind_arguments, bind_constants, set_attributes
+from slipstream.envs.controller_parameters import bind_arguments, bind_constants, list_parts, set_attributes
 from slipstream.envs.core.instances import Instance
 from slipstream.envs.core.spaces import Actions, is_integer_box, nest_values
 from slipstream.envs.episode_context import CONTROLLED, bind_to_episodes
@@ -177,13 +178,12 @@ def make_episode_controller(
     if attributes and instance is controller:
         raise ConfigError(f"tune: {name} cannot be copied, and your own object is never changed; give its class")
     set_attributes(instance, other, attributes, may_lack=True)
-    token = CONTROLLED.set(values.get("env"))
-    try:
-        for owner in owners:
-            _reset_owner(owner, name, values, must_reset)
-    finally:
-        CONTROLLED.reset(token)
-    set_attributes(instance, other, attributes)  # `reset` may have made new parts
+    parts = list_parts(instance, attributes)
+    _reset_owners(owners, name, values, must_reset)
+    if any(map(operator.is_not, parts, list_parts(instance, attributes))):  # `reset` has made new parts, or taken some
+        other, others = _make_instance(controller, values)
+        _reset_owners(others, name, values, must_reset)
+    set_attributes(instance, other, attributes)
     function: Callable[..., Any] = instance if callable(instance) else instance.act
     return function
 
@@ -212,6 +212,15 @@ def _call_with(call: Call, values: Mapping[str, object], name: str) -> Any:
             f"policy.act takes it as {lacking}="
         )
     return call(values)
+
+
+def _reset_owners(owners: list[object], name: str, values: Mapping[str, object], must_reset: bool) -> None:
+    token = CONTROLLED.set(values.get("env"))
+    try:
+        for owner in owners:
+            _reset_owner(owner, name, values, must_reset)
+    finally:
+        CONTROLLED.reset(token)
 
 
 def _reset_owner(owner: Any, name: str, values: Mapping[str, object], must_reset: bool) -> None:

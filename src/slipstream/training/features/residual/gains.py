@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.envs import controller_parameters
-from slipstream.envs.controller_dependents import Setting, choose_setting
+from slipstream.envs.controller_dependents import Setting, choose_setting, is_shared
 from slipstream.envs.controller_parameters import Found, is_numeric, list_stored_numbers
 from slipstream.envs.controller_replay import ControllerReplay
 from slipstream.envs.controllers import ControlledEpisode, Situation, is_factory
@@ -103,6 +103,8 @@ def _list_candidates(controller: Any, decoder: Actions, situation: Situation) ->
         parameter = make_parameter(name, Found(values[name], is_float=True), None)
         probe = _scale_value(parameter, SMALL_CHANGE)
         with suppress(ConfigError):
+            if is_shared(make, name, values[name], probe):
+                continue
             setting = Setting.AS_ATTRIBUTE
             if name in arguments:
                 changed = list_stored_numbers(make({name: probe}))

@@ -14,7 +14,7 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs import controller_parameters
 from slipstream.envs.columns import flatten_value
-from slipstream.envs.controller_dependents import Setting, choose_setting
+from slipstream.envs.controller_dependents import Setting, choose_setting, is_shared
 from slipstream.envs.controller_parameters import Found, is_numeric
 from slipstream.envs.controllers import ControlledEpisode, Situation, is_factory, name_controller
 from slipstream.envs.core.spaces import Actions
@@ -67,7 +67,6 @@ class _Examiner(Player):
     Attributes:
         found: the parameters, which are known after the first step.
         idle: those whose copies have always agreed.
-        warnings: of their definitions.
     """
 
     def __init__(self, controller: Any, env: Environment, tune: Json) -> None:
@@ -76,7 +75,6 @@ class _Examiner(Player):
         self.tune = tune
         self.found: list[Parameter] = []
         self.idle: list[Parameter] = []
-        self.warnings: list[str] = []
         self.copies: dict[str, list[ControlledEpisode]] = {}
         self.steps = 0
 
@@ -93,7 +91,7 @@ class _Examiner(Player):
             return own.choose(obs, mask, acting)
         situation = own.values.get_situation(0, obs, mask)
         if not self.found:
-            self.found, self.warnings = _find_parameters(own.controller, own.decoder, situation, self.tune)
+            self.found = _find_parameters(own.controller, own.decoder, situation, self.tune)
             self.idle = self.found
         raw = own.choose(obs, mask, acting)
         action = flatten_value(own.decoder.space, own.values.get_next_action(0))
@@ -138,7 +136,7 @@ def examine_parameters(
     stored = tuple(Parameter.from_text(text).to_text() for text in run.residual.parameters)
     if stored not in ((), texts):
         raise ConfigError("tune: the controller has other values than the configuration has stored; start without that")
-    warnings = examiner.warnings + [
+    warnings = [
         f"tune: {each.name} has changed no action in {examiner.steps:,} steps, so its tuned value may mean nothing"
         for each in examiner.idle
     ]
@@ -149,36 +147,39 @@ def examine_parameters(
     return texts, tuple(warnings)
 
 
-def _find_parameters(
-    controller: Any, decoder: Actions, situation: Situation, tune: Json
-) -> tuple[list[Parameter], list[str]]:
+def _find_parameters(controller: Any, decoder: Actions, situation: Situation, tune: Json) -> list[Parameter]:
     def make(values: Mapping[str, object], constants: Collection[str]) -> object:
         return ControlledEpisode(controller, decoder, parameters=values, constants=constants).begin(situation)
 
     function = make({}, ())
     arguments = controller_parameters.list_arguments(controller)
     parameters = []
-    warnings = []
     for name, bounds in tune.items():
         found = arguments.get(name) or controller_parameters.find_attribute(function, name)
         if found is None:
             raise _refuse_name(controller, name, [*arguments, *controller_parameters.list_attributes(function)])
         parameter = make_parameter(name, found, bounds)
+        probe = _choose_probe(parameter)
         setting = Setting.AS_ATTRIBUTE
         if name not in arguments:
-            setting = choose_setting(make, name, _choose_probe(parameter), is_factory(controller))
-        parameters.append(replace(parameter, is_class_constant=setting is Setting.AS_CLASS_CONSTANT))
+            setting = choose_setting(make, name, probe, is_factory(controller))
         if setting is Setting.IMPOSSIBLE:
-            warnings.append(
-                f"tune: {name} is set as an attribute, so what a constructor or a class has computed from it stays as "
-                "it is, and the tuned value acts otherwise once it is typed in; make it an argument of the class, and "
-                "give that class or a partial"
+            raise ConfigError(
+                f"tune: {name} is read by the controller's constructor, class or reset before it can be set, so a "
+                "tuned value would act otherwise once it is typed in; make it an argument of the class, and give that "
+                "class or a partial"
             )
+        if is_shared(make, name, found.value, probe):
+            raise ConfigError(
+                f"tune: {name_controller(controller)} stores {name} where all its instances share it, so one candidate "
+                "would change the others; keep it in an attribute of the instance"
+            )
+        parameters.append(replace(parameter, is_class_constant=setting is Setting.AS_CLASS_CONSTANT))
     if (count := sum(len(each.start) for each in parameters)) > MAX_ELEMENTS:
         raise ConfigError(f"tune: {count:,} numbers are more than the limit of {MAX_ELEMENTS}")
     own = {each.name: each.shape_value(each.start) for each in parameters}
     make(own, [each.name for each in parameters if each.is_class_constant])  # it raises for one that cannot be set
-    return parameters, warnings
+    return parameters
 
 
 def _choose_probe(parameter: Parameter) -> object:
