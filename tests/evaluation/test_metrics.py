@@ -107,6 +107,7 @@ def test_a_policy_just_above_its_limit_is_rarely_called_feasible(cost: str) -> N
     ("options", "message"),
     [
         ({"env": Turbine}, "ignores their options"),
+        ({"scenarios": [{"options": {"week": 1, "gale": 1}}]}, "never reads the options 'gale'"),
         ({"scenarios": list_weeks(98, 101)}, "cannot begin 'week 100': IndexError"),
         ({"scenarios": [{"env_kwargs": {"sise": 2}}]}, "sise"),
         ({"env": KeepsOptions, "scenarios": [{"options": {"wek": 1}}]}, "reset asks for 'week'"),
@@ -195,3 +196,22 @@ def test_an_environment_is_freed_before_that_of_the_next_scenario_is_made() -> N
     env = ScenarioEnv(make, [Scenario(str(size), None, {"week": 1}, {"size": size}) for size in (1, 2)])
     env.reset(seed=1)
     assert env.size == 2
+
+
+class Storms(Shop):
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        if options.pop("week") == 3:
+            self.wind = options.get("wind")
+        return super().reset(seed=seed)
+
+    def step(self, action: Any) -> Any:
+        return np.float32([0]), 1.0, True, False, {}
+
+
+def test_each_option_is_tried_however_slow_the_resets_are(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("slipstream.evaluation.scenario_check.SECONDS", 0)
+    weeks = [{"options": {"week": week, "wind": 2}} for week in range(8)]
+    assert ss.evaluate(lambda obs: obs, env=Storms, scenarios=weeks).mean == 1
+    weeks[5]["options"]["gale"] = 1
+    with pytest.raises(ss.ConfigError, match="never reads the options 'gale',"):
+        ss.evaluate(lambda obs: obs, env=Storms, scenarios=weeks)

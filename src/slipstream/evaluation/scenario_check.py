@@ -19,6 +19,7 @@ from slipstream.policies.policy import exists_once
 
 MISSPELLING = 0.8  # the similarity of an unread option to one that is missed
 SECONDS = 0.3  # for the scenarios of a list, beyond its first and its last
+UNREAD_SECONDS = 10.0  # for those with an option that is unread so far, as `reset` may read it only in some
 
 
 class _WatchedOptions(dict[str, Any]):
@@ -41,7 +42,7 @@ class _WatchedOptions(dict[str, Any]):
         return super().__iter__()
 
     def __getattribute__(self, name: str) -> Any:
-        if name not in ("unread", "asked", "get", "__class__"):
+        if name not in ("unread", "asked", "get", "pop", "__class__"):
             self.unread.clear()
         return super().__getattribute__(name)
 
@@ -50,31 +51,43 @@ class _WatchedOptions(dict[str, Any]):
         self.asked.add(str(key))
         return super().get(key, default)
 
+    def pop(self, key: str, *default: Any) -> Any:
+        self.get(key)
+        return super().pop(key, *default)
+
 
 def check_scenarios(scheduler: Scheduler) -> list[str]:
     """Reset the environment to the scheduler's scenarios, and return warnings.
 
     Raises:
-        ConfigError: it raises, or ignores their options.
+        ConfigError: it raises, or ignores one of their options.
     """
     if not scheduler.run.scenarios or exists_once(scheduler.run, scheduler.objects):
         return []
     alone = replace(scheduler, processes=1, copies=1)
-    return list(alone.run_jobs([partial(_try_scenarios, alone.detach())], scheduler.should_stop))
+    unread = list(alone.run_jobs([partial(_find_unread_options, alone.detach())], scheduler.should_stop))
+    if unread:
+        raise ConfigError(
+            f"scenarios: the environment's reset never reads the options {', '.join(unread)}, so they would change "
+            "nothing; use the names that it reads, or remove them"
+        )
+    return []
 
 
-def _try_scenarios(scheduler: Scheduler) -> Generator[str, None, None]:
+def _find_unread_options(scheduler: Scheduler) -> Generator[str, None, None]:
     scenarios = list_scenarios(scheduler.run, scheduler.objects)
     given: set[str] = set()
     read: set[str] = set()
     index = 0
     try:
         with closing(scheduler.open_environment(0, scheduler.derive_batch_seeds(0))) as batch:
-            end = time.monotonic() + SECONDS
+            begun = time.monotonic()
             for count, index in enumerate(dict.fromkeys([0, *reversed(range(len(scenarios)))])):
-                if count > 1 and time.monotonic() > end:
-                    break
-                given |= scenarios[index].options.keys()
+                keys = scenarios[index].options.keys()
+                seconds = SECONDS if keys <= read else UNREAD_SECONDS
+                if count > 1 and keys <= given and time.monotonic() > begun + seconds:
+                    continue
+                given |= keys
                 read |= _list_read_options(vars(batch)["envs"][0], index)
     except (SlipstreamError, Stopped):
         raise
@@ -82,14 +95,13 @@ def _try_scenarios(scheduler: Scheduler) -> Generator[str, None, None]:
         error = convert_exit(raised)
         cause = f"{type(error).__name__}: {format_one_line(error)}"
         raise ConfigError(f"scenarios: the environment cannot begin {scenarios[index].name!r}: {cause}") from error
-    unread = ", ".join(sorted(map(repr, given - read)))
+    unread = sorted(map(repr, given - read))
     if given and not read:
         raise ConfigError(
-            f"scenarios: the environment's reset ignores their options ({unread}); arguments of its constructor belong "
-            "into env_kwargs"
+            f"scenarios: the environment's reset ignores their options ({', '.join(unread)}); arguments of its "
+            "constructor belong into env_kwargs"
         )
-    if unread:
-        yield f"scenarios: the environment's reset has not read the options {unread}"
+    yield from unread
 
 
 def _list_read_options(env: Any, index: int) -> set[str]:
