@@ -241,12 +241,13 @@ def test_a_grid_of_few_distinct_bytes_holds_categories(values: Any, torso: str) 
 
 
 @pytest.mark.heavy
-def test_a_wrapper_with_statistics_of_its_own_is_named() -> None:
+def test_a_wrapper_with_statistics_of_its_own_is_refused() -> None:
     def make() -> gym.Env:
         return gym.wrappers.NormalizeObservation(Valve())
 
-    assert any("NormalizeObservation" in text for text in facts(make).warnings)
-    assert "leave the wrapper out" in str(ss.check_env(make))
+    with pytest.raises(ss.ConfigError, match="NormalizeObservation"):
+        facts(make)
+    assert "leave it out" in str(ss.check_env(make))
 
 
 class Quits(gym.Env):

@@ -343,8 +343,6 @@ def _check_random_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
         yield Problem("error", played.raised, "handle every action of the action space, or mask the invalid ones")
     if played.not_finite:
         yield Problem("error", played.not_finite, "return finite numbers; rollouts with NaN are not learned from")
-    if unsaved := play_facts.explain_unsaved_statistics(played):
-        yield Problem("warning", *unsaved.split("; "))
     for text in filter(None, (feature.describe_out_of_bounds() for feature in played.features)):
         yield Problem("warning", text, "widen the observation space, or clip the observation")
     if played.blind:

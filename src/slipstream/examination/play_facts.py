@@ -51,7 +51,6 @@ def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         played.blind,
         played.describe_forced_actions(),
         played.unfinished,
-        explain_unsaved_statistics(played),
         *(f.describe_out_of_bounds() for f in played.features),
     ]
     offset, scale = _choose_observation_affine(played) if not d.goals else ((), ())
@@ -156,23 +155,6 @@ def _measure_ranges(played: RandomPlay) -> tuple[float, ...]:
     for feature in played.features:
         low[feature.place], high[feature.place] = np.nan_to_num(feature.low), np.nan_to_num(feature.high)
     return (*low.tolist(), *high.tolist())
-
-
-def explain_unsaved_statistics(played: RandomPlay) -> str:
-    """The problem with a wrapper that normalizes by statistics of its own, in words; empty if there is none."""
-    names = {kind.__name__ for wrapper in played.wrappers for kind in wrapper.__mro__}
-    if "NormalizeObservation" in names:
-        return (
-            "the statistics of the wrapper NormalizeObservation are not saved with the policy, so evaluation and "
-            "export give it other inputs than training did; leave the wrapper out, as Slipstream normalizes "
-            "observations itself"
-        )
-    if "NormalizeReward" in names:
-        return (
-            "the wrapper NormalizeReward changes the returns that are reported, differently in each environment; leave "
-            "it out, as Slipstream normalizes rewards itself"
-        )
-    return ""
 
 
 def _choose_observation_affine(played: RandomPlay) -> tuple[tuple[float, ...], tuple[float, ...]]:

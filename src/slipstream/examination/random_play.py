@@ -13,7 +13,6 @@ from gymnasium import spaces
 
 from slipstream.assembly.tables import may_have_tables
 from slipstream.config.values import Json
-from slipstream.envs.core.instances import list_layers
 from slipstream.envs.core.native_vector import FirstOfBatch, find_functional
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
@@ -48,7 +47,6 @@ class RandomPlay:
         terminal_steps: the indices in `rewards` at which a single agent's episode terminated.
         grid_values: the distinct bytes in observations whose images are all small grids.
         transitions: of a single agent with few features.
-        wrappers: the classes of the environment's wrappers.
         vector_size: see `Facts`.
         separate: it is a batch of single-agent environments that can be reset one by one.
         episode_steps: the time limit, if the environment declares one.
@@ -77,7 +75,6 @@ class RandomPlay:
     grid_values: set[int] = field(default_factory=set)
     cost: StepCost = field(default_factory=StepCost)
     transitions: history.Transitions | None = None
-    wrappers: tuple[type, ...] = ()
     vector_size: int = 0
     separate: bool = False
     episode_steps: int = 0
@@ -97,7 +94,6 @@ class RandomPlay:
         functional = find_functional(env)
         return RandomPlay(
             describe(env),
-            wrappers=list_wrappers(env),
             vector_size=size,
             separate=isinstance(env, Copies) or functional is not None,
             episode_steps=functional.episode_steps if functional else 0,
@@ -142,11 +138,6 @@ class RandomPlay:
         if len(self.states) != 1 or self.steps < MIN_TIMED_STEPS or set(self.lengths) == {1}:
             return ""
         return f"the observation never changed in {self.steps:,} steps of random play"
-
-
-def list_wrappers(env: object) -> tuple[type, ...]:
-    """The classes of the wrappers around the first environment of a batch, and its own."""
-    return tuple(map(type, list_layers(env.envs[0] if hasattr(env, "envs") else getattr(env, "env", None))))
 
 
 def is_small(described: Description) -> bool:

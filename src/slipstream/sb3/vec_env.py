@@ -23,6 +23,7 @@ from slipstream.envs.core.infos import as_reward
 from slipstream.envs.core.instances import list_layers
 from slipstream.envs.core.old_gym import convert_old_gym
 from slipstream.envs.families.gym import EnvFactory
+from slipstream.envs.running_statistics import OBSERVATION_STATISTICS, REWARD_STATISTICS
 from slipstream.errors import ArgumentError
 from slipstream.sb3 import original
 
@@ -311,4 +312,5 @@ def can_copy_to_workers(env: Any) -> bool:
     if not (isinstance(env, DummyVecEnv) and env.private):
         return False
     own = () if env.name else list_layers(env._first)
-    return not any(vars(layer).get(name) is not None for layer in own for name in ("results_writer", "obs_rms"))
+    names = ("results_writer", OBSERVATION_STATISTICS, *REWARD_STATISTICS)
+    return not any(vars(layer).get(name) is not None for layer in own for name in names)
