@@ -42,7 +42,6 @@ def test_a_vector_env_keeps_the_first_step_of_its_episodes(tmp_path: Path, key: 
     evaluation = ss.evaluate(run, 12)
     assert run.mean_return == evaluation.mean == 12
     assert evaluation.infos[0] == {"doors": 3}
-    assert "autoreset_mode" in (tmp_path / "log.jsonl").read_text()
 
 
 class Remasked(gym.Wrapper):

@@ -142,8 +142,8 @@ def test_the_return_of_a_random_game_is_the_first_players() -> None:
 def test_doubtful_options_of_a_game_get_a_warning(options: dict[str, Any], warning: str) -> None:
     pytest.importorskip("pyspiel")
     run, env = probe.open_environment(Run("openspiel:connect_four(columns=4)", teams="per-agent"), UserObjects())
-    assert list_environment_warnings(run, UserObjects(), env) == []
-    (given,) = list_environment_warnings(run_from_dict(options, run), UserObjects(), env)
+    assert list_environment_warnings(run, env) == []
+    (given,) = list_environment_warnings(run_from_dict(options, run), env)
     assert warning in given
 
 

@@ -10,10 +10,9 @@ from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.features import Setup
 from slipstream.assembly.own_network import get_findings
 from slipstream.config.run import Run, UserObjects
-from slipstream.envs import registry
 from slipstream.envs.core import module_state
 from slipstream.envs.core.infos import has_action_mask
-from slipstream.envs.core.native_vector import UNDECLARED_MODE, FirstOfBatch, Native, find_functional
+from slipstream.envs.core.native_vector import find_functional
 from slipstream.envs.core.spaces import is_image, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description
@@ -48,15 +47,11 @@ def add_module_messages(run: Run, setup: Setup) -> None:
         )
 
 
-def list_environment_warnings(run: Run, objects: UserObjects, env: Environment) -> list[str]:
-    """List what a vectorized or multi-agent environment does not support or declare."""
+def list_environment_warnings(run: Run, env: Environment) -> list[str]:
+    """List what a vectorized or multi-agent environment does not support."""
     warnings = _list_game_warnings(run, env)
     if run.stagger and not (isinstance(env, Copies) or find_functional(env)):
         warnings.append(f"stagger: {run.stagger} changes nothing, as the environment is vectorized or multi-agent")
-    if isinstance(env, FirstOfBatch):
-        env = env.batch
-    if isinstance(env, Native) and not env.declares_mode and registry.find_family(objects.env or run.env).wraps:
-        warnings.append(UNDECLARED_MODE)
     return warnings
 
 

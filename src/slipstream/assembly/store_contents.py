@@ -166,7 +166,7 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         ],
         warnings=[
             *setup.warnings,
-            *setup_messages.list_environment_warnings(run, setup.objects, env),
+            *setup_messages.list_environment_warnings(run, env),
         ],
         unused=list_unused_options(built),
         initial_checksum=crc32(setup.weights.tobytes()),

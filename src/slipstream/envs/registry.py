@@ -302,7 +302,7 @@ def make_single(r: BatchRequest) -> Environment:
     elif isinstance(first, gymnasium.vector.VectorEnv):
         if not r.first_copy:
             return _make_native(r, lambda: one(**r.kwargs), first.num_envs)
-        one = partial(_make_wrapped, one, SingleCopy)
+        one = partial(_make_wrapped, one, partial(SingleCopy, is_exclusive=r.exclusive))
     several = is_pettingzoo_env(first)
     if r.time_limit:
         if several:
@@ -346,7 +346,7 @@ def _make_native(r: BatchRequest, build: Callable[[], Any], size: int) -> Enviro
             f"{r.name} steps its {size} copies as one batch"
         )
     transforms = [each.make_transform for each in r.wrappers.values() if isinstance(each, DualWrapper)]
-    batch = Native(build, size, r.seeds, r.failures, r.images_apart, *transforms)
+    batch = Native(build, size, r.seeds, r.failures, r.images_apart, *transforms, is_exclusive=r.exclusive)
     return FirstOfBatch(batch) if r.copies == 1 else batch
 
 

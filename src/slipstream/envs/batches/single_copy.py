@@ -11,7 +11,8 @@ from gymnasium.vector import AutoresetMode
 from slipstream.envs.core import infos
 from slipstream.envs.core.batch_types import Batch
 from slipstream.envs.core.instances import unwrap_environment
-from slipstream.envs.core.native_vector import find_final_observations, read_autoreset_mode
+from slipstream.envs.core.native_vector import find_final_observations
+from slipstream.envs.core.reset_modes import ResetMode
 from slipstream.envs.core.rows import select_rows, stack_rows
 from slipstream.envs.core.tensors import TensorBridge
 
@@ -21,8 +22,9 @@ LOST_OBSERVATION = "lost_observation"  # in `info`: the observation is that befo
 class SingleCopy(gym.Env[Any, Any]):
     """The other copies get the same action. Each step costs as much as one of the whole batch."""
 
-    def __init__(self, batch: Batch) -> None:
+    def __init__(self, batch: Batch, is_exclusive: bool = False) -> None:
         self.batch = batch
+        self.reset_mode = ResetMode(batch, is_exclusive)
         self.observation_space = batch.single_observation_space
         self.action_space = batch.single_action_space
         self.metadata = batch.metadata
@@ -47,7 +49,7 @@ class SingleCopy(gym.Env[Any, Any]):
         obs, reward, terminated, truncated, info = self.tensors.step(self.batch, stack_rows([action] * copies))
         ended = np.logical_or(terminated, truncated)
         own = infos.select_copy_info(info, 0, copies)
-        mode = read_autoreset_mode(self.batch, info)
+        mode = self.reset_mode.find(self.batch, self.tensors, info, np.ravel(ended))
         if not (ended[0] and mode == AutoresetMode.SAME_STEP):
             self.obs = select_rows(obs, 0)
         elif (finals := find_final_observations(info, np.zeros(1, int))) is not None:

@@ -15,6 +15,7 @@ from slipstream.envs.core.batch_types import BatchTransform, FunctionalBatch
 from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.failures import EnvFailures
 from slipstream.envs.core.kept_envs import KEPT
+from slipstream.envs.core.reset_modes import FINAL_KEYS, ResetMode
 from slipstream.envs.core.rows import map_leaves, select_rows, stack_rows
 from slipstream.envs.core.spaces import Actions, Observations, Space, make_action_decoder, make_observation_encoder
 from slipstream.envs.core.sync_vector import close, explain_old_api
@@ -24,19 +25,6 @@ from slipstream.nets import distributions
 from slipstream.rollout import Array, Saved, Step
 
 MakeTransform = Callable[[Space, Space, int], BatchTransform]  # from the spaces of one copy, and the copies
-FINAL_KEYS = ("final_obs", "final_observation", "terminal_observation")
-UNDECLARED_MODE = (
-    "the vectorized environment has no metadata['autoreset_mode']. Unless its info has final_obs, the step after an "
-    "episode's end is taken for a reset and is not learned from; if it resets within the last step, declare "
-    "gymnasium.vector.AutoresetMode.SAME_STEP"
-)
-
-
-def read_autoreset_mode(env: Any, info: dict[str, Any]) -> AutoresetMode:
-    """Return the declared mode, or else the one that the `info` of a step suggests."""
-    has_finals = any(key in info for key in FINAL_KEYS)
-    usual = AutoresetMode.SAME_STEP if has_finals else AutoresetMode.NEXT_STEP
-    return AutoresetMode(env.metadata.get("autoreset_mode", usual))
 
 
 def find_final_observations(info: dict[str, Any], rows: Array) -> Any:
@@ -67,11 +55,13 @@ class Native:
         failures: int,
         parts: bool = False,
         make_transform: MakeTransform | None = None,
+        *,
+        is_exclusive: bool = False,
     ) -> None:
         self.build, self.copies, self.max_restarts, self.restarts = build, copies, failures, 0
         self.env = build()
-        self.mode = read_autoreset_mode(self.env, {})
-        self.declares_mode, self.tensors = "autoreset_mode" in self.env.metadata, TensorBridge()
+        self.reset_mode = ResetMode(self.env, is_exclusive)
+        self.tensors = TensorBridge()
         observations, actions = self.env.single_observation_space, self.env.single_action_space
         self.own_decoder = make_action_decoder(actions)
         self.masked = infos.has_action_mask(observations, self.own_decoder.head)
@@ -151,24 +141,24 @@ class Native:
         reward = self._require_rows("reward", infos.as_rewards(reward))
         terminated = self._require_rows("terminated", np.asarray(terminated, bool))
         truncated = self._require_rows("truncated", np.asarray(truncated, bool))
-        if not self.declares_mode and any(key in info for key in FINAL_KEYS):
-            self.mode = AutoresetMode.SAME_STEP
+        self.reset_mode.check_resets(reward, self.ended)
         if self.transform is not None:
             reward = self.transform.mark_failures(reward)
         self.steps += 1
         self.recent.steps += self.copies
         ended = terminated | truncated
+        mode = self.reset_mode.find(self.env, self.tensors, info, ended)
         valid, final, unobserved = ~self.ended, None, None
-        same = self.mode == AutoresetMode.SAME_STEP
+        same = mode == AutoresetMode.SAME_STEP
         mask = self._read_mask(obs, info, np.ones_like(ended) if same else ~ended)
         if info:
             self.infos.add_batch(info, valid & ~ended if same else valid)
             self._add_final_infos(info.get("final_info", {}), ended, None if same else info)
-        if self.mode == AutoresetMode.NEXT_STEP:
+        if mode == AutoresetMode.NEXT_STEP:
             starts, self.ended = self.ended, ended
         else:
             starts = ended
-        if self.mode != AutoresetMode.NEXT_STEP and ended.any():
+        if mode != AutoresetMode.NEXT_STEP and ended.any():
             rows = np.flatnonzero(ended)
             finals = find_final_observations(info, rows) if same else None
             if same and finals is None:  # a terminal observation has no value, so it is not missed

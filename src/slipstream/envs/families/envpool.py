@@ -9,6 +9,7 @@ import importlib
 from typing import Any
 
 import numpy as np
+from gymnasium.vector import AutoresetMode
 
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.families.gym import explain_missing_extra
@@ -46,7 +47,7 @@ class EnvPoolRows:
     def __init__(self, name: str, copies: int, kwargs: dict[str, Any]) -> None:
         self.name, self.kwargs = name, {"num_threads": 1, **kwargs, "num_envs": copies, "env_type": "gymnasium"}
         self.env = importlib.import_module("envpool").make(name, **self.kwargs)
-        self.metadata = self.env.metadata
+        self.metadata = {**self.env.metadata, "autoreset_mode": AutoresetMode.NEXT_STEP}
         self.single_observation_space = self.env.observation_space
         self.single_action_space = self.env.action_space
 
