@@ -203,6 +203,11 @@ def test_a_damaged_proof_is_named_before_training_with_its_remedy(won: Path) -> 
 
 
 def test_an_option_that_the_simulator_ignores_makes_no_further_scenario() -> None:
+    class Labelled(House):
+        def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+            self.label = options["id"]
+            return super().reset(seed=seed, options=options)
+
     scenarios = [{"options": {"week": 9 + index % 2, "id": index}} for index in range(12)]
-    found = ss.evaluate(Curve(0), env=House, against=Curve, scenarios=scenarios, constraints={"energy": 99})
+    found = ss.evaluate(Curve(0), env=Labelled, against=Curve, scenarios=scenarios, constraints={"energy": 99})
     assert (found.against.outcome, found.feasible) == ("not distinguishable", False)
