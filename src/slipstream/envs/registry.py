@@ -33,6 +33,7 @@ from slipstream.envs.families.turn_based import aec, spiel
 from slipstream.envs.families.turn_based.alternating import Alternating, DeclaredGame
 from slipstream.envs.families.turn_based.game import TurnGame
 from slipstream.envs.families.turn_based.rows import Turns
+from slipstream.envs.running_statistics import refuse_running_statistics
 from slipstream.envs.wrappers.padding import PaddedAgents, PaddedEnv
 from slipstream.envs.wrappers.scenarios import ScenarioEnv, Vary
 from slipstream.envs.wrappers.time_limit import Shortened
@@ -263,6 +264,7 @@ def _make_gymnasium(r: BatchRequest) -> Environment:
     if r.time_limit or r.max_rows or r.same_step or r.single or factories.takes_index(find_factory(r.env)):
         return make_single(r)
     made = gym.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart)
+    refuse_running_statistics(made.envs[0] if isinstance(made, Copies) else made.env)
     return _adapt_tuple_agents(r, made, find_factory(r.env))
 
 
@@ -300,7 +302,7 @@ def make_single(r: BatchRequest) -> Environment:
     elif isinstance(first, gymnasium.vector.VectorEnv):
         if not r.first_copy:
             return _make_native(r, lambda: one(**r.kwargs), first.num_envs)
-        one = partial(_make_wrapped, one, SingleCopy)
+        one = partial(_make_wrapped, one, partial(SingleCopy, is_exclusive=r.exclusive))
     several = is_pettingzoo_env(first)
     if r.time_limit:
         if several:
@@ -344,7 +346,7 @@ def _make_native(r: BatchRequest, build: Callable[[], Any], size: int) -> Enviro
             f"{r.name} steps its {size} copies as one batch"
         )
     transforms = [each.make_transform for each in r.wrappers.values() if isinstance(each, DualWrapper)]
-    batch = Native(build, size, r.seeds, r.failures, r.images_apart, *transforms)
+    batch = Native(build, size, r.seeds, r.failures, r.images_apart, *transforms, is_exclusive=r.exclusive)
     return FirstOfBatch(batch) if r.copies == 1 else batch
 
 
