@@ -210,7 +210,8 @@ def test_damaged_checkpoint_is_skipped(damage: str, tmp_path: Path, whole: Path)
         raw = bytearray(file.read_bytes())
         raw[-5] ^= 1
         file.write_bytes(raw)
-    assert ss.load(run).checkpoint == older
+    with pytest.warns(UserWarning, match=f"damaged checkpoint .*{newest.name}"):
+        assert ss.load(run).checkpoint == older
     goal = int(newest.name) + 500
     resumed = resume(run, total_steps=goal, watch={"keep_checkpoints": 1}, backend="thread")
     assert resumed.error is None

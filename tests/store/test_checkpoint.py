@@ -131,8 +131,10 @@ def assert_passed_over(run, said):
     damaged = list_checkpoints(run)[-1]
     with pytest.raises(ConfigError, match=said):
         Loaded(damaged)
-    assert load_newest(run).state["steps"] == 1234
-    assert load_newest(run).arrays["weights"][1] == 1
+    with pytest.warns(UserWarning, match=f"damaged checkpoint .*{said}.* step 1,234 takes its place"):
+        older = load_newest(run)
+    assert older.state["steps"] == 1234
+    assert older.arrays["weights"][1] == 1
     shutil.rmtree(list_checkpoints(run)[0])
     with pytest.raises(ConfigError, match="no whole checkpoint"):
         load_newest(run)

@@ -10,6 +10,7 @@ import json
 import os
 import re
 import shutil
+import warnings
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -343,7 +344,7 @@ def find_run_directory(path: Path) -> Path:
 
 
 def load_newest(directory: Path) -> Loaded:
-    """Load the newest intact checkpoint, skipping damaged ones.
+    """Load the newest intact checkpoint, and warn of each damaged one that it replaces.
 
     Raises:
         ConfigError: there is none.
@@ -355,7 +356,11 @@ def load_newest(directory: Path) -> Loaded:
         except ConfigError as e:
             problems.append((path, str(e)))
         else:
-            loaded.passed_over = problems
+            # A live run may have removed one while it was being read.
+            loaded.passed_over = [(damaged, why) for damaged, why in problems if damaged.exists()]
+            for _, why in loaded.passed_over:
+                text = f"skipped a damaged checkpoint ({why}); that of step {loaded.state['steps']:,} takes its place"
+                warnings.warn(text, stacklevel=1)  # from one line, so that a command shows it once
             return loaded
     why = f": {'; '.join(text for _, text in problems)}" if problems else ""
     what = "no whole checkpoint" if directory.is_dir() else "no such run directory"
