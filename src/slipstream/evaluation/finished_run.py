@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import warnings
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
@@ -21,7 +22,7 @@ from slipstream.envs.controllers import reads_environment
 from slipstream.errors import ConfigError
 from slipstream.evaluation.last_test import read_declared_horizon
 from slipstream.evaluation.opponents import Opponents
-from slipstream.evaluation.trend import find_trend
+from slipstream.evaluation.trend import find_trend, has_fallen, read_stretch
 from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint, delivery
 from slipstream.store.checkpoint import SavedPolicy
@@ -59,6 +60,7 @@ class FinishedRun:
         described = description.read_description(self.state["parts"])
         self.env = described and described.outer
         self.rules = Opponents(self.run, objects)
+        self._is_peak_dropped = False
 
     @cached_property
     def listed_episodes(self) -> int:
@@ -101,14 +103,31 @@ class FinishedRun:
         file = self.directory / "checkpoints" / checkpoint.CLONE
         return checkpoint.read_policy(file) if self.run.teacher and file.exists() else None
 
-    @cached_property
+    @property
     def peak(self) -> SavedPolicy | None:
-        """The policy with the highest returns in the training of a clone, if the last returns are lower."""
-        with suppress(ConfigError):
-            peak = checkpoint.read_policy(self.directory / "checkpoints" / checkpoint.PEAK)
-            if self.run.teacher and peak.state["training_mean"] > np.mean(self.state["returns"] or math.inf):
-                return peak
-        return None
+        """The policy with the highest returns in training, while it competes with the last one."""
+        return None if self._is_peak_dropped else self._peak_before_fall
+
+    def drop_peak(self) -> None:
+        """Take the peak out of the run's players."""
+        self._is_peak_dropped = True
+
+    @cached_property
+    def _peak_before_fall(self) -> SavedPolicy | None:
+        file = self.directory / "checkpoints" / checkpoint.PEAK
+        if not file.exists():
+            return None
+        chosen = delivery.read_delivery(self.loaded)
+        if chosen is not None and chosen.policy == checkpoint.PEAK:
+            return checkpoint.read_policy(file)
+        try:
+            peak = checkpoint.read_policy(file)
+        except ConfigError as error:
+            warnings.warn(f"skipped the damaged peak of training ({error})", stacklevel=1)
+            return None
+        returns = checkpoint.unpack_returns(self.state) or self.state["returns"]
+        is_earlier = peak.state["version"] < self.state["version"]
+        return peak if is_earlier and has_fallen(read_stretch(peak.state), returns, self.state["episodes"]) else None
 
     @property
     def cloning_returns(self) -> dict[str, list[float]]:
@@ -131,8 +150,11 @@ class FinishedRun:
 
     @cached_property
     def trend(self) -> tuple[Trend, tuple[float, ...]]:
-        """See `find_trend`."""
-        return find_trend(self.directory, float(np.std(self.last_returns or 0)))
+        """See `find_trend`. A run that ends below its peak has fallen, whatever its last quarter shows."""
+        trend, returns = find_trend(self.directory, float(np.std(self.last_returns or 0)))
+        if trend != "falling" and self._peak_before_fall is not None:
+            return "falling", ()
+        return trend, returns
 
     @cached_property
     def kept_policies(self) -> dict[str, SavedPolicy]:

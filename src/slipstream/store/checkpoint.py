@@ -36,10 +36,10 @@ from slipstream.system.files import remove_file, replace_path, sync_directory
 Arrays = dict[str, Array]
 BEST = "best"  # among the checkpoints: the policy of the best evaluation
 CLONE = "clone"  # likewise the clone of a controller or a log
-PEAK = "peak"  # likewise the policy with the highest returns in the training of a clone
+PEAK = "peak"  # likewise the policy with the highest returns in training
 VIDEO_POLICY = "filmed.safetensors"  # the policy of the video that is being recorded
 KEPT_POLICY = re.compile(
-    r"checkpoints/(best(-until-\d+)?|clone|peak|filmed\.safetensors)|pool/\d+\.safetensors"
+    r"checkpoints/((best|peak)(-until-\d+)?|clone|filmed\.safetensors)|pool/\d+\.safetensors"
     r"|proof/policy(-\d+)*\.safetensors"
 )
 # The options that may be imported.

@@ -74,8 +74,12 @@ def read_stored_policy(path: Path) -> Loaded | SavedPolicy:
         return proof
     loaded = checkpoint.load_newest(path)
     delivery = read_delivery(loaded) or Delivery()
-    if delivery.policy in (checkpoint.CLONE, checkpoint.PEAK):
-        return checkpoint.read_policy(path / "checkpoints" / delivery.policy)
+    if delivery.policy == checkpoint.CLONE:
+        return checkpoint.read_policy(path / "checkpoints" / checkpoint.CLONE)
+    if delivery.policy == checkpoint.PEAK:
+        peak = checkpoint.read_policy(path / "checkpoints" / checkpoint.PEAK)
+        peak.state |= {name: loaded.state[name] for name in ("config", "parts")}  # with which it was tested
+        return peak
     if loaded.state["config"].get("base"):
         verdict = read_verdict(loaded)
         is_proven = proof is None and verdict is not None and verdict.beats_base and verdict.delivery == "final"
@@ -107,12 +111,16 @@ def read_verdict(policy: Loaded | SavedPolicy) -> Verdict | None:
 
 
 def find_verdict_of_weights(policy: SavedPolicy) -> Verdict | None:
-    """Find the verdict whose figures are of a loaded policy of a run, which may be its proof."""
-    proof = read_proof(checkpoint.find_run_directory(policy.path))
+    """Find the verdict whose figures are of a loaded policy of a run, which may be its proof or its peak."""
+    directory = checkpoint.find_run_directory(policy.path)
+    proof = read_proof(directory)
     if proof is not None and not _is_suspended(proof) and identify_weights(proof) == identify_weights(policy):
         return read_verdict(proof)
+    if policy.path.name == checkpoint.PEAK and checkpoint.list_checkpoints(directory):
+        verdict = read_verdict(checkpoint.load_newest(directory))
+        return verdict if verdict is not None and verdict.peak_steps == policy.state["steps"] else None
     verdict = read_verdict(policy)
-    return None if verdict is None or verdict.delivery in ("proof", "tuned") else verdict
+    return None if verdict is None or verdict.delivery in ("proof", "tuned", "peak") else verdict
 
 
 def read_last_verdict(directory: Path) -> Verdict | None:

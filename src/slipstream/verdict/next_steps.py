@@ -38,6 +38,7 @@ class _Adviser:
         self.decision = decision
         self.findings = findings = decision.findings
         self.keeps_controller = decision.delivery.policy == "controller"
+        self.delivers_peak = decision.delivery.policy == "peak"
         self.overfits = record.training.has_test_data and findings.training_mean is not None
         self.objections = {each.withheld for player, each in findings.comparisons.items() if player.is_opponent}
         self.objections |= {result.note for result in findings.metrics.values() if result.limit}
@@ -159,7 +160,9 @@ class _Adviser:
             return [NextStep(Reason.VARY_EPISODES)]
         if self.training.trend == "improving":
             return [self._suggest_improvement()]
-        if self.training.trend == "falling" and not self.training.is_evaluated:
+        if self.training.trend == "falling" and not findings.played:  # a test would first validate the peak
+            return suggest_test(self.record.has_no_end)
+        if self.training.trend == "falling" and not self.training.is_evaluated and not self.delivers_peak:
             return [NextStep(Reason.KEEP_BEST)]
         if findings.played and findings.opponents:
             return [NextStep(Reason.NOT_BETTER), self._suggest_budget()]
@@ -176,6 +179,8 @@ class _Adviser:
         return self._suggest_budget()
 
     def _suggest_steps(self) -> NextStep:
+        if self.delivers_peak:  # a resume would continue the weights that have collapsed
+            return NextStep(Reason.START_RACE if self.training.allows_race else Reason.KEEP_BEST)
         return NextStep(Reason.MORE_STEPS, "resume", {"total_steps": 2 * self.record.plays[FINAL].steps})
 
     def _suggest_budget(self) -> NextStep:

@@ -19,6 +19,7 @@ from slipstream.evaluation.ending import describe_time, summarize_verdict
 from slipstream.evaluation.finished_run import FinishedRun, find_refusal
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.judge import pass_verdict
+from slipstream.evaluation.peak_choice import settle_peak
 from slipstream.evaluation.progress import Progress
 from slipstream.planning.costs import Phase
 from slipstream.planning.timeline import Timeline
@@ -90,9 +91,9 @@ def conclude_run(
         print("evaluating the policy", flush=True)
     progress = Progress(shown and not timeline.is_limited, "" if limits.episodes else HOW_TO_SKIP)
     with catch_stop_signals() as signals:
-        should_stop = progress.watch(lambda: bool(signals))
+        limits = replace(limits, should_stop=progress.watch(lambda: bool(signals)), progress=progress)
         try:
-            verdict = pass_verdict(finished, replace(limits, should_stop=should_stop, progress=progress))
+            verdict = pass_verdict(finished, settle_peak(finished, limits))
         except RunFailed as error:
             if signals:
                 raise Interrupted.by(signals[0], f"; {error}") from None

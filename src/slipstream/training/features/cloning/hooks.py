@@ -26,14 +26,12 @@ from slipstream.experience.logs.observation_check import check_observations
 from slipstream.experience.logs.steps import SUFFIXES, collect_guesses
 from slipstream.exploration.action_noise import ActionNoise, EpsilonGreedy
 from slipstream.planning.decisions.procedures import Procedure
-from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.plan import Plan
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
 from slipstream.training.features.cloning import shared_clone
 from slipstream.training.features.cloning.fidelity import describe_poor_clone
 from slipstream.training.features.cloning.options import Q_TEMPERATURE, choose_cloning_options
-from slipstream.training.features.cloning.peak import PeakPolicy
 from slipstream.training.features.cloning.teacher_steps import sample_logged_steps
 from slipstream.training.features.cloning.teachers import clone_teacher, get_controller, read_logged_actions
 from slipstream.workers.entry_points import use_heartbeat_file
@@ -75,11 +73,6 @@ class Hooks(Feature):
 
     def prepare_trials(self, objects: UserObjects, directory: Path, should_stop: Callable[[], bool]) -> UserObjects:
         return shared_clone.provide_clone(self.run, objects, directory, should_stop)
-
-    def list_services(self) -> Sequence[type]:
-        if find_learner(self.run.algorithm).keeps_best_policy:
-            return []
-        return [PeakPolicy]
 
     def make_probe_actor(self, objects: UserObjects, env: Environment) -> Act:
         rng = np.random.default_rng(0)
