@@ -294,9 +294,11 @@ def test_sampled_actions_are_not_compared_with_the_episodes_of_a_search(tmp_path
 
 @pytest.mark.trains
 def test_a_target_that_luck_has_met_is_not_reached(tmp_path: Path) -> None:
-    result = train(Weather, tmp_path, **UNTRAINED | {"total_steps": 20_000}, target_return=60, target_window=2)
-    assert result.solved_at is not None
-    assert result.verdict.advice.startswith("The policy is below the target of 60.0")
+    result = train(Weather, tmp_path, **UNTRAINED | {"total_steps": 2_000}, target_return=60, target_window=2)
+    assert "fresh episodes do not confirm the target" in (result.directory / "log.jsonl").read_text()
+    assert result.solved_at is None
+    assert result.steps >= 2_000
+    assert result.verdict.outcome == "lost"
 
 
 @pytest.mark.trains

@@ -103,8 +103,7 @@ def save_checkpoint(
         files = {f.name: _compute_digest(f.read_bytes()) for f in sorted(temporary.iterdir())}
         header = {h.name.lower(): int(slot.header[h]) for h in Header if h is not Header.CHECKSUM}
         whole = {"format": FORMAT, **header, **state, "files": files}
-        whole["checksum"] = _compute_digest(json.dumps(whole).encode())
-        write_file(temporary / "state.json", json.dumps(whole, indent=1).encode())
+        _write_state(temporary, whole)
         sync_directory(temporary)
         final = room / name
         replace_path(temporary, final)
@@ -120,6 +119,18 @@ def save_checkpoint(
         if old.name not in needed:
             shutil.rmtree(old, ignore_errors=True)
     return final
+
+
+def _write_state(path: Path, state: Json) -> None:
+    sealed = state | {"checksum": _compute_digest(json.dumps(state).encode())}
+    write_file(path / "state.json", json.dumps(sealed, indent=1).encode())
+
+
+def amend_state(path: Path, values: Json) -> None:
+    """Change values of a checkpoint that this process has just written, atomically; raises OSError."""
+    state = json.loads((path / "state.json").read_text(encoding="utf-8"))
+    del state["checksum"]
+    _write_state(path, state | values)
 
 
 def list_resume_points(directory: Path) -> set[str]:

@@ -45,6 +45,7 @@ from slipstream.training.session.resumption import Resumption
 from slipstream.training.session.session import Session
 from slipstream.training.session.speed import choose_workers
 from slipstream.training.session.start import Start
+from slipstream.training.target_check import PAUSE_FRACTION, TargetCheck
 from slipstream.workers.job import Job
 
 START_SECONDS = 2.0  # of a call's start that do not count towards `limits.max_seconds`
@@ -122,10 +123,24 @@ class Segments:
             limit = session.context.run.limits.max_seconds or math.inf
             session.context.deadline = min(self.deadline, self.timeline.begun + limit + START_SECONDS)
             result, context = session.run(), session.context
+            if self._needs_target_check(context):
+                check = TargetCheck(context, result, lambda: bool(self.callbacks.progress.ending))
+                if check.confirm_target():
+                    return check.mark_solved(session.created)
+                if result.steps < context.run.total_steps and not (check.is_over or context.stop_reason):
+                    context.next_options = {}
+                    context.first_target_step = int((1 + PAUSE_FRACTION) * result.steps) + 1
             if context.next_options is None or self.callbacks.progress.ending:
                 return result
             self.resume(context.directory, context.objects, context.next_options, context)
             self.session.notebook = session.notebook
+            self.session.created = session.created
+            self.session.context.first_target_step = context.first_target_step
+
+    def _needs_target_check(self, context: Context) -> bool:
+        episodes = context.meter.episodes
+        is_unconfirmed = episodes.met_target is not None and episodes.solved_at is None
+        return is_unconfirmed and context.next_options is None and not self.callbacks.progress.ending
 
     def run_with_verdict(self) -> Result:
         """Run all segments, and then judge the policy."""

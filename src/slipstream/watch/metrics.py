@@ -61,6 +61,7 @@ class Episodes:
     count: int = 0
     lost: int = 0  # overwritten in a ring before this process looked
     heads: NDArray[np.int64] | None = None
+    met_target: tuple[int, float] | None = None  # the step and the `perf_counter` at which the mean has reached it
     solved_at: int | None = None
     solved_after: float | None = None  # seconds of perf_counter
     new_returns: list[float] = field(default_factory=list)
@@ -119,9 +120,9 @@ class Episodes:
                 self.returns.popleft()
                 self.lengths.popleft()
             full = len(self.returns) == self.window
-            is_reached = full and target is not None and self.solved_at is None and self.mean >= target
+            is_reached = full and target is not None and self.met_target is None and self.mean >= target
             if is_reached and (self.metrics is None or self.metrics.are_within_limits()):
-                self.solved_at, self.solved_after = int(steps), when
+                self.met_target = int(steps), when
 
     def get_agent_returns(self) -> dict[str, float]:
         """Mean return of each agent, in the last `window` episodes it took part in."""

@@ -12,9 +12,11 @@ import numpy as np
 from slipstream.assembly.run_parts import RunParts
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_to_dict
-from slipstream.config.run import Run, UserObjects
+from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.values import Json
+from slipstream.evaluation.matches.games import is_competitive
 from slipstream.migrations import FORMAT
+from slipstream.policies.policy import exists_once
 from slipstream.processes.supervisor import Supervisor
 from slipstream.store.checkpoint import Loaded, SavedPolicy
 from slipstream.store.counters import Counter
@@ -87,6 +89,7 @@ class Context:
         signals: the names of the stop signals that have arrived.
         stop_reason: why the segment ends before `total_steps`.
         next_options: the changes with which another segment is to follow.
+        first_target_step: before which the mean of training does not count, as fresh episodes have just missed it.
         deadline: the time of `read_clock` at which training ends.
         parts: the description of environment and network that is stored in parts.json.
         local_actor: takes the place of the actor, in a thread of this process.
@@ -106,6 +109,7 @@ class Context:
     signals: list[str] = field(default_factory=list)
     stop_reason: str | None = None
     next_options: Json | None = None
+    first_target_step: int = 0
     deadline: float = math.inf
     save_soon: bool = False
     ended: float | None = None
@@ -152,6 +156,14 @@ class Context:
         """Whether `limits.max_seconds` or the call's deadline is reached. A slow start leaves half of the former."""
         limit = self.run.limits.max_seconds
         return 0 < limit <= self.seconds or (read_clock() >= self.deadline and self.seconds >= limit / 2)
+
+    @property
+    def can_check_target(self) -> bool:
+        """Whether fresh episodes may be played unasked, and their return says how good a policy is."""
+        is_foreign = self.run.env == EXTERNAL or self.objects.stand_in is not None or self.local_actor is not None
+        if is_foreign or exists_once(self.run, self.objects) or self.parts.description is None:
+            return False
+        return not is_competitive(self.run, self.parts.description)
 
     @property
     def signal(self) -> str | None:

@@ -50,7 +50,7 @@ class Result:
         updates: optimizer steps so far.
         episodes: finished training episodes.
         mean_return: the mean over the last `target_window` training episodes; NaN if none has ended.
-        solved_at: the step at which that mean reached `target_return`, or None.
+        solved_at: the step at which that mean reached `target_return`, if fresh episodes confirmed it; else None.
         seconds: wall time of this call's training; of a time budget, all its time before the verdict.
         steps_per_second: environment steps of this call, divided by `seconds`.
         interrupted: the name of the signal that stopped the run, or None.

@@ -191,19 +191,20 @@ class Session:
     def _train(self) -> Result:
         """Poll until the end, then stop the workers and save."""
         context, episodes = self.context, self.context.meter.episodes
-        target = context.run.target_return if episodes.solved_at is None else None  # reached once, it stops no more
         failure: RunFailed | ConfigError | None = None
         raised: BaseException | None = None
         turn = False
         try:
-            turn = self._poll(target)
+            turn = self._poll()
         except (RunFailed, ConfigError) as e:
             failure = e
         except UserCodeRaised as e:
             raised = e.__cause__
         self.reporting.measure_memory()
         self.checkpointing.halt()
-        episodes.poll(context.store, target)
+        episodes.poll(context.store, self._get_target())
+        if episodes.met_target is not None and not context.can_check_target:
+            episodes.solved_at, episodes.solved_after = episodes.met_target
         if failure is not None and self.start.is_planned and not self._has_stepped():
             raise failure
         saved = self.checkpointing.save(patience=1.0 if context.signal else 3.0 if failure else 60.0)
@@ -217,21 +218,26 @@ class Session:
         self.reporting.publish(metrics, last=True)
         return self._conclude(saved, failure, raised)
 
-    def _poll(self, target: float | None) -> bool:
+    def _get_target(self) -> float | None:
+        """A target that has been reached once stops the run no more."""
+        context = self.context
+        is_due = context.steps >= min(context.first_target_step, context.run.total_steps)
+        return context.run.target_return if is_due and context.meter.episodes.solved_at is None else None
+
+    def _poll(self) -> bool:
         """The main loop; returns whether it ended to give a service its turn with the only environment."""
         context, run, episodes = self.context, self.context.run, self.context.meter.episodes
         while context.supervisor.busy:
             time.sleep(POLL_SECONDS)
             context.supervisor.check_workers()
-            episodes.poll(context.store, target)
+            episodes.poll(context.store, self._get_target())
             self.reporting.poll(self.checkpointing.saved)
             if self.checkpointing.is_due() and (path := self.checkpointing.pause_and_save()) is not None:
                 for service in context.services:
                     service.on_checkpoint(path)
             for service in context.services:
                 service.poll()
-            solved = target is not None and episodes.solved_at is not None
-            if context.signal or context.stop_reason or solved or context.is_out_of_time:
+            if context.signal or context.stop_reason or episodes.met_target or context.is_out_of_time:
                 break
             if run.exclusive and any(service.needs_turn() for service in context.services):
                 return True
