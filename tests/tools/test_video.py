@@ -193,7 +193,7 @@ def test_options_change_the_episodes(cartpole: Path, tmp_path: Path) -> None:
 def test_the_hidden_state_is_used_as_in_acting(tmp_path: Path) -> None:
     """A recurrent policy on an environment of ours, from a checkpoint."""
     run = tiny(tmp_path / "r", "slipstream/CartPoleHidden-v1", 400, net={"core": "lstm", "core_size": 8})
-    checkpoint = max((run / "checkpoints").iterdir())
+    checkpoint = max((run / "checkpoints").glob("[0-9]*"))
     video = ss.record_video(checkpoint)
     assert Path(str(video.file)).parent == run / "videos"
     assert len(mp4(str(video.file))[1]) == video.frames
