@@ -18,7 +18,7 @@ from unittest.mock import patch
 import gymnasium as gym
 
 import slipstream as ss
-from slipstream.training.session.peak import PeakPolicy
+from slipstream.training.answer.peak import PeakPolicy
 
 ENV = "CartPole-v1"
 TARGET = 475

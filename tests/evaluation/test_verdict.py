@@ -247,7 +247,7 @@ class Wearing(Match):
 
 @pytest.mark.slow
 def test_a_better_checkpoint_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("slipstream.training.session.peak._needs_peak", lambda context: False)  # else it is delivered
+    monkeypatch.setattr("slipstream.training.answer.peak._needs_peak", lambda context: False)  # else it is delivered
     options = {"env_kwargs": {"life": 1_000}, "evaluate_env_kwargs": {"life": 1e9}, "evaluate_every": 4_000}
     hyper = {"entropy": 0.3, "entropy_schedule": "constant"}
     verdict = train(Wearing, tmp_path, total_steps=30_000, copies=8, algo=hyper, **options).verdict

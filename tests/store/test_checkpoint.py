@@ -156,6 +156,7 @@ def test_a_missing_file_is_skipped(run, name):
     assert_passed_over(run, name)
 
 
+@pytest.mark.filterwarnings("ignore:skipped a damaged checkpoint")
 @settings(max_examples=150)
 @given(name=st.sampled_from(["store.safetensors", "state.json", "3.state"]), at=st.floats(0, 1), bit=st.integers(0, 7))
 def test_a_flipped_bit_is_found_wherever_it_is(run, name, at, bit):

@@ -20,6 +20,7 @@ from slipstream.evaluation.protocol.control import Control, run_control
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.recorder import record_plays
 from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
+from slipstream.evaluation.shared_draws import count_round_width, needs_several_rounds
 from slipstream.planning.learner_kind import find_learner
 from slipstream.store import delivery
 from slipstream.system.clock import read_clock
@@ -158,4 +159,7 @@ def open_validation(
     expected = max(episodes, processes * copies) * longest * step_seconds
     seconds = min(seconds, SLOWNESS * expected + OPENING_SECONDS)
     planned = ValidationSet(run.seed if seed is None else seed, episodes, processes, copies, max_steps, seconds)
-    return Validation(widest.run, widest.objects, planned, should_stop)
+    validation = Validation(widest.run, widest.objects, planned, should_stop)
+    if needs_several_rounds(run, finished.objects):
+        validation.scheduler = replace(validation.scheduler, width=count_round_width(episodes))
+    return validation

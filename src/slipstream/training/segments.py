@@ -36,6 +36,8 @@ from slipstream.processes.launcher import Launcher
 from slipstream.processes.simulator_pool import close_pool, find_open_pool, find_other_nodes, open_pool
 from slipstream.store import checkpoint
 from slipstream.training.answer.conclusion import add_verdict, count_trained_steps
+from slipstream.training.answer.peak import PeakPolicy
+from slipstream.training.answer.target_check import PAUSE_FRACTION, TargetCheck
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.autoscaler import explain_shortage, grow_cluster
 from slipstream.training.cluster.connection import connect, count_node_cores, count_required_gpus
@@ -45,7 +47,6 @@ from slipstream.training.session.resumption import Resumption
 from slipstream.training.session.session import Session
 from slipstream.training.session.speed import choose_workers
 from slipstream.training.session.start import Start
-from slipstream.training.target_check import PAUSE_FRACTION, TargetCheck
 from slipstream.workers.job import Job
 
 START_SECONDS = 2.0  # of a call's start that do not count towards `limits.max_seconds`
@@ -75,7 +76,7 @@ class Segments:
     def start(self, run: Run, objects: UserObjects, directory: Path, plan: Plan | None = None) -> Segments:
         """Open a new run."""
         context = Context(run, objects, directory, first_step=run.first_step, facts=plan.facts if plan else None)
-        self.session = Session(Start(context, plan), self.show, self.launcher, [self.callbacks])
+        self.session = Session(Start(context, plan), self.show, self.launcher, [PeakPolicy(), self.callbacks])
         self.callbacks.bind(context)
         return self
 
@@ -100,7 +101,7 @@ class Segments:
         if previous is not None:
             context.seconds_before, context.first_step, previous.previous = previous.seconds, previous.first_step, None
         start = Resumption(context, loaded, list_differences(old, new))
-        self.session = Session(start, self.show, self.launcher, [self.callbacks])
+        self.session = Session(start, self.show, self.launcher, [PeakPolicy(), self.callbacks])
         self.callbacks.bind(context)
         return self
 
@@ -123,7 +124,7 @@ class Segments:
             limit = session.context.run.limits.max_seconds or math.inf
             session.context.deadline = min(self.deadline, self.timeline.begun + limit + START_SECONDS)
             result, context = session.run(), session.context
-            if self._needs_target_check(context):
+            if context.meter.episodes.met_target is not None and context.next_options is None:
                 check = TargetCheck(context, result, lambda: bool(self.callbacks.progress.ending))
                 if check.confirm_target():
                     return check.mark_solved(session.created)
@@ -136,11 +137,6 @@ class Segments:
             self.session.notebook = session.notebook
             self.session.created = session.created
             self.session.context.first_target_step = context.first_target_step
-
-    def _needs_target_check(self, context: Context) -> bool:
-        episodes = context.meter.episodes
-        is_unconfirmed = episodes.met_target is not None and episodes.solved_at is None
-        return is_unconfirmed and context.next_options is None and not self.callbacks.progress.ending
 
     def run_with_verdict(self) -> Result:
         """Run all segments, and then judge the policy."""

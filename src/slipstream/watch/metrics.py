@@ -63,7 +63,6 @@ class Episodes:
     heads: NDArray[np.int64] | None = None
     met_target: tuple[int, float] | None = None  # the step and the `perf_counter` at which the mean has reached it
     solved_at: int | None = None
-    solved_after: float | None = None  # seconds of perf_counter
     new_returns: list[float] = field(default_factory=list)
     new_lengths: list[int] = field(default_factory=list)
     new_of: dict[int, list[float]] = field(default_factory=dict)  # returns of each worker's

@@ -12,11 +12,9 @@ import numpy as np
 from slipstream.assembly.run_parts import RunParts
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_to_dict
-from slipstream.config.run import EXTERNAL, Run, UserObjects
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
-from slipstream.evaluation.matches.games import is_competitive
 from slipstream.migrations import FORMAT
-from slipstream.policies.policy import exists_once
 from slipstream.processes.supervisor import Supervisor
 from slipstream.store.checkpoint import Loaded, SavedPolicy
 from slipstream.store.counters import Counter
@@ -156,14 +154,6 @@ class Context:
         """Whether `limits.max_seconds` or the call's deadline is reached. A slow start leaves half of the former."""
         limit = self.run.limits.max_seconds
         return 0 < limit <= self.seconds or (read_clock() >= self.deadline and self.seconds >= limit / 2)
-
-    @property
-    def can_check_target(self) -> bool:
-        """Whether fresh episodes may be played unasked, and their return says how good a policy is."""
-        is_foreign = self.run.env == EXTERNAL or self.objects.stand_in is not None or self.local_actor is not None
-        if is_foreign or exists_once(self.run, self.objects) or self.parts.description is None:
-            return False
-        return not is_competitive(self.run, self.parts.description)
 
     @property
     def signal(self) -> str | None:

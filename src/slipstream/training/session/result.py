@@ -112,8 +112,8 @@ def from_summary(summary: Json, objects: UserObjects, interrupted: str | None = 
     )
 
 
-def summarize(context: Context, started: float, peak_memory: float) -> Result:
-    """Write the summary of a segment that has ended; `started` is the `perf_counter` of its creation."""
+def summarize(context: Context, peak_memory: float) -> Result:
+    """Write the summary of a segment that has ended."""
     run, episodes, seconds = context.run, context.meter.episodes, context.seconds
     version, steps = context.store.progress()
     summary = {
@@ -131,7 +131,7 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
         "mean_return": episodes.mean if episodes.returns else None,
         "episodes_in_mean": len(episodes.returns),
         "solved_at": episodes.solved_at,
-        "seconds_to_solved": None if episodes.solved_after is None else episodes.solved_after - started,
+        "seconds_to_solved": None,  # until the target is confirmed
         "seconds": seconds,
         "steps_per_second": (steps - context.first_step) / seconds,
         "peak_memory_mib": round(peak_memory, 1),

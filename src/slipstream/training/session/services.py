@@ -19,7 +19,6 @@ from slipstream.training.cluster.jobs import ClusterJobs
 from slipstream.training.cluster.pool import open_cluster_pool
 from slipstream.training.session.context import Context, Service
 from slipstream.training.session.match_progress import MatchProgress
-from slipstream.training.session.peak import PeakPolicy
 from slipstream.training.session.periodic_eval import PeriodicEvaluation
 from slipstream.training.session.periodic_video import PeriodicVideo
 from slipstream.training.session.plan_alarm import PlanAlarm
@@ -49,7 +48,7 @@ def make_services(run: Run) -> list[Service]:
         kinds.append(ClusterWatch)
     for feature in list_features(run):
         kinds += feature.list_services()
-    kinds += [PeakPolicy, NoProgressAlarm, EarlyEndAlarm, PlanAlarm]
+    kinds += [NoProgressAlarm, EarlyEndAlarm, PlanAlarm]
     kinds.append(PeriodicEvaluation if run.evaluate_every else MatchProgress)
     if run.watch.video_every:
         kinds.append(PeriodicVideo)

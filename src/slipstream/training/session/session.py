@@ -203,8 +203,6 @@ class Session:
         self.reporting.measure_memory()
         self.checkpointing.halt()
         episodes.poll(context.store, self._get_target())
-        if episodes.met_target is not None and not context.can_check_target:
-            episodes.solved_at, episodes.solved_after = episodes.met_target
         if failure is not None and self.start.is_planned and not self._has_stepped():
             raise failure
         saved = self.checkpointing.save(patience=1.0 if context.signal else 3.0 if failure else 60.0)
@@ -268,7 +266,7 @@ class Session:
             cause = failure.args[0]  # its type may add advice
             text = f"{cause}\nTrained weights are kept in {saved}.{replay}" if saved else cause
             raise type(failure)(text) from failure
-        result = summarize(context, self.created, self.reporting.usage.peak)
+        result = summarize(context, self.reporting.usage.peak)
         if context.signal:
             context.log("info", f"stopped by {context.signal}")
             rest = f"; {resume}" if saved else f", which could not be saved; {resume} from the checkpoint before it"

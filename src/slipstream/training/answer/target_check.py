@@ -10,12 +10,16 @@ from statistics import fmean, stdev
 
 from slipstream.config.files import write_file
 from slipstream.config.metrics import read_yardstick
+from slipstream.config.run import EXTERNAL
 from slipstream.errors import Interrupted, SlipstreamError, format_one_line, quote_shell_word
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import DETERMINISTIC, SAMPLED, list_own_players
+from slipstream.evaluation.matches.games import is_competitive
 from slipstream.evaluation.players import MakePlayer
+from slipstream.evaluation.shared_draws import keep_independent
 from slipstream.evaluation.validation import open_validation
 from slipstream.planning.learner_kind import find_learner
+from slipstream.policies.policy import exists_once
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.system.clock import read_clock
@@ -54,6 +58,10 @@ class TargetCheck:
 
     def confirm_target(self) -> bool:
         """Tell whether the last policy has reached the target; raises Interrupted after a signal."""
+        if not _can_check(self.context):  # the mean of training is then all that is known
+            return True
+        if self.is_over:
+            return False
         directory = self.context.directory
         with hold_directory(directory), catch_stop_signals() as self.signals:
             try:
@@ -97,7 +105,7 @@ class TargetCheck:
             validation = open_validation(finished, count, self.deadline - read_clock(), lambda: self.is_over)
             episodes = validation.play(make)
             is_whole = len(episodes) >= validation.episodes.episodes
-            low, high = bound_return(episodes)
+            low, high = _bound_return(keep_independent({"": episodes}, [""])[""])
             if not is_whole or high < self.target:
                 return False
             if low >= self.target and not measure_violation(read_yardstick(finished.run), episodes):
@@ -105,7 +113,16 @@ class TargetCheck:
         return False
 
 
-def bound_return(episodes: list[PlayedEpisode]) -> tuple[float, float]:
+def _can_check(context: Context) -> bool:
+    """Tell whether fresh episodes may be played unasked, and their return says how good a policy is."""
+    run = context.run
+    is_foreign = run.env == EXTERNAL or context.objects.stand_in is not None or context.local_actor is not None
+    if is_foreign or exists_once(run, context.objects) or context.parts.description is None:
+        return False
+    return not is_competitive(run, context.parts.description)
+
+
+def _bound_return(episodes: list[PlayedEpisode]) -> tuple[float, float]:
     """Return an interval of the mean return. A policy under which the environment fails often has none."""
     returns = list_returns(episodes)
     if not returns:
