@@ -95,7 +95,7 @@ class Learning:
                 )
             except BaseException as e:
                 if progress.context.ended is not None and checkpoint.list_checkpoints(progress.directory):
-                    model.result = summarize(progress.context, 0.0, 0.0)
+                    model.result = summarize(progress.context, 0.0)
                 if isinstance(e, Interrupted) and progress.context.signal == "SIGINT":
                     raise StoppedByUser(str(e)) from None
                 raise
