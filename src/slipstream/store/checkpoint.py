@@ -10,6 +10,7 @@ import json
 import os
 import re
 import shutil
+import warnings
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -35,10 +36,10 @@ from slipstream.system.files import remove_file, replace_path, sync_directory
 Arrays = dict[str, Array]
 BEST = "best"  # among the checkpoints: the policy of the best evaluation
 CLONE = "clone"  # likewise the clone of a controller or a log
-PEAK = "peak"  # likewise the policy with the highest returns in the training of a clone
+PEAK = "peak"  # likewise the policy with the highest returns in training
 VIDEO_POLICY = "filmed.safetensors"  # the policy of the video that is being recorded
 KEPT_POLICY = re.compile(
-    r"checkpoints/(best(-until-\d+)?|clone|peak|filmed\.safetensors)|pool/\d+\.safetensors"
+    r"checkpoints/((best|peak)(-until-\d+)?|clone|filmed\.safetensors)|pool/\d+\.safetensors"
     r"|proof/policy(-\d+)*\.safetensors"
 )
 # The options that may be imported.
@@ -102,8 +103,7 @@ def save_checkpoint(
         files = {f.name: _compute_digest(f.read_bytes()) for f in sorted(temporary.iterdir())}
         header = {h.name.lower(): int(slot.header[h]) for h in Header if h is not Header.CHECKSUM}
         whole = {"format": FORMAT, **header, **state, "files": files}
-        whole["checksum"] = _compute_digest(json.dumps(whole).encode())
-        write_file(temporary / "state.json", json.dumps(whole, indent=1).encode())
+        _write_state(temporary, whole)
         sync_directory(temporary)
         final = room / name
         replace_path(temporary, final)
@@ -119,6 +119,18 @@ def save_checkpoint(
         if old.name not in needed:
             shutil.rmtree(old, ignore_errors=True)
     return final
+
+
+def _write_state(path: Path, state: Json) -> None:
+    sealed = state | {"checksum": _compute_digest(json.dumps(state).encode())}
+    write_file(path / "state.json", json.dumps(sealed, indent=1).encode())
+
+
+def amend_state(path: Path, values: Json) -> None:
+    """Change values of a checkpoint that this process has just written, atomically; raises OSError."""
+    state = json.loads((path / "state.json").read_text(encoding="utf-8"))
+    del state["checksum"]
+    _write_state(path, state | values)
 
 
 def list_resume_points(directory: Path) -> set[str]:
@@ -343,7 +355,7 @@ def find_run_directory(path: Path) -> Path:
 
 
 def load_newest(directory: Path) -> Loaded:
-    """Load the newest intact checkpoint, skipping damaged ones.
+    """Load the newest intact checkpoint, and warn of each damaged one that it replaces.
 
     Raises:
         ConfigError: there is none.
@@ -355,7 +367,11 @@ def load_newest(directory: Path) -> Loaded:
         except ConfigError as e:
             problems.append((path, str(e)))
         else:
-            loaded.passed_over = problems
+            # A live run may have removed one while it was being read.
+            loaded.passed_over = [(damaged, why) for damaged, why in problems if damaged.exists()]
+            for _, why in loaded.passed_over:
+                text = f"skipped a damaged checkpoint ({why}); that of step {loaded.state['steps']:,} takes its place"
+                warnings.warn(text, stacklevel=1)  # from one line, so that a command shows it once
             return loaded
     why = f": {'; '.join(text for _, text in problems)}" if problems else ""
     what = "no whole checkpoint" if directory.is_dir() else "no such run directory"

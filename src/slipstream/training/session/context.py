@@ -87,6 +87,7 @@ class Context:
         signals: the names of the stop signals that have arrived.
         stop_reason: why the segment ends before `total_steps`.
         next_options: the changes with which another segment is to follow.
+        first_target_step: before which the mean of training does not count, as fresh episodes have just missed it.
         deadline: the time of `read_clock` at which training ends.
         parts: the description of environment and network that is stored in parts.json.
         local_actor: takes the place of the actor, in a thread of this process.
@@ -106,6 +107,7 @@ class Context:
     signals: list[str] = field(default_factory=list)
     stop_reason: str | None = None
     next_options: Json | None = None
+    first_target_step: int = 0
     deadline: float = math.inf
     save_soon: bool = False
     ended: float | None = None
