@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.assembly.user_objects import (
-    check_truth_values,
     collect_user_objects,
     drop_foreign_arguments,
     override_env_kwargs,
@@ -157,7 +156,6 @@ def enter_subject(
             raise ConfigError("env: a controller has no environment of its own; give env= in Python, or --env")
         objects = collect_user_objects(env, None, env_kwargs)
         name = registry.find(str(env)) if objects.env is None else registry.get_env_name(objects.env)
-        check_truth_values(objects.env or name, env_kwargs)
         run = run_from_dict({"env": name, "env_kwargs": env_kwargs or {}, "workers": 1, "copies": 1})
         return _enter_controller(subject, separate_large_arguments(run, objects), objects)
     if not isinstance(subject, Policy):
