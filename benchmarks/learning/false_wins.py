@@ -23,6 +23,7 @@ from slipstream.verdict.statistics.claims import Checks
 
 TESTS = 6
 GAIN = 4.0  # standard errors
+CLEAR_GAIN = 8.0
 HORIZON = 100
 PID = PlayerId(Role.BASE, "the controller PID")
 
@@ -67,7 +68,11 @@ KINDS = {
 }
 LIMITS = {
     "3 scenarios": Kind(3),
+    "3, skewed leads": Kind(3, is_skewed=True),
+    "6, skewed leads": Kind(6, is_skewed=True),
+    "6, skewed leads over a constant return": Kind(6, spread=0.0, is_skewed=True),
     "12, skewed leads": Kind(12, is_skewed=True),
+    "24, skewed leads": Kind(24, is_skewed=True),
     "52, skewed leads": Kind(52, is_skewed=True),
 }
 
@@ -134,10 +139,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--runs", type=int, default=2_000)
     runs = parser.parse_args().runs
-    print(f"| list | false wins in {TESTS} tests | wins with a gain of {GAIN:g} standard errors |\n| --- | --- | --- |")
+    print(f"| list | false wins in {TESTS} tests | wins with a gain of {GAIN:g} standard errors | of {CLEAR_GAIN:g} |")
+    print("| --- | --- | --- | --- |")
     for name, kind in (KINDS | LIMITS).items():
-        rates = measure_wins(kind, 0.0, TESTS, runs), measure_wins(kind, GAIN, 1, runs)
-        print(f"| {name} | {100 * rates[0]:.1f} % | {100 * rates[1]:.1f} % |", flush=True)
+        rates = [measure_wins(kind, 0.0, TESTS, runs)]
+        rates += [measure_wins(kind, gain, 1, runs) for gain in (GAIN, CLEAR_GAIN)]
+        print(f"| {name} |", *(f"{100 * rate:.1f} % |" for rate in rates), flush=True)
 
 
 if __name__ == "__main__":

@@ -23,6 +23,7 @@ from slipstream.verdict.statistics.repeats import count_distinct
 MIN_EPISODES = 3  # or scenarios, of a player that is called better
 MIN_EQUAL_EPISODES = 6  # that show an environment to have only one; a choice of two gives so many once in 32 times
 TOLERATED_FAILURES = 0.01  # as a fraction of the episodes; a simulator may fail under any player
+SKEWED_LEAD_RATE = 1 - 1 / math.e  # of positive leads without a gain, if they are 1 minus an exponential variable
 NO_TEST = "these episodes were no test"
 UNFINISHED = "the time ended within an episode that was far longer than the others"
 CUT = "episodes were cut before their end"
@@ -32,7 +33,7 @@ CHANGED = "the episodes have changed the controller, and no time was left to giv
 PART_OF_LIST = "the time allowed only a part of the scenarios"
 FEW_SCENARIOS = "the episodes repeat too few scenarios"
 FAILED = "the environment has failed in some episodes"
-SKEWED = "its worst episodes suggest rare losses that so few have missed"
+SKEWED = "so few episodes may have missed rare, large losses"
 REPEATED = "a repeated test of the same data needs more evidence"
 TWO_CHALLENGERS = "both a network and the tuned controller could win, so each needs more evidence"
 NEGLIGIBLE = "so small a gain is not worth a network"
@@ -258,6 +259,9 @@ def _wins_without_duplicates(evidence: Evidence) -> bool:
 
 def _is_sound_win(difference: Difference, tail: float) -> bool:
     if not difference.bears_skew:  # then only the order of the returns can decide
+        is_diverged = difference.interval.low <= 0
+        if not is_diverged and SKEWED_LEAD_RATE**difference.samples > tail:
+            difference = replace(difference, separation=0)
         difference = replace(difference, interval=replace(difference.interval, low=-math.inf))
     return _read_outcome(difference, False, tail) == "better"
 

@@ -23,7 +23,10 @@ MIN_TAIL_RESAMPLES = 10  # that fall into a tail
 MAX_RESAMPLES = 100_000
 WEIGHTS_AT_ONCE = 250_000  # bounds the memory for many values
 BISECTIONS = 40
-SKEW_FACTOR = 1.5  # a sample whose mean is too high has also missed some of the skewness
+# A sample whose mean is too high has also missed some of the skewness. Both tables are by the number of values, and
+# are the least that keep the false wins of `benchmarks.learning.false_wins` below 5 %.
+UNSEEN_SKEWNESS = {3: 1.8, 4: 2.2, 6: 2.4, 8: 2.1, 12: 1.5, 16: 1.1, 20: 0.6, 30: 0.0}
+SKEW_FACTORS = {30: 2.5, 60: 1.5}
 QUADRATURE_POINTS = 20_000
 # A gap is far if it exceeds both: standard errors, and this fraction of the larger return.
 MIN_GAP_ERRORS, MIN_GAP_FRACTION = 4.0, 0.25
@@ -97,14 +100,23 @@ def estimate_mean(
 
 
 def bound_skewed_mean(values: Sequence[float], tail: float) -> float:
-    """Lower Student's bound for a negative skewness g by the Cornish-Fisher term |g| (2t² + 1) / 6√n."""
+    """Lower Student's bound by the Cornish-Fisher term g (2t² + 1) / 6√n, for the skewness -g that is plausible.
+
+    A few values may look symmetric only because they lack the rare low ones.
+    """
     interval = estimate_mean(values, tail=tail)
     if min(values) == max(values):
         return interval.low
     deviation = float(np.std(values, ddof=1))
     skewness = float(np.mean(((np.asarray(values) - interval.mean) / deviation) ** 3))
     quantile = find_student_quantile(len(values) - 1, tail)
-    return interval.low + SKEW_FACTOR * min(0.0, skewness) * (2 * quantile**2 + 1) * deviation / (6 * len(values))
+    count = len(values)
+    allowance = max(0.0, _interpolate(UNSEEN_SKEWNESS, count) - _interpolate(SKEW_FACTORS, count) * skewness)
+    return interval.low - allowance * (2 * quantile**2 + 1) * deviation / (6 * count)
+
+
+def _interpolate(table: dict[int, float], count: int) -> float:
+    return float(np.interp(count, list(table), list(table.values())))
 
 
 def _sample_gaffke_bound(values: Sequence[float], bound: float, quantile: float) -> float:
