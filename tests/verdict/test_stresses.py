@@ -14,7 +14,7 @@ from slipstream.config.metrics import normalize_constraints
 from slipstream.errors import ConfigError
 from slipstream.verdict.decide import decide
 from slipstream.verdict.metrics import Constraint, Yardstick
-from slipstream.verdict.perturbations import UNCHANGED, Stress
+from slipstream.verdict.perturbations import UNCHANGED, Stress, is_asked, list_stresses
 from slipstream.verdict.record import FINAL, PROOF, TUNED, PlayerId, TestRecord
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.stored_form import decode, encode
@@ -163,7 +163,8 @@ def test_a_limit_is_survived_only_where_it_is_shown_and_a_loss_hides_no_violatio
 def test_a_win_by_feasibility_has_its_limit_stressed_and_not_its_return(at_end: float, outcome: str) -> None:
     record = cost(1, -5, of_controller=9, robust=RANGES)
     _, verdict = judge_case(Case(add_stresses(record, {DELAY: cost(at_end, -7, of_controller=9)})))
-    assert (verdict.outcome, [each.outcome for each in verdict.stresses]) == ("won", [outcome])
+    assert [each.outcome for each in verdict.stresses] == [outcome]
+    assert verdict.outcome == ("won" if outcome == "survived" else "lost")
     assert "still beats" not in str(verdict)
     assert decide(add_stresses(record, {DELAY: None})).outcome.word == "undecided"
 
@@ -179,12 +180,29 @@ def test_a_loss_to_the_second_controller_is_named_and_costs_a_robust_win_but_not
     assert f"worse than {MPC.name} with one step of delay" in verdict.outcome_reason
 
 
-def test_noise_that_a_controller_escapes_is_not_tested() -> None:
-    noisy = change_episodes(lead(5), PID, slice(1), checksum=-1)
-    record = add_stresses(lead(5), {NOISE: noisy})
-    assert decide(record).findings.stresses[0].outcome == "survived"
-    escaping = replace(record, labels=replace(record.labels, reads_environment=True))
-    assert decide(escaping).findings.stresses[0].outcome == "not tested"
+def test_noise_that_changes_only_the_observations_is_not_tested() -> None:
+    changed = change_episodes(lead(5), PID, slice(1), checksum=-1)
+    record = add_stresses(lead(5), {NOISE: changed, DELAY: changed})
+    assert [each.outcome for each in decide(record).findings.stresses] == ["not tested", "survived"]
+
+
+@pytest.mark.parametrize(("amount", "outcome"), [(1, "not tested"), (2, "survived"), (30, "infeasible")])
+def test_a_stress_that_changes_only_a_metric_is_judged_by_it(amount: float, outcome: str) -> None:
+    assert decide(add_stresses(cost(1), {NOISE: cost(amount)})).findings.stresses[0].outcome == outcome
+
+
+@pytest.mark.parametrize("stress", [UNCHANGED, DELAY])
+def test_a_violation_within_the_ranges_withdraws_the_win(stress: Stress) -> None:
+    won = decide(add_stresses(cost(1, robust=RANGES), {stress: cost(2)}))
+    _, verdict = judge_case(Case(add_stresses(cost(1, robust=RANGES), {stress: cost(30)}), won))
+    assert (won.outcome.word, verdict.outcome, verdict.delivery) == ("won", "lost", "controller")
+    assert f"violates a limit {stress}" in verdict.outcome_reason
+
+
+def test_limits_are_tested_within_their_ranges() -> None:
+    ranges = {"env_kwargs.mass": (1.0, 2.0), "delay": (0, 1), "gain": (0.8, 1.25)}
+    assert set(list_stresses(ranges, True, True)) - set(list_stresses(ranges, True)) == {Stress("env_kwargs.mass", 1.5)}
+    assert [is_asked(Stress("gain", size), ranges, True) for size in (1.1, 1.5)] == [True, False]
 
 
 def test_the_repeats_of_few_listed_scenarios_are_little_evidence() -> None:

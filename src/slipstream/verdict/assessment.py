@@ -135,7 +135,6 @@ class Assessment:
             record.checks,
             record.yardstick,
             compares_returns=first in beaten,
-            reads_environment=record.labels.reads_environment,
         )
         further = {}
         for other in beaten[first in beaten :]:

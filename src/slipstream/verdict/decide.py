@@ -96,6 +96,8 @@ def decide_outcome(findings: Findings) -> Outcome:
     if findings.defeats:
         return Outcome("lost", Ground.WORSE, tuple(findings.defeats))
     for opponent, lost in findings.lost_stresses.items():
+        if any(each.outcome == "infeasible" for each in lost):
+            return Outcome("lost", Ground.VIOLATES_UNDER_STRESS)
         if opponent is None or not lost[0].compares_returns:
             return Outcome("lost", Ground.FAILS_UNDER_STRESS)
         return Outcome("lost", Ground.WORSE_UNDER_STRESS, (opponent,))

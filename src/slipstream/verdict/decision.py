@@ -123,15 +123,15 @@ class Findings:
         """All its results under stress. Without an opponent, those of its limits have the key None."""
         return dict([(next(iter(self.opponents), None), self.stresses), *self.further_stresses.items()])
 
-    def select_deciding(self, outcome: StressOutcome) -> dict[PlayerId | None, list[StressResult]]:
-        """Select the deciding results that have an outcome. Those against the tuned controller only inform."""
-        found = {player: select_results(own, outcome) for player, own in self.stresses_by_opponent.items()}
+    def select_deciding(self, *outcomes: StressOutcome) -> dict[PlayerId | None, list[StressResult]]:
+        """Select the deciding results with these outcomes. Those against the tuned controller only inform."""
+        found = {player: select_results(own, *outcomes) for player, own in self.stresses_by_opponent.items()}
         return {player: own for player, own in found.items() if own and self.is_robust and player != TUNED}
 
     @property
     def lost_stresses(self) -> dict[PlayerId | None, list[StressResult]]:
-        """The losses that cost it its win."""
-        return self.select_deciding("lost")
+        """The losses and the violations that cost it its win."""
+        return self.select_deciding("lost", "infeasible")
 
     @property
     def unplayed_stresses(self) -> dict[PlayerId | None, list[StressResult]]:
@@ -167,6 +167,7 @@ class Ground(StrEnum):
     WORSE = auto()
     WORSE_UNDER_STRESS = auto()
     FAILS_UNDER_STRESS = auto()
+    VIOLATES_UNDER_STRESS = auto()
     STRESS_NOT_PLAYED = auto()
     LIMITS_NOT_SHOWN = auto()
     FAILURES = auto()

@@ -102,8 +102,32 @@ def list_ends(ranges: Ranges) -> list[Stress]:
     return list(dict.fromkeys(ends))
 
 
-def list_stresses(robust: Ranges, is_wanted: bool) -> list[Stress]:
-    """List the stresses of a verdict with the options `robust` and `stress`, whatever its spaces and its players."""
-    if robust:
-        return [UNCHANGED, *list_ends(robust)]
-    return list_ends(USUAL_RANGES) if is_wanted else []
+def list_middles(ranges: Ranges) -> list[Stress]:
+    """List the middle of each range in which neither an end nor the unchanged plant stands for it."""
+    middles = []
+    for name, (low, high) in ranges.items():
+        neutral = get_neutral_size(name)
+        is_whole = isinstance(low, int) and isinstance(high, int)
+        middle = (low + high) // 2 if is_whole else (low + high) / 2
+        if low < middle and (neutral is None or not low < neutral < high):
+            middles.append(Stress(name, middle))
+    return middles
+
+
+def list_stresses(robust: Ranges, is_wanted: bool, has_limits: bool = False) -> list[Stress]:
+    """List the stresses of a verdict with the options `robust` and `stress`, whatever its spaces and its players.
+
+    A cost may peak within a range, as at a resonance, so limits are also tested in its middle.
+    """
+    if not robust:
+        return list_ends(USUAL_RANGES) if is_wanted else []
+    middles = list_middles(robust) if has_limits else []
+    return [UNCHANGED, *list_ends(robust), *middles]
+
+
+def is_asked(stress: Stress, robust: Ranges, is_wanted: bool) -> bool:
+    """Tell whether a verdict answers for a stress: one that it plays, or any within the ranges of `robust`."""
+    if stress.name in robust:
+        low, high = robust[stress.name]
+        return low <= stress.size <= high
+    return stress in list_stresses(robust, is_wanted)

@@ -35,7 +35,6 @@ class StressJudge:
         theirs: None if the user has named no player.
         yardstick: its limits must hold too.
         compares_returns: the policy is said to have the higher return. Otherwise only its limits are in question.
-        reads_environment: a controller does, so an error of the sensors may not reach it.
     """
 
     ours: Play
@@ -43,7 +42,6 @@ class StressJudge:
     checks: Checks
     yardstick: Yardstick = field(default_factory=Yardstick)
     compares_returns: bool = True
-    reads_environment: bool = False
 
     def decide(self, stress: Stress) -> StressResult:
         """The rare catastrophes of training are left to the verdict."""
@@ -134,7 +132,10 @@ class StressJudge:
         return result
 
     def _has_changed_nothing(self, stress: Stress, played: int) -> bool:
-        """A network rounds differently in another batch, so only its returns are compared."""
+        """A network rounds differently in another batch, so only its returns and its metrics are compared.
+
+        An error of the sensors changes the observations even where no player reads them, so those show nothing.
+        """
         if stress == UNCHANGED:
             return False
         plays = [self.ours] if self.theirs is None or not self.compares_returns else [self.ours, self.theirs]
@@ -142,7 +143,7 @@ class StressJudge:
             return True
         if not all(_repeats_unchanged_plant(play, stress, is_exact=False) for play in plays):
             return False
-        if self.reads_environment and meets_sensors([stress]):
+        if meets_sensors([stress]):
             return True
         return _repeats_unchanged_plant(self.theirs or self.ours, stress, is_exact=True)
 
@@ -156,7 +157,18 @@ def _repeats_unchanged_plant(play: Play, stress: Stress, is_exact: bool) -> bool
     pairs = list(zip(play.stressed.get(stress, Play()).episodes, unchanged.episodes, strict=False))
     if is_exact:
         return bool(pairs) and all(first.checksum == second.checksum for first, second in pairs)
-    return bool(pairs) and all(math.isclose(first.total, second.total, rel_tol=SAME_RETURN) for first, second in pairs)
+    return bool(pairs) and all(_have_same_figures(first, second) for first, second in pairs)
+
+
+def _have_same_figures(first: PlayedEpisode, second: PlayedEpisode) -> bool:
+    figures = [(value, second.metrics.get(name)) for name, value in first.metrics.items()]
+    return all(_is_same_figure(*pair) for pair in [(first.total, second.total), *figures])
+
+
+def _is_same_figure(first: float | None, second: float | None) -> bool:
+    if first is None or second is None:
+        return first is second
+    return math.isclose(first, second, rel_tol=SAME_RETURN) or (math.isnan(first) and math.isnan(second))
 
 
 def _weigh_evidence(result: StressResult, played: list[PlayedEpisode]) -> StressResult:

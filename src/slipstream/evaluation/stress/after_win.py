@@ -35,7 +35,7 @@ def count_run_stresses(run: Run, facts: Facts | None, control: Control | None) -
         return 0
     has_actuators = facts is not None and facts.actions == "gaussian" and facts.has_plain_actions
     return (
-        len(list_stresses(run.robust, run.stress))
+        len(list_stresses(run.robust, run.stress, bool(run.constraints)))
         if run.robust or (has_actuators and (has_controller or run.constraints))
         else 0
     )
@@ -45,7 +45,9 @@ def plan_stresses(finished: FinishedRun, record: TestRecord) -> tuple[Stress, ..
     """Return `TestRecord.stresses`."""
     run = finished.run
     env = finished.env
-    stresses = list_stresses(run.robust, run.stress) if record.opponents or run.constraints else []
+    if not (record.opponents or run.constraints):
+        return ()
+    stresses = list_stresses(run.robust, run.stress, bool(run.constraints))
     if run.robust or not stresses:
         return tuple(stresses)
     assert env is not None

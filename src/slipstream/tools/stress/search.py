@@ -229,7 +229,6 @@ class _Search:
             self.test.list_checks(self.names),
             read_yardstick(finished.run),
             compares_returns=bool(self.other),
-            reads_environment=finished.reads_environment,
         )
         if judge.theirs is None or judge.decide(UNCHANGED).outcome in HELD:
             return judge
