@@ -85,7 +85,7 @@ def test_a_lead_in_every_episode_is_not_enough_if_it_is_negligible() -> None:
 
 
 def test_two_challengers_share_the_chance_of_a_false_win() -> None:
-    narrow = 0.72  # above the 95 % interval's 0.66, and below the 97.5 % interval's 0.78
+    narrow = 1.0  # above the bound of one challenger, 0.93, and below that of two, 1.14
     assert decide(make_record({FINAL: narrow, PID: 0})).delivery.policy == "final"
     decision = decide(make_test(narrow, -3))
     assert decision.delivery.policy == "controller"

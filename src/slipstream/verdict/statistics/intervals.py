@@ -25,7 +25,7 @@ WEIGHTS_AT_ONCE = 250_000  # bounds the memory for many values
 BISECTIONS = 40
 # A sample whose mean is too high has also missed some of the skewness. Both tables are by the number of values, and
 # are the least that keep the false wins of `benchmarks.learning.false_wins` below 5 %.
-UNSEEN_SKEWNESS = {3: 1.8, 4: 2.2, 6: 2.4, 8: 2.1, 12: 1.5, 16: 1.1, 20: 0.6, 30: 0.0}
+UNSEEN_SKEWNESS = {3: 1.8, 4: 2.2, 6: 2.4, 8: 2.2, 12: 1.7, 16: 1.2, 20: 0.6, 30: 0.0}
 SKEW_FACTORS = {30: 2.5, 60: 1.5}
 QUADRATURE_POINTS = 20_000
 # A gap is far if it exceeds both: standard errors, and this fraction of the larger return.
