@@ -14,15 +14,19 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 MUTATIONS = {
-    "a higher mean replaces the controller": ("decision", "[BASE].is_won", "[BASE].difference > 0"),
-    "an infeasible policy replaces it": ("decision", " or self.feasible is False", ""),
-    "an infeasible controller stays": ("decision", " or BASE in self.infeasible", ""),
+    "a higher mean replaces the controller": (
+        "decision",
+        'comparison.outcome == "better"',
+        "comparison.difference > 0",
+    ),
+    "an infeasible policy replaces it": ("decision", "if findings.feasible is False", "if False"),
+    "an infeasible controller stays": ("decision", "elif player not in findings.infeasible", "else"),
     "a suspended proof is delivered": ("decide", " or settled.proof.is_suspended", ""),
     "tests are not counted": ("decide", "get(scenario, 0) + 1", "get(scenario, 1)"),
     "a proof holds for any data": ("choice", " and proof.conditions.are_repeated_by(record.conditions)", ""),
     "a worse winner replaces a proof": ("choice", "return not proven.beats_base or", "return True or"),
     "a smaller test withdraws a proof": ("choice", "is_complete and retest.played", "is_complete or retest.played"),
-    "a proof survives a defeat": ("choice", "BASE in retest.defeats or ", ""),
+    "a proof survives a defeat": ("choice", "retest.defeats or ", ""),
     "a better clone is not delivered": ("choice", 'Delivery("clone")', 'Delivery("final")'),
 }
 

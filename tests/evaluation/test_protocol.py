@@ -101,10 +101,11 @@ def test_what_suffices_for_worse_suffices_for_better_than_a_weak_baseline(is_wea
 
 
 @pytest.mark.parametrize(("count", "is_won"), [(5, False), (6, True)])
-def test_an_only_episode_is_won_once_enough_seeds_have_given_it(count: int, is_won: bool) -> None:
+def test_the_episode_of_a_fixed_task_is_won_once_enough_seeds_have_given_it(count: int, is_won: bool) -> None:
     ours, theirs = (estimate([total] * count, checksum=0) for total in (2.0, 1.0))
+    assert decide_comparison(Evidence(ours, theirs, "the rule", replace(FAIR, is_fixed_task=True))).is_won == is_won
     comparison = decide_comparison(Evidence(ours, theirs, "the rule", FAIR))
-    assert (comparison.outcome, comparison.is_won) == ("not distinguishable", is_won)
+    assert (comparison.outcome, comparison.is_won) == ("not distinguishable", False)
     assert "in one episode" in str(comparison)
     assert "interval" not in str(comparison)
 

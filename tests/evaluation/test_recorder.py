@@ -111,7 +111,10 @@ def test_a_resume_keeps_the_other_lists_and_the_count_of_tests(won: Path) -> Non
     assert (verdict.listed, verdict.test_number) == (26, 2)
     assert ss.load(won, "last").run.scenarios["train"] == list_weeks(0, 52, 2)
     swapped = {"train": list_weeks(1, 52, 2), "test": list_weeks(4, 52, 2)}
-    assert ss.resume(won, total_steps=14_000, scenarios=swapped, show="none").verdict.leaked_scenario == "week 4"
+    with pytest.raises(ss.ConfigError, match="'week 4' is also a scenario of training"):
+        ss.resume(won, total_steps=14_000, scenarios=swapped, show="none")
+    fixed = ss.resume(won, total_steps=14_000, scenarios=swapped, fixed_task=True, show="none")
+    assert fixed.verdict.leaked_scenario == "week 4"
 
 
 @pytest.mark.slow

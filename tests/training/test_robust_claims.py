@@ -123,12 +123,14 @@ def test_the_limit_of_a_win_by_feasibility_is_stressed(tmp_path: Path) -> None:
     options = QUICK | {"base": heat, "tune": "bias", "total_steps": 3_000, "constraints": {"over": 2}}
     run = ss.train(Cool, run=tmp_path / "run", robust={"offset": 0.1}, **options)
     verdict = run.verdict
-    assert "meets the limits, and the controller heat violates one" in verdict.outcome_reason
-    assert play(Seeded(), ss.load(run).act, offset=1.0)[1] > 2
+    assert "violates a limit with an actuator offset of +10 %" in verdict.outcome_reason
+    assert (verdict.outcome, verdict.delivery) == ("lost", "controller")
+    tuned = ss.load(run, "last")
+    assert play(Seeded(), tuned.act, offset=1.0)[1] > 2
     assert [each.outcome for each in verdict.stresses] == ["survived", "survived", "infeasible"]
     _, high = ss.stress(run, {"offset": 0.1}, episodes=6, show="none").ranges["offset"]
     assert 0 < high < 0.1
-    assert play(Seeded(), ss.load(run).act, offset=10 * high)[1] < 2
+    assert play(Seeded(), tuned.act, offset=10 * high)[1] < 2
 
 
 def test_a_class_constant_acts_as_once_it_is_typed_in_and_both_controllers_are_stressed(tmp_path: Path) -> None:

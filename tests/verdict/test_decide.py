@@ -23,7 +23,19 @@ from slipstream.evaluation.ending import describe_cautions
 from slipstream.verdict.decide import decide
 from slipstream.verdict.decision import Decision, Delivery
 from slipstream.verdict.metrics import Yardstick
-from slipstream.verdict.record import CLONE, FINAL, PEAK, PROOF, SAMPLED, Conditions, Labels, Play, TestRecord, Training
+from slipstream.verdict.record import (
+    CLONE,
+    FINAL,
+    PEAK,
+    PROOF,
+    SAMPLED,
+    Conditions,
+    Labels,
+    Play,
+    PlayerId,
+    TestRecord,
+    Training,
+)
 from slipstream.verdict.statistics import claims
 from slipstream.verdict.statistics.intervals import find_student_quantile
 from slipstream.verdict.summary import Case, judge_case
@@ -46,7 +58,9 @@ def sum_up(record: TestRecord, earlier: Decision | None = None) -> tuple[str, st
         (WIN, "won", "final"),
         (make_record({FINAL: 0.3, PID: 0}), "undecided", "controller"),
         (make_record({FINAL: -3, PID: 0}), "lost", "controller"),
-        (make_record({FINAL: 3, PID: 0, replace(MPC, name=PID.name): 6}), "lost", "final"),
+        (make_record({FINAL: 3, PID: 0, replace(MPC, name=PID.name): 6}), "lost", "controller"),
+        (make_record({FINAL: 3, PID: 0, MPC: 3}), "undecided", "controller"),
+        (make_record({FINAL: 3, PID: 0, FULL_POWER: 6}), "lost", "controller"),
         (make_record({FINAL: 3, PID: 0}, costs={FINAL: HIGH, PID: LOW}, **LIMITED), "lost", "controller"),
         (make_record({FINAL: 3, PID: 0}, costs={FINAL: CLOSE, PID: LOW}, **LIMITED), "undecided", "controller"),
         (make_record({FINAL: -3, PID: 0}, costs={FINAL: LOW, PID: HIGH}, **LIMITED), "won", "final"),
@@ -95,7 +109,7 @@ def test_other_returns_from_the_same_seeds_suspend_a_proof_until_it_wins_again(f
 
 
 def test_a_later_test_of_the_same_data_needs_more_evidence() -> None:
-    narrow = make_record({FINAL: 0.75, PID: 0}, weights="second")
+    narrow = make_record({FINAL: 1, PID: 0}, weights="second")
     first = decide(make_record({FINAL: 0, PID: 0}))
     assert sum_up(narrow) == sum_up(replace(narrow, scenarios=("new",)), first) == ("won", "final")
     assert (
@@ -111,8 +125,8 @@ def test_only_a_new_chance_to_win_is_counted() -> None:
 
 
 def test_a_proof_defends_its_win_at_its_own_level() -> None:
-    first = decide(make_record({FINAL: 0.75, PID: 0}))
-    assert sum_up(make_record({FINAL: 0, PROOF: 0.75, PID: 0}, weights="second"), first) == ("won", "proof")
+    first = decide(make_record({FINAL: 1, PID: 0}))
+    assert sum_up(make_record({FINAL: 0, PROOF: 1, PID: 0}, weights="second"), first) == ("won", "proof")
 
 
 def test_a_defeat_stays_when_its_player_is_left_out() -> None:
@@ -215,6 +229,48 @@ def test_skewed_leads_need_more_evidence() -> None:
         for sign in (1, -1)
     ]
     assert [decide(record).findings.comparisons[PID].withheld for record in records] == [claims.SKEWED, ""]
+
+
+@pytest.mark.parametrize(("lead", "count", "word"), [(0.75, 12, "undecided"), (1.2, 12, "won"), (0.45, 30, "won")])
+def test_a_short_list_allows_for_losses_that_it_does_not_show(lead: float, count: int, word: str) -> None:
+    decision = decide(make_record({FINAL: lead, PID: 0}, count))
+    assert (decision.findings.comparisons[PID].low > 0, decision.outcome.word) == (True, word)
+
+
+def repeat_one_episode(record: TestRecord, *players: PlayerId) -> TestRecord:
+    for player in players or record.plays:
+        record = change_episodes(record, player, ALL, total=record.plays[player].episodes[0].total, checksum=0)
+    return record
+
+
+SEEN = replace(LISTED, is_seen=True)
+ALONE_FEASIBLE = {"costs": {FINAL: LOW, PID: HIGH}, **LIMITED}
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        repeat_one_episode(WIN),
+        repeat_one_episode(make_record({FINAL: -3, SAMPLED: 9, PID: 0}), FINAL, PID),
+        replace(WIN, checks=SEEN),
+        make_record({FINAL: -3, PID: 0}, checks=SEEN, **ALONE_FEASIBLE),
+        make_record({FINAL: 0}, checks=SEEN, yardstick=Yardstick(target=-9)),
+    ],
+    ids=["one episode", "sampled in one episode", "a seen list", "alone feasible there", "a target there"],
+)
+def test_what_can_be_learned_by_heart_is_won_only_as_a_fixed_task(record: TestRecord) -> None:
+    earlier, verdict = judge_case(Case(record))
+    assert (verdict.outcome, verdict.delivery) == ("undecided", "controller" if PID in record.plays else "final")
+    assert "`slipstream judge run --fixed-task`" in verdict.next_step
+    declared = replace(record, checks=replace(record.checks, is_fixed_task=True))
+    assert sum_up(declared, earlier) == ("won", "final")
+    assert sum_up(record, decide(declared)) == (verdict.outcome, verdict.delivery)
+
+
+def test_a_proof_stays_while_another_opponent_cannot_play() -> None:
+    won = decide(make_record({FINAL: 3, PID: 0, MPC: 0}))
+    later = make_record({FINAL: 0, PROOF: 3, PID: 0, MPC: 0}, weights="second")
+    assert sum_up(change_play(later, MPC, episodes=[], error="it is missing"), won) == ("won", "proof")
 
 
 @pytest.mark.parametrize("is_cut", [False, True])

@@ -169,14 +169,14 @@ def test_a_win_by_feasibility_has_its_limit_stressed_and_not_its_return(at_end: 
     assert decide(add_stresses(record, {DELAY: None})).outcome.word == "undecided"
 
 
-def test_a_loss_to_the_second_controller_is_named_and_costs_a_robust_win_but_not_the_delivery() -> None:
+def test_a_loss_to_the_second_controller_is_named_and_costs_a_robust_win() -> None:
     under_delay = {DELAY: lead(4, others={MPC: 9})}
     _, verdict = judge_case(Case(add_stresses(lead(5, others={MPC: 1}), under_delay)))
     assert verdict.outcome == "won"
     assert f"it still beats {PID.name} with one step of delay; it loses to {MPC.name} with one" in str(verdict)
     assert Verdict.from_dict(json.loads(json.dumps(verdict.to_dict()))) == verdict
     _, verdict = judge_case(Case(add_stresses(lead(5, others={MPC: 1}, robust=RANGES), under_delay)))
-    assert (verdict.outcome, verdict.delivery) == ("lost", "final")
+    assert (verdict.outcome, verdict.delivery) == ("lost", "controller")
     assert f"worse than {MPC.name} with one step of delay" in verdict.outcome_reason
 
 

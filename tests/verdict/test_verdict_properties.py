@@ -15,7 +15,6 @@ import numpy as np
 import pytest
 from records import (
     FAIR,
-    MPC,
     damage,
     draw_episodes,
     draw_histories,
@@ -24,7 +23,7 @@ from records import (
     pick,
 )
 
-from benchmarks.learning.false_wins import GAIN, KINDS, PID, TESTS, measure_wins
+from benchmarks.learning.false_wins import CLEAR_GAIN, GAIN, KINDS, LIMITS, PID, TESTS, measure_wins
 from slipstream.verdict.decide import decide
 from slipstream.verdict.decision import Reason
 from slipstream.verdict.record import FINAL, Labels
@@ -50,7 +49,7 @@ def test_what_is_missing_gives_no_win_and_hides_no_loss() -> None:
         damaged = damage(whole, player, rng)
         decision = decide(damaged)
         assert decision.outcome.word != "won"
-        assert decision.proof is None or (player == MPC and earlier.proof is not None)
+        assert decision.proof is None
         if earlier.outcome.word == "lost":
             assert decide(damage(whole, pick(rng, *whole.plays), rng), earlier).outcome.word == "lost"
     assert min(words[word] for word in ("won", "lost", "undecided")) > RECORDS / 10
@@ -64,7 +63,7 @@ def test_evidence_stays_with_its_conditions_and_advice_with_its_outcome() -> Non
         word = decision.outcome.word
         assert (Reason.EXPORT in reasons) == (word == "won")
         assert word != "won" or not reasons & {Reason.DO_NOT_USE, Reason.NOT_BETTER, Reason.MEND_ERROR}
-        assert word != "won" or decision.delivery.policy != "controller"
+        assert (decision.delivery.policy == "controller") == (PID in record.plays and word != "won")
         assert not findings.defeats or Reason.DO_NOT_USE in reasons or decision.delivery.policy == "controller"
         if decision.rests_on_proof:
             assert earlier.proof.conditions == record.conditions
@@ -123,9 +122,17 @@ def test_asking_again_buys_no_win(kind: str) -> None:
     assert measure_wins(KINDS[kind], 0.0, TESTS, 1_000) <= 0.05
 
 
+@pytest.mark.exhaustive(keep=1)
+@pytest.mark.parametrize("kind", sorted(LIMITS, key=lambda kind: kind != "12, skewed leads"))
+def test_skewed_leads_buy_no_win(kind: str) -> None:
+    assert measure_wins(LIMITS[kind], 0.0, TESTS, 2_000) <= 0.05
+
+
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_true_gain_is_found(kind: str) -> None:
-    assert measure_wins(KINDS[kind], GAIN, 1, 300) >= 0.8
+    """A short list needs a larger gain, as it cannot tell a small one from rare losses that it has missed."""
+    gain = {6: CLEAR_GAIN, 12: GAIN + 0.5}.get(KINDS[kind].scenarios, GAIN)
+    assert measure_wins(KINDS[kind], gain, 1, 300) >= 0.8
 
 
 def decide_in_isolation(mode: str, count: int) -> Any:

@@ -29,6 +29,8 @@ class Judge:
     """Likewise the controller of --against."""
     evaluate_time_limit: int | None = None
     """Declares that episodes never end, and that so many steps of each count. Later tests keep it; 0 clears it."""
+    fixed_task: bool | None = None
+    """Declares that the episodes of training are the whole task, so a policy can win in them. Later tests keep it."""
     recorded: bool = False
     """Compute the last verdict again from its record, without a simulator."""
     json: bool = False
@@ -49,6 +51,7 @@ def run_command(arguments: list[str]) -> int:
         show=show,
         evaluate_time_limit=asked.evaluate_time_limit,
         recorded=asked.recorded,
+        fixed_task=asked.fixed_task,
     )
     if asked.json:
         put(verdict.to_dict())

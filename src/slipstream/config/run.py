@@ -272,6 +272,9 @@ class Run(OfAlgorithmCopies):
     scenarios: dict[str, Any] = option({}, group="evaluation", needs=IS_RESET_HERE)
     """Lists named train, validation and test, or a YAML or CSV file of them. A scenario has any of name, seed, options
     (of `reset`) and env_kwargs. Only the verdict plays the test."""
+    fixed_task: bool = option(False, group="evaluation")
+    """Declares that the episodes of training are the whole task, as in a job shop with one instance. A policy can then
+    win in the environment's only episode, or in scenarios that it was trained on."""
     metrics: dict[str, Any] = option({}, group="evaluation", needs=IS_RESET_HERE, fixed=True)
     """Figures of an episode by name: sum, mean, max, min or last of that key in `info`, `max(KEY)` and the like,
     `within(KEY, LOW, HIGH)`, or a function of the finished environment (`file.py:NAME`)."""

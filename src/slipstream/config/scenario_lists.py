@@ -193,11 +193,35 @@ def warn_of_overridden_arguments(option: str, env_kwargs: Json, scenarios: Seque
     ]
 
 
+def list_played_scenarios(run: Run, objects: UserObjects, split: Split) -> list[Scenario]:
+    """List those of a split that the run has itself, each with all arguments of its environment."""
+    if split not in run.scenarios:
+        return []
+    return [replace(each, env_kwargs=run.env_kwargs | each.env_kwargs) for each in list_scenarios(run, objects, split)]
+
+
+def find_repeated_scenario(tested: Sequence[Scenario], env_kwargs: Json, seen: Sequence[Scenario]) -> str:
+    """Name one of the `tested`, above `env_kwargs`, that is among the `seen`. They count as in `number_units`."""
+    known = {(identify_scenario(each), each.seed) for each in seen}
+    checksums = {checksum for checksum, _ in known}
+    does_seed_choose = len(set(map(identify_scenario, tested))) == 1
+    for each in tested:
+        checksum = identify_scenario(each, env_kwargs)
+        if not (each.options or each.env_kwargs):
+            is_repeated = each.seed is not None and (checksum, each.seed) in known
+        elif does_seed_choose:
+            is_repeated = (checksum, each.seed) in known
+        else:
+            is_repeated = checksum in checksums
+        if is_repeated:
+            return each.name
+    return ""
+
+
 def find_leaked_scenario(run: Run, objects: UserObjects, earlier: Sequence[Scenario] = ()) -> str:
-    """Name a scenario of the test that another list has too, or that an `earlier` segment has trained on."""
-    if "test" not in run.scenarios or run.evaluate_env_kwargs:
+    """Name a scenario of the list `test` that another list has too, or that an `earlier` segment has played."""
+    if "test" not in run.scenarios:
         return ""
-    seen = [each for split in SPLITS[:2] if split in run.scenarios for each in list_scenarios(run, objects, split)]
-    others = {(each.seed, identify_scenario(each)) for each in (*seen, *earlier)}
+    seen = [each for split in SPLITS[:2] for each in list_played_scenarios(run, objects, split)]
     tested = list_scenarios(run, objects, "test")
-    return next((each.name for each in tested if (each.seed, identify_scenario(each)) in others), "")
+    return find_repeated_scenario(tested, run.env_kwargs | run.evaluate_env_kwargs, [*seen, *earlier])

@@ -19,6 +19,7 @@ from slipstream.envs.controllers import Controller
 from slipstream.errors import ConfigError, abbreviate_value, quote_shell_word
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.judge import count_tested_episodes
+from slipstream.evaluation.seen_data import declare_fixed_task
 from slipstream.evaluation.yardstick import apply_metrics, count_episodes
 from slipstream.planning.allotment import POLICY_EPISODES
 from slipstream.policies.policy import exists_once
@@ -50,6 +51,7 @@ def judge(
     evaluate_time_limit: int | None = None,
     recorded: bool = False,
     network: object = None,
+    fixed_task: bool | None = None,
 ) -> Verdict:
     """Test a run's newest policy against its controller, and keep the new verdict. A correction that wins is delivered.
 
@@ -60,6 +62,7 @@ def judge(
         env, network, torso, base, against, metrics: those of the run, where they cannot be imported.
         show: `none` prints nothing.
         evaluate_time_limit: as in `train`, for a run that was not given one. Its later tests keep it; 0 clears it.
+        fixed_task: likewise as in `train`. Its later tests keep it; False clears it.
         recorded: compute the verdict of the last test again from its record. That needs no simulator, and changes
             nothing.
 
@@ -74,12 +77,14 @@ def judge(
     show = fold_case(show)
     directory = require_run(run)
     if recorded:
-        if any(each is not None for each in (episodes, env, torso, base, against, metrics, evaluate_time_limit)):
+        declared = evaluate_time_limit, fixed_task
+        if any(each is not None for each in (episodes, env, torso, base, against, metrics, *declared)):
             raise ConfigError("recorded: plays no episode, so it takes no option of a test")
         return _judge_record(directory, show)
     loaded = checkpoint.load_newest(directory)
     options = run_from_dict(loaded.state["config"])
     horizon = _check_horizon(evaluate_time_limit, options, directory)
+    _check_fixed_task(fixed_task, options)
     objects = restore_objects(run, loaded, env, torso, base, against)
     if apply_metrics(options, objects, metrics, None).metrics != options.metrics:
         raise ConfigError("metrics: differ from the run's; give the same ones again, or use `eval`")
@@ -101,6 +106,8 @@ def judge(
         print(f"each player plays {episodes} episodes in {where}", flush=True)
     secure_proof(directory)
     with hold_directory(directory):
+        if fixed_task is not None:
+            declare_fixed_task(directory, fixed_task)
         limits = VerdictLimits(steps=loaded.state["steps"], episodes=episodes, horizon=horizon)
         return Verdict.from_dict(conclude_run(directory, objects, summary, limits, show)["verdict"])
 
@@ -119,6 +126,13 @@ def _check_horizon(horizon: int | None, run: Run, directory: Path) -> int | None
             "max_episode_steps measures their first steps"
         )
     return int(horizon)
+
+
+def _check_fixed_task(fixed_task: object, run: Run) -> None:
+    if fixed_task is not None and not isinstance(fixed_task, bool):
+        raise ConfigError(f"fixed_task: {abbreviate_value(fixed_task)} is not True or False")
+    if run.fixed_task and fixed_task is False:
+        raise ConfigError("fixed_task: the run was trained with it; `resume` changes it")
 
 
 def _judge_record(directory: Path, show: str) -> Verdict:

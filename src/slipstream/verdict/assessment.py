@@ -115,9 +115,17 @@ class Assessment:
             training_mean=None if player in (PROOF, TUNED) else self._find_distant_training_mean(own),
             better_checkpoint=self.find_better_checkpoint(player) or record.better_checkpoint,
             is_robust=bool(record.robust),
+            lacks_new_data=self._lacks_new_data(player),
         )
         findings = self._add_stresses(findings)
         return replace(findings, is_incomplete=is_incomplete or bool(findings.unplayed_stresses))
+
+    def _lacks_new_data(self, player: PlayerId) -> bool:
+        """Sampled actions would hide that the environment has only one episode."""
+        checks = self.record.checks
+        deterministic = self.estimates.get(FINAL if player == SAMPLED else player)
+        is_one_episode = deterministic is not None and deterministic.is_one_episode
+        return checks.lacks_new_data or (is_one_episode and not checks.is_fixed_task)
 
     def _add_stresses(self, findings: Findings) -> Findings:
         """Stress each claim of a policy that may win, or of whose limits alone the verdict speaks."""
@@ -132,7 +140,7 @@ class Assessment:
         judge = StressJudge(
             record.plays[findings.player],
             None if first is None else record.plays[first],
-            record.checks,
+            replace(record.checks, is_fixed_task=True),  # the claim stands, and one size may give only one episode
             record.yardstick,
             compares_returns=first in beaten,
         )

@@ -96,8 +96,9 @@ class Settlement(NamedTuple):
 
 
 def holds_for(proof: Proof, record: TestRecord) -> bool:
-    """Tell whether a proof is of the simulator, the controllers and the data of a test."""
-    return not proof.is_suspended and proof.conditions.are_repeated_by(record.conditions)
+    """Tell whether a proof is a win, and of the simulator, the controllers and the data of a test."""
+    is_valid = proof.findings.beats_base and not proof.is_suspended
+    return is_valid and proof.conditions.are_repeated_by(record.conditions)
 
 
 def settle_proof(record: TestRecord, newer: Findings, proof: Proof | None, retest: Findings | None) -> Settlement:
@@ -128,7 +129,7 @@ def _is_newer_better(record: TestRecord, newer: Findings, proof: Proof, retest: 
 
 def _outweighs(retest: Findings, proof: Proof, record: TestRecord) -> bool:
     """Tell whether the proven weights have lost, or have not won a complete test that is as large as their own."""
-    if BASE in retest.defeats or list_violations(retest.metrics) or BASE in retest.lost_stresses:
+    if retest.defeats or list_violations(retest.metrics) or retest.lost_stresses:
         return True
-    is_complete = BASE in retest.comparisons and not retest.is_incomplete
+    is_complete = {BASE, *retest.opponents} <= retest.comparisons.keys() and not retest.is_incomplete
     return is_complete and retest.played >= (record.checks.listed or proof.findings.played)

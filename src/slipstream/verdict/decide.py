@@ -7,20 +7,13 @@ from zlib import crc32
 
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.choice import DELIVERIES, Settlement, choose_policy, holds_for, settle_proof
-from slipstream.verdict.decision import Decision, Delivery, Findings, Ground, KnownLoss, Outcome, Proof
+from slipstream.verdict.decision import Decision, Delivery, Findings, KnownLoss, Proof, decide_outcome
 from slipstream.verdict.known_losses import add_losses, list_earlier_losses, list_losses, select_losses
 from slipstream.verdict.next_steps import choose_next_steps
 from slipstream.verdict.record import BASE, PROOF, TUNED, Conditions, Play, PlayerId, TestRecord
-from slipstream.verdict.statistics.comparison import ONE_EPISODE
 from slipstream.verdict.statistics.feasibility import list_violations
 
 EARLIER_VIOLATION = "these figures are of an earlier test"
-OF_TARGET = {
-    "better": Outcome("won", Ground.REACHES_TARGET),
-    "worse": Outcome("lost", Ground.BELOW_TARGET),
-    "not distinguishable": Outcome("undecided", Ground.TARGET_NOT_SHOWN),
-    None: Outcome("undecided", Ground.NO_OPPONENT),
-}
 
 
 def decide(record: TestRecord, earlier: Decision | None = None) -> Decision:
@@ -87,45 +80,6 @@ def _list_standing_losses(
             losses.append(replace(loss, conditions=kept[loss.opponent, loss.result.stress]) if is_kept else loss)
         losses += [each for each in known if each.weights == weights and each not in own]
     return tuple(losses)
-
-
-def decide_outcome(findings: Findings) -> Outcome:
-    """Only the user's own player or target can be won against, as random play is easy to beat."""
-    if list_violations(findings.metrics):
-        return Outcome("lost", Ground.VIOLATES_LIMIT)
-    if findings.defeats:
-        return Outcome("lost", Ground.WORSE, tuple(findings.defeats))
-    for opponent, lost in findings.lost_stresses.items():
-        if any(each.outcome == "infeasible" for each in lost):
-            return Outcome("lost", Ground.VIOLATES_UNDER_STRESS)
-        if opponent is None or not lost[0].compares_returns:
-            return Outcome("lost", Ground.FAILS_UNDER_STRESS)
-        return Outcome("lost", Ground.WORSE_UNDER_STRESS, (opponent,))
-    if findings.target == "worse" and not findings.opponents:
-        return OF_TARGET[findings.target]
-    if not findings.played:
-        return Outcome("undecided", Ground.NOT_TESTED)
-    if findings.feasible is False:
-        return Outcome("undecided", Ground.LIMITS_NOT_SHOWN)
-    if findings.has_failures:
-        return Outcome("undecided", Ground.FAILURES)
-    if findings.unplayed_stresses:
-        return Outcome("undecided", Ground.STRESS_NOT_PLAYED, findings.opponents[:1])
-    return _compare_with_opponents(findings) if findings.opponents else OF_TARGET[findings.target]
-
-
-def _compare_with_opponents(findings: Findings) -> Outcome:
-    beaten = []
-    for player in findings.opponents:
-        comparison = findings.comparisons.get(player)
-        if comparison is not None and comparison.outcome == "better":
-            beaten.append(player)
-        elif player not in findings.infeasible:
-            is_one_episode = comparison is not None and comparison.withheld == ONE_EPISODE
-            return Outcome("undecided", Ground.ONE_EPISODE if is_one_episode else Ground.NOT_BETTER, (player,))
-    if beaten:
-        return Outcome("won", Ground.BETTER, tuple(beaten))
-    return Outcome("won", Ground.ALONE_FEASIBLE, findings.opponents[:1])
 
 
 def _deliver(record: TestRecord, chosen: PlayerId, settled: Settlement) -> Delivery:

@@ -10,8 +10,9 @@ from typing import Literal
 from slipstream.digits import format_figure
 from slipstream.verdict.perturbations import Stress
 from slipstream.verdict.record import BASE, FINAL, TUNED, Conditions, PlayerId
-from slipstream.verdict.statistics import comparison
-from slipstream.verdict.statistics.comparison import Comparison
+from slipstream.verdict.statistics import claims, comparison
+from slipstream.verdict.statistics.comparison import ONE_EPISODE, Comparison
+from slipstream.verdict.statistics.feasibility import list_violations
 from slipstream.verdict.statistics.metric_results import MetricResult
 
 Word = Literal["won", "lost", "undecided"]
@@ -95,6 +96,7 @@ class Findings:
         horizon: see `Comparison`.
         stresses: of its limits and of its lead over the user's first player, as far as the verdict claims them.
         further_stresses: against each further player that it has beaten. With `is_robust` all decide its win too.
+        lacks_new_data: it may have learned the test's episodes by heart, and they are not the whole task.
         metrics, feasible, is_incomplete, is_one_episode, training_mean, better_checkpoint: see `Verdict`.
     """
 
@@ -117,6 +119,7 @@ class Findings:
     stresses: tuple[StressResult, ...] = ()
     is_robust: bool = False
     further_stresses: dict[PlayerId, tuple[StressResult, ...]] = field(default_factory=dict)
+    lacks_new_data: bool = False
 
     @property
     def stresses_by_opponent(self) -> dict[PlayerId | None, tuple[StressResult, ...]]:
@@ -146,17 +149,8 @@ class Findings:
 
     @property
     def beats_base(self) -> bool:
-        """Whether it may replace the controller. It needs the higher return, unless that violates a limit.
-
-        A network must also beat the tuned controller.
-        """
-        if BASE not in self.comparisons or self.feasible is False or self.has_failures:
-            return False
-        if BASE in self.lost_stresses or BASE in self.unplayed_stresses:
-            return False
-        if TUNED in self.opponents and not (TUNED in self.comparisons and self.comparisons[TUNED].is_won):
-            return False
-        return self.comparisons[BASE].is_won or BASE in self.infeasible
+        """Whether it may replace the controller, which only a win does."""
+        return BASE in self.comparisons and decide_outcome(self).word == "won"
 
 
 class Ground(StrEnum):
@@ -172,6 +166,7 @@ class Ground(StrEnum):
     LIMITS_NOT_SHOWN = auto()
     FAILURES = auto()
     ONE_EPISODE = auto()
+    SEEN = auto()
     NOT_BETTER = auto()
     BETTER = auto()
     ALONE_FEASIBLE = auto()
@@ -214,6 +209,8 @@ class Reason(StrEnum):
     NEEDS_DATA = auto()
     VARY_DATA = auto()
     VARY_EPISODES = auto()
+    HOLD_OUT_SCENARIOS = auto()
+    DECLARE_FIXED_TASK = auto()
     NEW_TEST_DATA = auto()
     MORE_SCENARIOS = auto()
     MORE_EPISODES = auto()
@@ -302,3 +299,54 @@ class Decision:
     tests: dict[str, int] = field(default_factory=dict)
     evidence: int = 0
     losses: tuple[KnownLoss, ...] = ()
+
+
+OF_WITHHELD = {ONE_EPISODE: Ground.ONE_EPISODE, claims.SEEN: Ground.SEEN}
+OF_TARGET = {
+    "better": Outcome("won", Ground.REACHES_TARGET),
+    "worse": Outcome("lost", Ground.BELOW_TARGET),
+    "not distinguishable": Outcome("undecided", Ground.TARGET_NOT_SHOWN),
+    None: Outcome("undecided", Ground.NO_OPPONENT),
+}
+
+
+def decide_outcome(findings: Findings) -> Outcome:
+    """Only the user's own player or target can be won against, as random play is easy to beat."""
+    if list_violations(findings.metrics):
+        return Outcome("lost", Ground.VIOLATES_LIMIT)
+    if findings.defeats:
+        return Outcome("lost", Ground.WORSE, tuple(findings.defeats))
+    for opponent, lost in findings.lost_stresses.items():
+        if any(each.outcome == "infeasible" for each in lost):
+            return Outcome("lost", Ground.VIOLATES_UNDER_STRESS)
+        if opponent is None or not lost[0].compares_returns:
+            return Outcome("lost", Ground.FAILS_UNDER_STRESS)
+        return Outcome("lost", Ground.WORSE_UNDER_STRESS, (opponent,))
+    if findings.target == "worse" and not findings.opponents:
+        return OF_TARGET[findings.target]
+    if not findings.played:
+        return Outcome("undecided", Ground.NOT_TESTED)
+    if findings.feasible is False:
+        return Outcome("undecided", Ground.LIMITS_NOT_SHOWN)
+    if findings.has_failures:
+        return Outcome("undecided", Ground.FAILURES)
+    if findings.unplayed_stresses:
+        return Outcome("undecided", Ground.STRESS_NOT_PLAYED, findings.opponents[:1])
+    outcome = _compare_with_opponents(findings) if findings.opponents else OF_TARGET[findings.target]
+    if outcome.word == "won" and findings.lacks_new_data:
+        return Outcome("undecided", Ground.SEEN, outcome.players)
+    return outcome
+
+
+def _compare_with_opponents(findings: Findings) -> Outcome:
+    beaten = []
+    for player in findings.opponents:
+        comparison = findings.comparisons.get(player)
+        if comparison is not None and comparison.outcome == "better":
+            beaten.append(player)
+        elif player not in findings.infeasible:
+            withheld = "" if comparison is None else comparison.withheld
+            return Outcome("undecided", OF_WITHHELD.get(withheld, Ground.NOT_BETTER), (player,))
+    if beaten:
+        return Outcome("won", Ground.BETTER, tuple(beaten))
+    return Outcome("won", Ground.ALONE_FEASIBLE, findings.opponents[:1])

@@ -58,7 +58,7 @@ def _add_policy_interval(verdict: Json) -> None:
 
 
 def _add_decision(values: Json) -> None:
-    from slipstream.verdict.decide import decide_outcome
+    from slipstream.verdict.decision import decide_outcome
     from slipstream.verdict.recovery import recover_findings
     from slipstream.verdict.result import Verdict
     from slipstream.verdict.stored_form import decode

@@ -21,6 +21,7 @@ from slipstream.errors import ConfigError, Interrupted, abbreviate_value
 from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import DETERMINISTIC, PROVEN, SAMPLED, FreshEpisodes, VerdictLimits
 from slipstream.evaluation.opponents import Opponents
+from slipstream.evaluation.seen_data import mark_test
 from slipstream.evaluation.stress.arguments import check_argument_ranges, find_unchanged_value
 from slipstream.evaluation.stress.play import StressedTest
 from slipstream.evaluation.yardstick import count_episodes
@@ -223,10 +224,13 @@ class _Search:
     def _make_judge(self, plays: Mapping[str, Play]) -> StressJudge:
         """As in the verdict, a policy needs no higher return than a controller that violates a limit."""
         finished = self.finished
+        checks = mark_test(self.test.list_checks(self.names), finished)
+        if finished.run.robust and not checks.is_seen:  # its episodes vary, though one size may give only one
+            checks = replace(checks, is_fixed_task=True)
         judge = StressJudge(
             plays[self.player],
             plays.get(self.other),
-            self.test.list_checks(self.names),
+            checks,
             read_yardstick(finished.run),
             compares_returns=bool(self.other),
         )

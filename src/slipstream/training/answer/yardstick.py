@@ -11,7 +11,6 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import (
     SPLITS,
     count_listed_episodes,
-    find_leaked_scenario,
     list_scenarios,
     number_units,
     warn_of_overridden_arguments,
@@ -23,6 +22,7 @@ from slipstream.evaluation.opponents import Opponents
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scenario_check import check_scenarios
 from slipstream.evaluation.scheduler import Quota
+from slipstream.evaluation.seen_data import refuse_seen_test
 from slipstream.planning.allotment import POLICY_EPISODES
 from slipstream.planning.costs import Phase, describe_preparations
 from slipstream.planning.plan import Plan
@@ -37,6 +37,7 @@ UNSAFE_TRAINING = "training itself violates the constraints; only the verdict sa
 def prepare_yardstick(plan: Plan, objects: UserObjects, timeline: Timeline) -> Plan:
     """Return the plan with the limits that training needs; raises ConfigError if a list or a limit cannot work."""
     run = plan.run
+    refuse_seen_test(run, objects)
     for text in _list_warnings(run, objects):
         warnings.warn(text, stacklevel=2)
     if not run.constraints:
@@ -61,8 +62,6 @@ def _list_warnings(run: Run, objects: UserObjects) -> list[str]:
             "only in their seeds count as one"
         )
     found += warn_of_overridden_arguments("evaluate_env_kwargs", run.evaluate_env_kwargs, tested)
-    if leaked := find_leaked_scenario(run, objects):
-        found.append(f"scenarios: {leaked!r} of the test is in another list too, which flatters the policy")
     if run.constraints and run.time_limit:
         found.append(
             f"constraints: training applies the limits to episodes of at most {run.time_limit:,} steps (time_limit)"

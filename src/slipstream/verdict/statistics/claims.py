@@ -36,6 +36,7 @@ FAILED = "the environment has failed in some episodes"
 SKEWED = "so few episodes may have missed rare, large losses"
 REPEATED = "a repeated test of the same data needs more evidence"
 TWO_CHALLENGERS = "both a network and the tuned controller could win, so each needs more evidence"
+SEEN = "the policy may have learned these scenarios by heart"
 NEGLIGIBLE = "so small a gain is not worth a network"
 LACKS_OF_TIME = (PART_OF_LIST, UNFINISHED, CUT, TOO_FEW, NO_CONTROL, CHANGED)
 
@@ -50,6 +51,8 @@ class Checks:
         objection: why the control experiment has found no fair staging.
         is_unfinished: see `UNFINISHED`.
         listed: the scenarios of the user's list, all of which a claim needs; 0 without one.
+        is_seen: the policy was trained or chosen on some of them.
+        is_fixed_task: the user has said that the episodes of training are the whole task.
     """
 
     staging: Staging | None = None
@@ -58,6 +61,13 @@ class Checks:
     is_unfinished: bool = False
     listed: int = 0
     is_declared: bool = False
+    is_seen: bool = False
+    is_fixed_task: bool = False
+
+    @property
+    def lacks_new_data(self) -> bool:
+        """Whether a policy that has only memorized its scenarios could pass the test, though the task has others."""
+        return self.is_seen and not self.is_fixed_task
 
     @property
     def order(self) -> Order:
@@ -87,7 +97,6 @@ class Evidence:
 
 def decide_comparison(evidence: Evidence) -> Comparison:
     """Compare two players. The outcome is withheld, with the reason, unless the evidence is that of a fair test."""
-    staging = evidence.checks.staging
     difference = measure_difference(evidence.ours, evidence.theirs, evidence.checks.order, evidence.training_pairs)
     outcome = _read_outcome(difference, evidence.is_weak, TAIL)
     comparison = difference.to_comparison(evidence.name, evidence.theirs.failures.count)
@@ -101,17 +110,25 @@ def decide_comparison(evidence: Evidence) -> Comparison:
         return comparison.withhold(reason)
     is_separated = difference.separation != 0 and not is_one_episode
     if outcome == "better" and is_one_episode:
-        is_shown = min(evidence.ours.played, evidence.theirs.played) >= count_decisive_episodes(staging)
-        return replace(comparison.withhold(ONE_EPISODE), wins_only_episode=is_shown)
-    if outcome == "better" and not evidence.is_weak and (reason := _doubt_win(evidence, difference)):
-        return comparison.withhold(reason)
+        is_shown = min(evidence.ours.played, evidence.theirs.played) >= count_decisive_episodes(evidence.checks.staging)
+        comparison = replace(comparison, outcome=outcome, wins_only_episode=is_shown)
+        return comparison if is_shown and evidence.checks.is_fixed_task else comparison.withhold(ONE_EPISODE)
+    if outcome == "better" and not evidence.is_weak:
+        if reason := _doubt_win(evidence, difference):
+            return comparison.withhold(reason)
+        if evidence.checks.lacks_new_data:
+            return comparison.withhold(SEEN)
     return replace(comparison, outcome=outcome, is_separated=is_separated)
 
 
 def decide_target(player: Estimate, target: float, checks: Checks, tail: float) -> Outcome:
     """Compare a mean return with the user's target; one that has reached it is "better"."""
-    if player.is_one_episode or find_missing_evidence(player, checks):
+    if find_missing_evidence(player, checks):
         return "not distinguishable"
+    if player.is_one_episode:
+        if not checks.is_fixed_task or player.played < count_decisive_episodes(checks.staging):
+            return "not distinguishable"
+        return "better" if player.interval.mean >= target else "worse"
     if player.interval.high < target:
         return "worse"
     low = min(player.estimate_interval(tail).low, bound_skewed_mean(player.samples, tail))

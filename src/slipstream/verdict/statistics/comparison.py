@@ -46,7 +46,8 @@ class Comparison:
         failures: the other player's episodes in which the environment has raised.
         withheld: why the outcome is not decided although the interval excludes zero.
         is_separated: every episode of the loser has returned less than all of the winner's.
-        wins_only_episode: the environment has a single episode, in which the policy has the higher return.
+        wins_only_episode: the environment has a single episode, in which the policy has the higher return. That is a
+            win only with `fixed_task`.
         scenarios: their number, if the episodes repeat them; else 0.
         horizon: the steps of each episode for which the outcome holds; 0 if all have ended by themselves.
         is_earlier: it is the loss of an earlier test, which the latest has not repeated.
@@ -88,8 +89,8 @@ class Comparison:
 
     @property
     def is_won(self) -> bool:
-        """Whether the policy may replace the other player."""
-        return self.outcome == "better" or self.wins_only_episode
+        """Whether the policy has beaten the other player."""
+        return self.outcome == "better"
 
     @property
     def relation(self) -> str:
