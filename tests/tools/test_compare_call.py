@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import json
+import shutil
 from collections.abc import Iterator
 from contextlib import redirect_stdout
 from dataclasses import replace
@@ -21,12 +22,14 @@ from torch import nn
 
 import slipstream as ss
 from slipstream.cli import main as cli
+from slipstream.store.checkpoint import list_checkpoints
 from slipstream.tools.compare.checks import plan_configuration
 from slipstream.tools.compare.configurations import describe_value, list_configurations
 from slipstream.tools.compare.curves import list_learning_charts
 from slipstream.tools.compare.final_test import (
     CHANGED,
     OTHER_SCENARIOS,
+    SEEN_LIST,
     FinalTest,
     measure_direct_lead,
     take_final_test,
@@ -264,6 +267,17 @@ def test_a_run_with_other_test_scenarios_is_not_ranked(tmp_path: Path) -> None:
 
 
 @pytest.mark.trains
+def test_an_earlier_checkpoint_does_not_stand_for_a_damaged_one(
+    own: tuple[ss.ComparisonResult, str], tmp_path: Path
+) -> None:
+    run = shutil.copytree(own[0].table[1]["directory"], tmp_path / "run")
+    last = list_checkpoints(run)[-1]
+    damaged = shutil.copytree(last, last.with_name(f"9{last.name[1:]}"))
+    (damaged / "store.safetensors").write_bytes(b"")
+    assert "last checkpoint is damaged" in take_final_test(run, plan_configuration("x", "CartPole-v1", {}), None)
+
+
+@pytest.mark.trains
 def test_only_independent_episodes_count(own: tuple[ss.ComparisonResult, str], tmp_path: Path) -> None:
     class Fixed(Match):
         def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
@@ -273,7 +287,7 @@ def test_only_independent_episodes_count(own: tuple[ss.ComparisonResult, str], t
         {"name": f"{week}.{seed}", "seed": seed, "options": {"week": week}} for week in (1, 2) for seed in range(9)
     ]
     listed = retest(own, 1, Match, tmp_path / "list", scenarios={"train": weeks[:1], "test": weeks})
-    assert (listed.played, len(listed.values)) == (18, 2)
+    assert (listed.played, len(listed.values), listed.objection) == (18, 2, SEEN_LIST)
     assert len(retest(own, 1, partial(Calendar, 3), tmp_path / "calendar").values) == 3
     assert retest(own, 1, Fixed, tmp_path / "fixed").is_one_episode
 

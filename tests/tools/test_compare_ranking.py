@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
+from slipstream.tools.compare.answer import state_answer
 from slipstream.tools.compare.final_test import FinalTest
 from slipstream.tools.compare.ranking import Standing, count_needed_seeds, rank_configurations
 
@@ -129,3 +131,25 @@ def test_a_games_winner_must_also_lead_in_direct_matches(lead: float, outcome: s
     noise = np.random.default_rng(0).normal(size=(2, 5, 40))
     best = [replace(test, direct_leads={"other": lead}) for test in make_tests(noise[0] + 10)]
     assert rank_configurations({"best": best, "other": make_tests(noise[1])})[1].outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("limits", "outcomes", "answer"),
+    [
+        ((True, True), ["fast: highest mean", "slow: worse"], "fast is better than slow."),
+        ((False, True), ["slow: highest feasible mean", "fast: violates a limit"], "slow meets its limits, and fast"),
+        ((None, True), ["slow: highest feasible mean", "fast: not distinguishable"], "No winner: slow"),
+        ((True, None), ["fast: highest mean", "slow: worse"], "fast is better than slow."),
+        ((None, None), ["fast: not distinguishable", "slow: not distinguishable"], "No winner: no configuration"),
+        ((False, False), ["fast: violates a limit", "slow: violates a limit"], "No winner: no configuration"),
+    ],
+)
+def test_only_a_feasible_configuration_wins(limits: tuple[bool | None, ...], outcomes: list[str], answer: str) -> None:
+    rng = np.random.default_rng(0)
+    tests = {}
+    for name, mean, is_met in zip(("fast", "slow"), (9, 1), limits, strict=True):
+        first, *others = make_tests(rng.normal(mean, 0.1, (3, 10)))
+        tests[name] = [replace(first, limits={"cost": is_met}), *others]
+    ranking = rank_configurations(tests)
+    assert [f"{each.name}: {each.outcome}" for each in ranking] == outcomes
+    assert state_answer(SimpleNamespace(ranking=ranking)).startswith(answer)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from statistics import median
 
 from slipstream.errors import format_count
-from slipstream.tools.compare.ranking import UNDECIDED, WORSE
+from slipstream.tools.compare.ranking import INFEASIBLE, UNDECIDED, WORSE, Standing
 from slipstream.tools.compare.statistics import GridResult, Measured
 from slipstream.tools.compare.tables import join_with_and, list_opponents, name_measure
 from slipstream.tools.compare.target import list_task_differences
@@ -22,7 +23,7 @@ def format_title(c: GridResult) -> str:
 
 def is_decided(c: GridResult) -> bool:
     """Tell whether the best configuration is shown to be better than any other."""
-    return any(standing.outcome == WORSE for standing in c.ranking)
+    return bool(c.ranking[0].feasible) and any(each.outcome in (WORSE, INFEASIBLE) for each in c.ranking)
 
 
 def state_answer(c: GridResult) -> str:
@@ -30,6 +31,18 @@ def state_answer(c: GridResult) -> str:
     best, *others = c.ranking
     if best.mean is None:
         return "No run has a final test, so there is no answer."
+    if not best.feasible:
+        return "No winner: no configuration is shown to meet its limits."
+    violators = [each.name for each in others if each.outcome == INFEASIBLE]
+    if not violators:
+        return _compare_returns(best, others)
+    violation = f"{join_with_and(violators)} {'violates' if len(violators) == 1 else 'violate'} a limit"
+    if any(each.outcome in (WORSE, UNDECIDED) for each in others):
+        return f"{_compare_returns(best, others).removesuffix('.')}; {violation}."
+    return f"{best.name} meets its limits, and {violation}."
+
+
+def _compare_returns(best: Standing, others: Sequence[Standing]) -> str:
     worse = [each.name for each in others if each.outcome == WORSE]
     undecided = [each.name for each in others if each.outcome == UNDECIDED]
     if not (worse or undecided):

@@ -20,6 +20,7 @@ from slipstream.envs.families.multi_agent.teams import ONE_TEAM
 from slipstream.envs.signatures import list_keywords
 from slipstream.errors import ConfigError, SlipstreamError, abbreviate_value, nearest
 from slipstream.evaluation.matches.games import is_competitive
+from slipstream.evaluation.seen_data import refuse_seen_test
 from slipstream.evaluation.yardstick import count_episodes
 from slipstream.examination.planning import make_request, plan_run
 from slipstream.examination.precision import decide_precision
@@ -59,6 +60,7 @@ def plan_configuration(name: str, env: object, keywords: Json) -> Planned:
         )
         plan, objects = plan_run(request, objects)
         run = complete_run(decide_precision(plan, objects, None).run)
+        refuse_seen_test(run, objects)
         is_game = is_competitive(run, plan.facts or _open_once(run, objects))
         if run.evaluate_env_kwargs and not exists_once(run, objects):
             _open_once(replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs), objects)

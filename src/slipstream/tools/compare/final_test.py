@@ -23,10 +23,12 @@ from slipstream.evaluation.matches.opponents import MatchOpponents, list_users_p
 from slipstream.evaluation.matches.players import store_policy
 from slipstream.evaluation.matches.schedule import MatchSchedule
 from slipstream.evaluation.matches.strength import RANKING_PAIRS, require_matches
+from slipstream.evaluation.seen_data import is_fixed_task, is_test_seen
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, announce_steps
-from slipstream.store.checkpoint import write_file
+from slipstream.store.checkpoint import list_checkpoints, load_newest, write_file
 from slipstream.tools.compare.checks import Planned
+from slipstream.tools.compare.limits import decide_limits
 from slipstream.verdict.episode import PlayedEpisode, list_completed
 from slipstream.verdict.record import PlayerId, Role
 from slipstream.verdict.statistics.estimate import estimate_player
@@ -38,6 +40,7 @@ FILE = "final_test.json"
 TEST_SEED = 2**31 + 160  # far from the seeds of runs, whose own evaluations may have chosen their policies
 CHANGE_TAIL = 1e-5  # so small that noise which no seed fixes is not taken for a change, among many runs
 CHANGED = "the environment has changed since some runs were trained, as their tests give other returns now"
+SEEN_LIST = "these are scenarios of training; give a list test, or fixed_task if they are the whole task"
 OTHER_SCENARIOS = "it has other test scenarios than the comparison has now; delete its directory to train it again"
 
 
@@ -54,6 +57,7 @@ class FinalTest:
         metrics: the mean of each of the user's.
         objection: why these episodes cannot decide between policies.
         direct_leads: in a game, its lead in a match against the same seed of each configuration that ranks below it.
+        limits: for each constraint, whether it is shown to be met or to be violated; None if neither is.
     """
 
     values: dict[str, float]
@@ -66,6 +70,7 @@ class FinalTest:
     metrics: dict[str, float] = field(default_factory=dict)
     objection: str = ""
     direct_leads: dict[str, float] = field(default_factory=dict)
+    limits: dict[str, bool | None] = field(default_factory=dict)
 
     @property
     def mean(self) -> float:
@@ -91,10 +96,12 @@ def take_final_test(directory: Path, planned: Planned, episodes: int | None) -> 
     to notice that.
     """
     try:
+        if damage := _describe_damage(directory):
+            return damage
         policy = load(_StoredRun(directory, planned.objects))
         if _identify_scenarios(policy.run, policy.objects) != _identify_scenarios(planned.run, planned.objects):
             return OTHER_SCENARIOS
-        test = _play_matches(policy, episodes) if planned.is_game else _play_episodes(policy, episodes)
+        test = _play_matches(policy, episodes) if planned.is_game else _play_episodes(policy, directory, episodes)
     except Interrupted:
         raise
     except Exception as error:  # of the user's environment or network; the other runs still count
@@ -106,6 +113,15 @@ def take_final_test(directory: Path, planned: Planned, episodes: int | None) -> 
         return test
     write_file(directory / FILE, json.dumps({"episodes": episodes, "test": dataclasses.asdict(test)}).encode())
     return test
+
+
+def _describe_damage(directory: Path) -> str:
+    """An earlier checkpoint has had less training than the tables show, so it must not stand for the run."""
+    if not list_checkpoints(directory):  # loading the policy reports that
+        return ""
+    for _, why in load_newest(directory).passed_over:
+        return format_one_line(f"its last checkpoint is damaged ({why}); restore it, or delete the run's directory")
+    return ""
 
 
 def _identify_scenarios(run: Run, objects: UserObjects) -> str:
@@ -132,8 +148,10 @@ def measure_direct_lead(own: tuple[Path, Planned], other: tuple[Path, Planned], 
         return None
 
 
-def _play_episodes(policy: Policy, count: int | None) -> FinalTest:
+def _play_episodes(policy: Policy, directory: Path, count: int | None) -> FinalTest:
     played, objection = play_shared_episodes(policy, count, TEST_SEED)
+    if not objection and is_test_seen(policy.run, policy.objects) and not is_fixed_task(policy.run, directory):
+        objection = SEEN_LIST
     estimate = estimate_player(played)
     completed = list_completed(estimate.episodes)
     by_scenario = defaultdict(list)
@@ -148,6 +166,7 @@ def _play_episodes(policy: Policy, count: int | None) -> FinalTest:
         is_one_episode=estimate.is_one_episode,
         metrics=_average_metrics(completed),
         objection=objection,
+        limits=decide_limits(policy, directory, played),
     )
 
 

@@ -130,8 +130,6 @@ def _list_warnings(directory: Path, summary: Json) -> list[str]:
         texts.append(
             "it has trained several policies, and its curves and costs to a target are those of the best alone"
         )
-    if summary.get("verdict", {}).get("feasible") is False:
-        texts.append("it is not shown to meet its constraints, which the ranking does not consider")
     return [format_one_line(hide_folders(text), 400) for text in texts]
 
 

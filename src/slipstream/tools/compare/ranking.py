@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import fmean
 
 import numpy as np
@@ -19,9 +19,12 @@ from slipstream.verdict.statistics.estimate import keep_finite
 from slipstream.verdict.statistics.intervals import ROUNDING, TAIL, estimate_joint_margin
 
 BEST = "highest mean"
+BEST_FEASIBLE = "highest feasible mean"
+INFEASIBLE = "violates a limit"
 WORSE = "worse"
 UNDECIDED = "not distinguishable"
 UNTESTED = "not tested"
+LIMITS_NOT_SHOWN = "it is not shown to meet its limits"
 Tests = Sequence[FinalTest | None]  # of each seed; None where the run or its test has failed
 
 
@@ -32,10 +35,12 @@ class Standing:
     Attributes:
         seeds: the runs that have a final test.
         mean: their mean final return, or lead in a game; `low` to `high` is its 95 % interval.
-        outcome: `highest mean`; or beside that configuration `worse`, `not distinguishable` or `not tested`.
-        difference: its mean minus the highest one. All intervals `difference_low` to `difference_high` hold together
+        outcome: `highest mean`; or beside that configuration `worse`, `not distinguishable` or `not tested`. With
+            constraints also `highest feasible mean` and `violates a limit`.
+        difference: its mean minus the first one. All intervals `difference_low` to `difference_high` hold together
             with 95 % confidence.
         withheld: why the data cannot decide, if there is a reason besides the interval.
+        feasible: True if each run is shown to meet its limits, or has none; False if one is shown to violate one.
     """
 
     name: str
@@ -48,12 +53,14 @@ class Standing:
     difference_low: float | None = None
     difference_high: float | None = None
     withheld: str = ""
+    feasible: bool | None = None
 
 
 def rank_configurations(tests: Mapping[str, Tests]) -> list[Standing]:
-    """Order the configurations by their means, the best first, and compare each with that one."""
+    """Order the configurations by their limits and then by their means, and compare each with the first."""
     means = {name: fmean(test.mean for test in _list_taken(own)) for name, own in tests.items() if _list_taken(own)}
-    order = sorted(means, key=means.__getitem__, reverse=True)
+    feasible = {name: _are_feasible(_list_taken(tests[name])) for name in means}
+    order = sorted(means, key=lambda name: ((True, None, False).index(feasible[name]), -means[name]))
     tail = _divide_tail(len(order))
     ranking = []
     for name in order:
@@ -62,7 +69,8 @@ def rank_configurations(tests: Mapping[str, Tests]) -> list[Standing]:
         margin = _add_episode_error(estimate_joint_margin([own.mean(1)]), own.mean(0), TAIL) if own.size else math.inf
         figures = means[name], keep_finite(means[name] - margin), keep_finite(means[name] + margin)
         if name == order[0]:
-            ranking.append(Standing(name, len(taken), BEST, *figures))
+            outcome = BEST if means[name] == max(means.values()) else BEST_FEASIBLE
+            ranking.append(Standing(name, len(taken), outcome, *figures))
             continue
         difference, margin, withheld = _subtract_best(tests[name], tests[order[0]], tail)
         is_worse = difference + margin < -ROUNDING * abs(means[name])
@@ -72,7 +80,25 @@ def rank_configurations(tests: Mapping[str, Tests]) -> list[Standing]:
         ends = keep_finite(difference - margin), keep_finite(difference + margin)
         outcome = WORSE if is_worse else UNDECIDED
         ranking.append(Standing(name, len(taken), outcome, *figures, difference, *ends, withheld))
+    ranking = [_apply_limits(each, feasible[each.name], feasible[order[0]]) for each in ranking]
     return ranking + [Standing(name, 0, UNTESTED) for name in tests if name not in means]
+
+
+def _are_feasible(tests: Sequence[FinalTest]) -> bool | None:
+    decided = {is_met for test in tests for is_met in test.limits.values()}
+    if False in decided:
+        return False
+    return None if None in decided else True
+
+
+def _apply_limits(standing: Standing, feasible: bool | None, is_first_feasible: bool | None) -> Standing:
+    """Only a feasible configuration is called better, and a violation outweighs any return."""
+    standing = replace(standing, feasible=feasible)
+    if feasible is False:
+        return replace(standing, outcome=INFEASIBLE, withheld="")
+    if feasible is None and not (is_first_feasible and standing.outcome == WORSE):
+        return replace(standing, outcome=UNDECIDED, withheld=LIMITS_NOT_SHOWN)
+    return standing
 
 
 def _leads_directly(best: Tests, name: str) -> bool:
