@@ -15,7 +15,7 @@ from slipstream.evaluation.stress.stored_losses import read_stored_losses
 from slipstream.store import delivery
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.verdict.decision import Decision, Proof
-from slipstream.verdict.perturbations import list_stresses
+from slipstream.verdict.perturbations import is_asked
 from slipstream.verdict.record import Conditions, Role
 from slipstream.verdict.recovery import recover_findings
 from slipstream.verdict.result import Verdict
@@ -26,8 +26,8 @@ def read_earlier_decision(finished: FinishedRun) -> Decision:
     decision = delivery.read_decision(finished.directory) or _recover_decision(finished)
     proven = finished.proof
     proof = None if proven is None else _read_evidence(proven, finished.objects)
-    stresses = list_stresses(finished.run.robust, finished.run.stress)
-    of_margins = [each for each in read_stored_losses(finished.directory) if each.result.stress in stresses]
+    stored = read_stored_losses(finished.directory)
+    of_margins = [each for each in stored if is_asked(each.result.stress, finished.run.robust, finished.run.stress)]
     return replace(decision, proof=proof, losses=(*decision.losses, *of_margins))
 
 

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from importlib.util import find_spec
 from pathlib import Path
 
-from slipstream.config import arguments, scenario_lists
-from slipstream.config.files import run_from_dict
+from slipstream.config import scenario_lists
 from slipstream.config.metrics import list_metrics, read_yardstick
 from slipstream.config.run import EXTERNAL, Run
-from slipstream.config.scenario_lists import Scenario, Split, list_scenarios, number_units
+from slipstream.config.scenario_lists import Split, list_scenarios, number_units
 from slipstream.envs import registry
-from slipstream.errors import ConfigError
 from slipstream.evaluation import conditions, players
 from slipstream.evaluation.advice import label_advice
 from slipstream.evaluation.corrections import summarize_corrections
@@ -22,11 +19,11 @@ from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.observers import name_actuators
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes
+from slipstream.evaluation.seen_data import list_former_scenarios, mark_test
 from slipstream.evaluation.tuned_values import add_values, list_tunable
 from slipstream.planning.learner_kind import find_learner
 from slipstream.policies.policy import exists_once, has_mixed_strategy
 from slipstream.store import checkpoint, delivery
-from slipstream.store.segments_file import read_segments
 from slipstream.verdict.episode import PlayedEpisode
 from slipstream.verdict.metrics import TRAVEL, Yardstick
 from slipstream.verdict.record import (
@@ -157,6 +154,7 @@ def complete_record(record: TestRecord, finished: FinishedRun, scenarios: Scenar
     labels = _label_test(finished, scenarios, record.labels)
     return replace(
         record,
+        checks=mark_test(record.checks, finished),
         yardstick=read_yardstick(run),
         weights=delivery.identify_policy(finished.loaded),
         tuned_weights=delivery.identify_policy(finished.tuned_policy) if finished.tuned_policy else "",
@@ -239,23 +237,11 @@ def _label_test(finished: FinishedRun, scenarios: Scenarios, known: Labels) -> L
         first_position=scenarios.first_position,
         split=scenario_lists.find_split(run, "test"),
         choice_split=scenario_lists.find_split(run, "validation"),
-        leaked_scenario=scenario_lists.find_leaked_scenario(run, objects, _list_former_scenarios(finished)),
+        leaked_scenario=scenario_lists.find_leaked_scenario(
+            run, objects, list_former_scenarios(finished.directory, objects)
+        ),
         tunable=list_tunable(run, objects),
         races_gains=run.residual.races_gains,
         actuators=() if finished.env is None or TRAVEL in run.metrics else tuple(name_actuators(finished.env)),
         reads_environment=finished.reads_environment,
     )
-
-
-def _list_former_scenarios(finished: FinishedRun) -> list[Scenario]:
-    """List those of training in all segments, as a resume may have moved some of them into the test."""
-    if "test" not in finished.run.scenarios:
-        return []
-    found: list[Scenario] = []
-    with suppress(OSError, ValueError, ConfigError):
-        segments = read_segments(finished.directory)
-        for config in {repr(each["config"].get("scenarios")): each["config"] for each in segments}.values():
-            run = run_from_dict(config)
-            stored = arguments.read(finished.directory, run.scenarios)
-            found += list_scenarios(run, replace(finished.objects, arguments=stored))
-    return found

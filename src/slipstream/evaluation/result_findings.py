@@ -14,6 +14,7 @@ from slipstream.evaluation.last_test import read_declared_horizon
 from slipstream.evaluation.player_setup import PlayerSetup, Schedule
 from slipstream.evaluation.recorder import list_logged_metrics, record_episodes
 from slipstream.evaluation.result import Evaluation, summarize_info
+from slipstream.evaluation.seen_data import mark_evaluation
 from slipstream.store import delivery
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.episode import PlayedEpisode, list_completed
@@ -53,6 +54,7 @@ def record_evaluation(
     control = schedule.control
     is_declared = schedule.max_steps == read_declared_horizon(home, run)
     checks = Checks(control.staging, schedule.max_steps, control.objection, listed=len(units), is_declared=is_declared)
+    checks = mark_evaluation(checks, ours.policy, run, ours.objects, home)
     return TestRecord(plays, checks, read_yardstick(run), has_list=bool(run.scenarios), training=training)
 
 

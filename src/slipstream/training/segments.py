@@ -25,6 +25,7 @@ from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.evaluation.fresh_episodes import VerdictLimits
 from slipstream.evaluation.protocol.control import Control
+from slipstream.evaluation.seen_data import DATA_OPTIONS, refuse_seen_test
 from slipstream.planning.batch import raise_limits_for_workers
 from slipstream.planning.checks import check_resumed, check_run
 from slipstream.planning.completion import complete_run
@@ -159,6 +160,8 @@ def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: P
     ):
         objects.env(**new.env_kwargs)
     asked = flatten_options(nest_options(settings))
+    if settings.keys() & DATA_OPTIONS:
+        refuse_seen_test(new, objects, directory)
     rule = (new.update, new.compress, new.rule) != (old.update, old.compress, old.rule) or "update" in asked
     if not find_algorithm(new.algorithm).SPLIT and rule and not any(name.startswith("split.") for name in asked):
         new = dataclasses.replace(new, split=Split())  # the rule takes the place of the learner

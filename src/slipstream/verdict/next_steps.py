@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from slipstream.verdict.decision import Decision, NextStep, Reason
+from slipstream.verdict.decision import Decision, Ground, NextStep, Reason
 from slipstream.verdict.episode import list_completed
 from slipstream.verdict.record import AGAINST, BASE, FINAL, TestRecord
 from slipstream.verdict.statistics import claims
@@ -78,6 +78,9 @@ class _Adviser:
             return []
         if any(play.error for player, play in self.record.plays.items() if player in (BASE, AGAINST)):
             return [NextStep(Reason.GIVE_OPPONENT, "judge")]
+        if self.decision.outcome.ground in (Ground.ONE_EPISODE, Ground.SEEN) and not self.record.checks.is_fixed_task:
+            remedy = Reason.HOLD_OUT_SCENARIOS if self.record.checks.is_seen else Reason.VARY_EPISODES
+            return [NextStep(remedy), NextStep(Reason.DECLARE_FIXED_TASK, "judge", {"fixed_task": True})]
         if NO_END in self.objections:
             return [NextStep(Reason.DECLARE_HORIZON)]
         if claims.REPEATED in self.objections:

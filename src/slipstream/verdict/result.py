@@ -392,6 +392,8 @@ def _describe_delivered_base(verdict: Verdict) -> str:
     kind = f"robust {kind}" if verdict.robust else kind
     when = " under today's conditions" if verdict.is_suspended else ""
     first = f"{verdict.base[0].upper()}{verdict.base[1:]} is delivered unchanged, as no {kind} has beaten it{when}."
+    if any(each.name == verdict.base and each.is_won for each in verdict.comparisons):
+        first = f"{verdict.base[0].upper()}{verdict.base[1:]} is delivered unchanged, as only a win replaces it."
     first = join_sentences(first, describe_lost_proof(verdict))
     if verdict.base_mean is None:
         reason = verdict.reason or "; ".join(verdict.unmeasured)

@@ -20,10 +20,12 @@ GROUNDS = {
     Ground.WORSE: "{policy} is worse than {first}",
     Ground.WORSE_UNDER_STRESS: "{policy} is {over_ranges}worse than {first} {stresses}",
     Ground.FAILS_UNDER_STRESS: "{policy} fails {stresses}",
+    Ground.VIOLATES_UNDER_STRESS: "{policy} violates a limit {stresses}",
     Ground.STRESS_NOT_PLAYED: "{policy} has passed its test over the ranges, but their ends were not played",
     Ground.LIMITS_NOT_SHOWN: "{policy} is not shown to meet the limits",
     Ground.FAILURES: "the environment fails in some of the policy's episodes",
     Ground.ONE_EPISODE: "{policy} is above {first}, but the environment has only one episode",
+    Ground.SEEN: "{policy} has passed its test, but only in episodes that it may have learned by heart",
     Ground.NOT_BETTER: "{policy} is not shown to beat {first}",
     Ground.BETTER: "{winner} beats {players}",
     Ground.ALONE_FEASIBLE: "{winner} meets the limits, and {first} violates one",
@@ -48,6 +50,8 @@ STEPS = {
     Reason.NEEDS_DATA: "More steps on the same data will not help; train on more data, or on more varied data",
     Reason.VARY_DATA: "More varied data may improve it",
     Reason.VARY_EPISODES: "Let the seed choose the episode, or give other data in {test_data}",
+    Reason.HOLD_OUT_SCENARIOS: "Give it a list `test` of scenarios that no other list has",
+    Reason.DECLARE_FIXED_TASK: "If these episodes are the whole task, {command} lets the policy win",
     Reason.NEW_TEST_DATA: "Each further test of these data needs more evidence; test more episodes, or new data",
     Reason.MORE_SCENARIOS: "More test scenarios measure it better",
     Reason.MORE_EPISODES: "{command} measures it better",
@@ -99,6 +103,7 @@ def describe_outcome(outcome: Outcome, findings: Findings, target: float | None,
     keeps_controller = BASE in findings.opponents and not findings.beats_base
     winner = TUNED_NAME if is_tuned else "the policy"
     lost: list[StressResult] = next(iter(findings.lost_stresses.values()), [])
+    violated = [result for result in lost if result.outcome == "infeasible"]
     is_better = any(each.is_won for player, each in findings.comparisons.items() if player in outcome.players)
     text = GROUNDS[outcome.ground].format(
         winner=winner,
@@ -106,7 +111,7 @@ def describe_outcome(outcome: Outcome, findings: Findings, target: float | None,
         violations=" and ".join(list_violations(findings.metrics)),
         first=next(iter(names), ""),
         players=" and ".join(names),
-        stresses=" and ".join(str(result.stress) for result in lost),
+        stresses=" and ".join(str(result.stress) for result in violated or lost),
         over_ranges="better over the ranges, but " if is_better else "",
         target=format_figure(target or 0.0),
     )
