@@ -224,7 +224,8 @@ class Run:
     """When a single-agent Gymnasium environment is reset in training. With same_step every timestep of a rollout is a
     step; it is not for a replay buffer or HER, which need the final observations."""
     target_return: float | None = option(None, group="evaluation")
-    """Stop when the mean return of the last `target_window` episodes reaches this value."""
+    """Stop when the mean return of the last `target_window` episodes reaches this value, and fresh episodes of the
+    policy confirm it."""
     target_window: int = option(100, AT_LEAST_ONE, group="evaluation")
     """Number of episodes in the mean return."""
     population: int = option(
@@ -270,6 +271,9 @@ class Run:
     scenarios: dict[str, Any] = option({}, group="evaluation", needs=IS_RESET_HERE)
     """Lists named train, validation and test, or a YAML or CSV file of them. A scenario has any of name, seed, options
     (of `reset`) and env_kwargs. Only the verdict plays the test."""
+    fixed_task: bool = option(False, group="evaluation")
+    """Declares that the episodes of training are the whole task, as in a job shop with one instance. A policy can then
+    win in the environment's only episode, or in scenarios that it was trained on."""
     metrics: dict[str, Any] = option({}, group="evaluation", needs=IS_RESET_HERE, fixed=True)
     """Figures of an episode by name: sum, mean, max, min or last of that key in `info`, `max(KEY)` and the like,
     `within(KEY, LOW, HIGH)`, or a function of the finished environment (`file.py:NAME`)."""

@@ -302,6 +302,7 @@ class TrainOptions(TypedDict, total=False):
     verdict: bool
     against: object
     scenarios: object
+    fixed_task: bool
     metrics: Mapping[str, object]
     constraints: Mapping[str, object]
     robust: Mapping[str, object]

@@ -27,6 +27,7 @@ from slipstream.evaluation.player_setup import OURS, THEIRS, PlayerSetup, Schedu
 from slipstream.evaluation.protocol.control import Control
 from slipstream.evaluation.recorder import list_logged_metrics, record_episodes
 from slipstream.evaluation.scheduler import Leak, PlayedEpisodes
+from slipstream.evaluation.seen_data import mark_evaluation
 from slipstream.evaluation.shared_draws import count_round_width
 from slipstream.verdict.episode import PlayedEpisode, list_returns
 from slipstream.verdict.record import FINAL, Play, PlayerId, Role, TestRecord, Training
@@ -148,6 +149,7 @@ class AskedEpisodes(Driver):
         is_declared = horizon == read_declared_horizon(home, ours.run)
         control = self.control
         checks = Checks(control.staging, horizon, control.objection, listed=len(units), is_declared=is_declared)
+        checks = mark_evaluation(checks, ours.policy, ours.run, ours.objects, home)
         return TestRecord(plays, checks, read_yardstick(ours.run), has_list=bool(ours.run.scenarios), training=training)
 
     def _record_training_episodes(self, role: str) -> list[PlayedEpisode]:
