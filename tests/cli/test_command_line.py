@@ -285,6 +285,7 @@ FLAGS = (
 )
 # one takes long, the others are for other algorithms or environments: they are only parsed
 PARSED = (
+    "fixed-task",
     "verdict",
     "stress",
     "kernels",

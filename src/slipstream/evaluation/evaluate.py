@@ -207,7 +207,8 @@ def _play_request(
     needs_torch = any(side.policy and not side.policy.compiled for side in test.sides.values())
     with use_one_thread(needs_torch=needs_torch), _keep_global_generators():
         with show_progress(ours.name, [], schedule):
-            warnings = check_scenarios(ours.make_scheduler(schedule)) if has_new_list else []
+            if has_new_list:
+                check_scenarios(ours.make_scheduler(schedule))
             test.stage()
         traffic = {}
         if baselines and ours.policy is not None and scenes.owns(ours.objects.env or ours.run.env):
@@ -224,6 +225,7 @@ def _play_request(
         if baselines and not traffic:
             test.play_baselines()
         test.played = test.keep_independent(test.sides)
+        warnings = []
         if (counted := len(test.played.episodes[OURS])) < len(own):
             warnings.append(SHARED.format(counted))
         return _Played(test, _complete_record(request, test), traffic, warnings)

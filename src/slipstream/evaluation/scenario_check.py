@@ -56,14 +56,14 @@ class _WatchedOptions(dict[str, Any]):
         return super().pop(key, *default)
 
 
-def check_scenarios(scheduler: Scheduler) -> list[str]:
-    """Reset the environment to the scheduler's scenarios, and return warnings.
+def check_scenarios(scheduler: Scheduler) -> None:
+    """Reset the environment to the scheduler's scenarios.
 
     Raises:
         ConfigError: it raises, or ignores one of their options.
     """
     if not scheduler.run.scenarios or exists_once(scheduler.run, scheduler.objects):
-        return []
+        return
     alone = replace(scheduler, processes=1, copies=1)
     unread = list(alone.run_jobs([partial(_find_unread_options, alone.detach())], scheduler.should_stop))
     if unread:
@@ -71,7 +71,6 @@ def check_scenarios(scheduler: Scheduler) -> list[str]:
             f"scenarios: the environment's reset never reads the options {', '.join(unread)}, so they would change "
             "nothing; use the names that it reads, or remove them"
         )
-    return []
 
 
 def _find_unread_options(scheduler: Scheduler) -> Generator[str, None, None]:

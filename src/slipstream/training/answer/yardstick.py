@@ -51,10 +51,10 @@ def prepare_yardstick(plan: Plan, objects: UserObjects, timeline: Timeline) -> P
 
 
 def _list_warnings(run: Run, objects: UserObjects) -> list[str]:
-    found = []
     for split in SPLITS:
         if split in run.scenarios:
-            found += check_scenarios(lay_out_test(run, objects, Opponents(run, objects), None, split=split))
+            check_scenarios(lay_out_test(run, objects, Opponents(run, objects), None, split=split))
+    found = []
     tested = list_scenarios(run, objects, "test")
     if 0 < len(set(number_units(tested).values())) < MIN_EPISODES:
         found.append(
