@@ -116,11 +116,11 @@ def test_a_simulator_does_not_see_the_arguments_of_our_command(tmp_path: Path) -
 @pytest.mark.heavy
 def test_our_command_shows_a_warning_without_its_source(tmp_path: Path) -> None:
     (tmp_path / "plant.py").write_text(PLANT + "\n\ndef rule(obs):\n    return obs\n")
-    (tmp_path / "table.csv").write_text("name,seed\na,1\n,\nb,2\n")
+    (tmp_path / "table.csv").write_text("name,seed\na,1\n# c,3\nb,2\n")
     options = "plant.py:rule", "--env", "plant.py:Plant", "--scenarios", "table.csv"
     command = sys.executable, "-m", "slipstream", "eval", *options
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
-    assert done.stderr.startswith("warning: scenarios: table.csv: line 3 is left out")
+    assert done.stderr.startswith("warning: scenarios: table.csv: line 3 (")
     assert "warnings.warn" not in done.stderr
 
 

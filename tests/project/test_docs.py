@@ -52,6 +52,7 @@ WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "controllers.md", "/t
 WORKED_EXAMPLES += ("yardstick.md",)  # a benchmark trains it, in another environment
 STEPS = 1200
 LATER = {
+    "before-format-5/",
     "choice.json",
     "controller.json",
     "demonstrations.npz",
@@ -220,7 +221,7 @@ def test_the_algorithms_of_the_worked_examples(
     lines = [json.loads(line) for line in (tmp_path / "runs/soft/metrics.jsonl").read_text().splitlines()]
     assert max(line.get("soft_value", 0) for line in lines) > 0  # the last may tell of a moment without an update
     listed = {re.match(r"\w+", row[0])[0] for row in table(page, "The algorithm interface")}
-    assert listed == {f.name for f in fields(Algorithm)} - {"name"}
+    assert listed == {f.name for f in fields(Algorithm)} - {"name", "differentiate"}
 
 
 @pytest.mark.trains

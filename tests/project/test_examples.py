@@ -191,7 +191,7 @@ def test_oracle_settings_are_the_preset() -> None:
 def test_one_worker_matches_the_oracle_action_by_action(tmp_path: Path, oracle: Any) -> None:
     updates, model = oracle
     base = run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")})
-    run = complete_run(run_from_dict(same_run(), base))
+    run = complete_run(run_from_dict(same_run() | {"kernels": False}, base))
     layout, weights, _ = store_contents.plan_store(run, UserObjects())
     segment = Segment.create(layout.locate_regions()[1], [str(tmp_path)])
     initialize(segment.path, layout, weights)

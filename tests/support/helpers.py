@@ -336,7 +336,7 @@ def kernel_forward(policy: Policy) -> tuple[Forward, Forward]:
 
 def make_image_torso(name: str, shape: tuple[int, ...]) -> Any:
     """Make a built-in CNN without a background."""
-    return list_torsos()[name].make_module(Inputs(shape), Net())
+    return list_torsos()[name].make_module(Inputs(shape), Net(background=False))
 
 
 IMAGES = {name: functools.partial(make_image_torso, name) for name in ("nature", "nips", "a3c", "impala")}
