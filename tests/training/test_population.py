@@ -65,8 +65,9 @@ def test_weak_members_copy_strong_ones(tmp_path: Path) -> None:
         if life["steps"] != life["from"]:  # on a busy machine, its parent may have trained beyond the next comparison
             assert read_metrics(place)[0]["steps"] >= life["from"], "its steps go on"
     last = [life for life in lives if life["steps"] >= 6000]
-    best = max(last, key=lambda life: life["scores"][-1][1])
-    assert result.summary["population"]["options"] == best["options"]
+    highest = max(life["scores"][-1][1] for life in last)
+    best = [life for life in last if life["scores"][-1][1] == highest]  # a copy that has no steps left ties
+    assert result.summary["population"]["options"] in [life["options"] for life in best]
     assert ss.load(result).steps == result.steps
     with pytest.raises(ss.ConfigError, match="larger --total-steps"):
         ss.resume(result, show="none")

@@ -265,7 +265,8 @@ class Polled:
     def on_update(self, progress: Progress) -> None:
         """See `slipstream.train`."""
         calls = (progress.steps + self.model._offset - self.first) // self.model.n_envs
-        if self.every > 0 and calls // self.every > self.callback.n_calls // self.every and not progress.ending:
+        is_due = self.every > 0 and calls // self.every > self.callback.n_calls // self.every
+        if is_due and (not progress.ending or isinstance(self.callback, CheckpointCallback)):  # it was due before that
             self.callback.n_calls = calls - calls % self.every - 1
             self.callback.init_callback(snapshot := self.model.snapshot(progress.policy()))
             snapshot.num_timesteps = self.first + (self.callback.n_calls + 1) * self.model.n_envs
