@@ -240,8 +240,9 @@ class _Replayer:
         states = {
             number: (worker.context.incarnation, get_worker_state(worker)) for number, worker in continuing.items()
         }
+        unused = {} if part.get("episodes_restart") else dict(self.workers.states)  # of workers that have done nothing
         self.workers.close()  # first: the environment may exist once
-        self._use(self._enter(index), {})
+        self._use(self._enter(index), unused)
         self._restore_rate_factor(index)
         for number, (incarnation, state) in states.items():
             if number < self.workers.run.worker_count:  # it may have been resumed with fewer
