@@ -17,7 +17,7 @@ KEYS = {  # up to 0.10, and today
 
 
 def lift_ledger(stored: Stored) -> None:
-    """Lift budget.json, so that the race goes on from the stored trials."""
+    """Lift budget.json, so that the race continues from the stored trials."""
     ledger = stored.values
     if "is_one_episode" not in ledger:
         _complete_early_ledger(ledger)

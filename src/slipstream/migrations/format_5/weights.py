@@ -57,7 +57,9 @@ def convert_flat_weights(stored: Stored) -> None:
         places = _convert_parameter(config, name, 1 + begin + np.arange(math.prod(shape)).reshape(shape))
         if places is not None:
             pieces.append([name, list(places.shape), len(sources)])
-            sources += places.ravel().tolist() + [0] * (-places.size % ALIGNMENT)
+            padding = -places.size % ALIGNMENT
+            sources += places.ravel().tolist()
+            sources += [0] * padding
     if "parts" in stored.values:
         stored.values["parts"]["pieces"] = pieces
     size = len(stored.arrays["weights"])
