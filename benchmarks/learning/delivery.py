@@ -11,7 +11,7 @@ from __future__ import annotations
 import argparse
 import tempfile
 from contextlib import nullcontext
-from statistics import fmean, median
+from statistics import fmean, median, quantiles
 from typing import Any
 from unittest.mock import patch
 
@@ -71,10 +71,11 @@ def measure_speed(algorithm: str, seed: int, keeps_peak: bool) -> float:
 
 
 def report_speed(algorithm: str, seeds: list[int]) -> None:
-    """Print the median speeds of one algorithm."""
+    """Print the median speeds of one algorithm, and the median and the quartiles of the pairs' costs."""
     pairs = [(measure_speed(algorithm, seed, True), measure_speed(algorithm, seed, False)) for seed in seeds]
     kept, without = map(median, zip(*pairs, strict=True))
-    print(f"| {algorithm} | {kept:,.0f} | {without:,.0f} | {1 - kept / without:.1%} |", flush=True)
+    low, cost, high = quantiles([1 - first / second for first, second in pairs], method="inclusive")
+    print(f"| {algorithm} | {kept:,.0f} | {without:,.0f} | {cost:.1%} ({low:.1%} to {high:.1%}) |", flush=True)
 
 
 def main() -> None:

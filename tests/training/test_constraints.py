@@ -138,13 +138,12 @@ def test_a_constrained_run_is_killed_resumed_and_replayed(learner: dict[str, Any
 def test_each_kind_of_learner_ends_near_its_limit_in_any_unit(
     algorithm: str, steps: int, seeds: int, tmp_path: Path
 ) -> None:
-    """DQN's greedy policy follows the oscillation of its multiplier, so its return is a mean over several runs."""
     options = {"env_kwargs": {"is_discrete": algorithm == "dqn", "unit": 1e4}, "constraints": {"cost": 1e4 * LIMIT}}
     options |= {"algorithm": algorithm, "total_steps": steps, "show": "none"}
     verdicts = [ss.train(Turbine, seed=seed, run=tmp_path / str(seed), **options).verdict for seed in range(seeds)]
     for verdict in verdicts:
         assert verdict.metrics["cost"].mean < 1.5e4 * LIMIT  # 8 times the limit without the constraint
-    assert sum(verdict.mean for verdict in verdicts) / seeds > 0.7 * OPTIMUM
+        assert verdict.mean > 0.7 * OPTIMUM
 
 
 @pytest.mark.slow

@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 
 import slipstream as ss
+from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.trend import Stretch, has_fallen
 from slipstream.store import checkpoint, delivery
 from slipstream.watch import log
@@ -48,6 +49,14 @@ class WarmsUp(Wears):
 
     def pay(self, action: int) -> float:
         return float(self.life <= 0)
+
+
+class Overheats(WarmsUp):
+    """The heat rises with the return."""
+
+    def step(self, action: int) -> tuple[np.ndarray, float, bool, bool, dict[str, Any]]:
+        *step, _ = super().step(action)
+        return (*step, {"heat": self.pay(action)})
 
 
 @pytest.mark.parametrize(
@@ -104,6 +113,15 @@ def test_the_peak_of_another_environment_is_set_aside(collapsed: ss.Result, tmp_
     ss.resume(run, env=Wears, total_steps=collapsed.steps + 100, env_kwargs={"life": 0}, verdict=False, show="none")
     assert not (run / "checkpoints/peak").exists()
     assert ss.load(run / f"checkpoints/peak-until-{collapsed.steps}", env=Wears).steps == collapsed.verdict.peak_steps
+
+
+@pytest.mark.trains
+def test_a_feasible_peak_competes_with_a_last_policy_of_higher_returns(tmp_path: Path) -> None:
+    options = UNTRAINED | {"target_window": 100, "constraints": {"heat": 2.5}, "verdict": False}
+    run = ss.train(Overheats, run=tmp_path, env_kwargs={"life": 250}, **options)
+    finished = FinishedRun(tmp_path, run.given, run.summary)
+    assert finished.peak.state["training_mean"] < 2.6
+    assert finished.trend[0] != "falling"
 
 
 def list_checks(run: ss.Result) -> list[str]:

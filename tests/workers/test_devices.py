@@ -387,7 +387,6 @@ def test_constant_buffers_follow_the_weights_and_others_are_refused(device, tmp_
     ("env", "options", "seeds", "wanted"),
     [
         ("CartPole-v1", {"algorithm": "ppo"}, 1, 450),
-        # On any device, about one run of DQN in eight stops with a policy that is worse than its training episodes.
         ("CartPole-v1", {"algorithm": "dqn"}, 3, 450),
         ("Pendulum-v1", {"algorithm": "xqc", "total_steps": 4_000, "preset": False}, 1, -250),
     ],
@@ -398,4 +397,4 @@ def test_it_learns_on_the_device(env, options, seeds, wanted, device, tmp_path):
         result = ss.train(env, device=device, seed=seed, run=tmp_path / str(seed), **options, **QUIET)
         means.append(ss.evaluate(result.directory, episodes=20).mean)
         print(f"{env}, {options['algorithm']}: {means[-1]:.0f} after {result.steps:,} steps")
-    assert np.median(means) > wanted
+    assert min(means) > wanted

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import warnings
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
@@ -28,6 +27,7 @@ from slipstream.store import checkpoint, delivery
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.verdict.record import Trend
 from slipstream.verdict.tuning import TUNED_NAME
+from slipstream.warning import warn
 
 
 class FinishedRun:
@@ -106,14 +106,15 @@ class FinishedRun:
     @property
     def peak(self) -> SavedPolicy | None:
         """The policy with the highest returns in training, while it competes with the last one."""
-        return None if self._is_peak_dropped else self._peak_before_fall
+        return None if self._is_peak_dropped else self._rival_peak
 
     def drop_peak(self) -> None:
         """Take the peak out of the run's players."""
         self._is_peak_dropped = True
 
     @cached_property
-    def _peak_before_fall(self) -> SavedPolicy | None:
+    def _rival_peak(self) -> SavedPolicy | None:
+        """Under constraints a peak always competes, as returns do not show whether the last policy is feasible."""
         file = self.directory / "checkpoints" / checkpoint.PEAK
         if not file.exists():
             return None
@@ -123,11 +124,14 @@ class FinishedRun:
         try:
             peak = checkpoint.read_policy(file)
         except ConfigError as error:
-            warnings.warn(f"skipped the damaged peak of training ({error})", stacklevel=1)
+            warn("learning", f"skipped the damaged peak of training ({error})")
             return None
-        returns = checkpoint.unpack_returns(self.state) or self.state["returns"]
         is_earlier = peak.state["version"] < self.state["version"]
-        return peak if is_earlier and has_fallen(read_stretch(peak.state), returns, self.state["episodes"]) else None
+        return peak if is_earlier and (self.run.constraints or self._has_fallen_below(peak)) else None
+
+    def _has_fallen_below(self, peak: SavedPolicy) -> bool:
+        returns = checkpoint.unpack_returns(self.state) or self.state["returns"]
+        return has_fallen(read_stretch(peak.state), returns, self.state["episodes"])
 
     @property
     def cloning_returns(self) -> dict[str, list[float]]:
@@ -152,7 +156,7 @@ class FinishedRun:
     def trend(self) -> tuple[Trend, tuple[float, ...]]:
         """See `find_trend`. A run that ends below its peak has fallen, whatever its last quarter shows."""
         trend, returns = find_trend(self.directory, float(np.std(self.last_returns or 0)))
-        if trend != "falling" and self._peak_before_fall is not None:
+        if trend != "falling" and self._rival_peak is not None and self._has_fallen_below(self._rival_peak):
             return "falling", ()
         return trend, returns
 

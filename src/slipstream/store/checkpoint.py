@@ -10,7 +10,6 @@ import json
 import os
 import re
 import shutil
-import warnings
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -32,6 +31,7 @@ from slipstream.store.layout import Header, Slot, Word, compute_checksum
 from slipstream.store.parameters import Store
 from slipstream.store.segments_file import read_segments
 from slipstream.system.files import remove_file, replace_path, sync_directory
+from slipstream.warning import warn
 
 Arrays = dict[str, Array]
 BEST = "best"  # among the checkpoints: the policy of the best evaluation
@@ -371,7 +371,7 @@ def load_newest(directory: Path) -> Loaded:
             loaded.passed_over = [(damaged, why) for damaged, why in problems if damaged.exists()]
             for _, why in loaded.passed_over:
                 text = f"skipped a damaged checkpoint ({why}); that of step {loaded.state['steps']:,} takes its place"
-                warnings.warn(text, stacklevel=1)  # from one line, so that a command shows it once
+                warn("learning", text)
             return loaded
     why = f": {'; '.join(text for _, text in problems)}" if problems else ""
     what = "no whole checkpoint" if directory.is_dir() else "no such run directory"

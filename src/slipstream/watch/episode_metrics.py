@@ -55,13 +55,14 @@ class EpisodeMetrics:
             if math.isfinite(value := metric.read_value(info[METRICS_KEY])):
                 self.recent[metric.name].append(value)
 
-    def compute_means(self) -> dict[str, float]:
-        """Compute the means over the window of the return."""
-        return {name: fmean(islice(reversed(values), self.window)) for name, values in self.recent.items() if values}
+    def compute_means(self, episodes: int | None = None) -> dict[str, float]:
+        """Compute the means over the last `episodes`, or else over the window of the return."""
+        count = episodes or self.window
+        return {name: fmean(islice(reversed(values), count)) for name, values in self.recent.items() if values}
 
-    def are_within_limits(self) -> bool:
+    def are_within_limits(self, episodes: int | None = None) -> bool:
         """Tell whether those means meet the constraints."""
-        means = self.compute_means()
+        means = self.compute_means(episodes)
         return not any(each.measure_violation(means.get(each.metric.name, math.nan), 0) for each in self.constraints)
 
     def take_warnings(self, least_episodes: int = UNSEEN_EPISODES) -> list[str]:

@@ -53,7 +53,8 @@ class PeakPolicy(Service):
             length = min(context.run.total_steps / INTERVALS, GROWTH * begun)
             if context.steps < begun + length or count < MIN_EPISODES:
                 return
-            self._keep_if_best(self.candidate, summarize_stretch(list(episodes.recent)[-count:], episodes.count))
+            if episodes.metrics is None or episodes.metrics.are_within_limits(count):
+                self._keep_if_best(self.candidate, summarize_stretch(list(episodes.recent)[-count:], episodes.count))
         self.candidate = context.copy_current_policy()
         self.episodes_before = episodes.count
 
@@ -68,9 +69,6 @@ class PeakPolicy(Service):
             self._write()
 
     def _keep_if_best(self, policy: SavedPolicy, stretch: Stretch) -> None:
-        metrics = self.context.meter.episodes.metrics
-        if metrics is not None and not metrics.are_within_limits():
-            return
         if not policy.state["version"] and self.context.run.teacher:  # that is the clone
             return
         if stretch.lower_bound > self.best_bound:
