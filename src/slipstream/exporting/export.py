@@ -19,6 +19,7 @@ from slipstream.errors import ConfigError, RunFailed, unknown
 from slipstream.nets.policy_file import SUFFIX
 from slipstream.store.delivery import find_verdict_of_weights
 from slipstream.system.files import replace_path
+from slipstream.system.outputs import check_output
 from slipstream.verdict.result import describe_infeasibility, join_sentences
 from slipstream.version import __version__
 
@@ -219,6 +220,16 @@ def _export_unverified(run: Any, format: str, policy: Policy, file: Path) -> Exp
     )
 
 
+def _name_files(file: Path, networks: list[str]) -> list[Path]:
+    """Name the file of each network. A policy's only network has no name."""
+    files: list[Path] = []
+    for index, name in enumerate(networks):
+        label = re.sub(r"[^A-Za-z0-9_-]+", "-", name)
+        own = file.with_name(f"{file.stem}.{label}{file.suffix}") if name else file
+        files.append(own.with_name(f"{own.stem}-{index}{own.suffix}") if own in files else own)
+    return files
+
+
 @use_one_thread()
 def _write_verified_files(
     run: Any, format: str, policy: Policy, file: Path, tolerance: float, opset: int | None
@@ -228,14 +239,16 @@ def _write_verified_files(
     from slipstream.policies.standalone import Standalone
     from slipstream.policies.subjects import list_subjects
 
-    kind, played = formats.FORMATS[format], verify.collect_experience(policy, OBSERVATIONS)
+    kind = formats.FORMATS[format]
+    subjects = list_subjects(policy)
+    files = _name_files(file, [subject.name for subject in subjects])
+    for own in files:
+        check_output("out", own, kind.mark)
+    played = verify.collect_experience(policy, OBSERVATIONS)
     made: dict[Path, tuple[Path, Standalone, list[str]]] = {}
     deviations: dict[str, float] = {}
     try:
-        for i, subject in enumerate(list_subjects(policy)):
-            label = re.sub(r"[^A-Za-z0-9_-]+", "-", subject.name)
-            own = file.with_name(f"{file.stem}.{label}{file.suffix}") if subject.name else file
-            own = own.with_name(f"{own.stem}-{i}{own.suffix}") if own in made else own
+        for own, subject in zip(files, subjects, strict=True):
             seen = verify.select_agent_columns(played, subject, policy.description.agents)
             seen = seen if subject.head.choices and policy.run.action_masks else replace(seen, mask=None)
             standalone = Standalone(policy, seen.mask is not None, subject, kind.value)

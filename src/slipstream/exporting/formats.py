@@ -6,6 +6,7 @@ import importlib
 import inspect
 import json
 import logging
+import re
 import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -28,6 +29,11 @@ from slipstream.rollout import Array
 Arrays = Sequence[Array]
 EXPORTER = "2.9"  # the first torch whose ONNX exporter is by default the one based on torch.export
 EXPORTER_OPSET = 18  # the lowest that it writes
+# The first key of the metadata, as each format stores it.
+ONNX_MARK = rb"\n\nslipstream\x12"
+TORCH_MARK = rb'\{"slipstream": "'
+NUMPY_MARK = re.escape('{"slipstream": "'.encode("utf-32-le"))
+HEADER_MARK = rb"\A/\* A policy exported by Slipstream"
 
 
 @dataclass(frozen=True)
@@ -39,13 +45,15 @@ class Format:
         needs: packages of the extra `export` that it needs.
         write: writes a policy and its metadata.
         read: a file of a policy as a function from its inputs to its outputs.
-        value: whether the value is among them.
+        mark: the pattern by which such a file is known as an export.
+        value: whether the value is among the outputs.
     """
 
     suffix: str
     needs: tuple[str, ...]
     write: Callable[[Standalone, Path, Json], None]
     read: Callable[[Path, Standalone], Callable[[Arrays], Arrays]]
+    mark: bytes
     value: bool = True
 
 
@@ -220,11 +228,11 @@ def _load_script(path: Path) -> Callable[..., Any]:
 
 
 FORMATS = {
-    "onnx": Format(".onnx", ("onnx", "onnxscript", "onnxruntime"), _write_onnx, _read_onnx),
-    "torchscript": Format(".pt", (), _write_script, _make_module_reader(_load_script)),
+    "onnx": Format(".onnx", ("onnx", "onnxscript", "onnxruntime"), _write_onnx, _read_onnx, ONNX_MARK),
+    "torchscript": Format(".pt", (), _write_script, _make_module_reader(_load_script), TORCH_MARK),
     "torch.export": Format(
-        ".pt2", (), _write_export, _make_module_reader(lambda path: torch.export.load(path).module())
+        ".pt2", (), _write_export, _make_module_reader(lambda path: torch.export.load(path).module()), TORCH_MARK
     ),
-    "numpy": Format(".npz", (), numpy_file.write, numpy_file.read),
-    "c": Format(".h", (), c_header.write, CompiledHeader, value=False),
+    "numpy": Format(".npz", (), numpy_file.write, numpy_file.read, NUMPY_MARK),
+    "c": Format(".h", (), c_header.write, CompiledHeader, HEADER_MARK, value=False),
 }

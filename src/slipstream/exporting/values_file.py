@@ -9,6 +9,7 @@ from slipstream.config.files import write_file
 from slipstream.config.yaml_files import to_yaml
 from slipstream.errors import ConfigError
 from slipstream.policies.policy import Policy
+from slipstream.system.outputs import check_output
 
 
 def write_values(policy: Policy, format: str, file: Path) -> None:
@@ -29,8 +30,8 @@ def write_values(policy: Policy, format: str, file: Path) -> None:
     if format == "yaml":
         text = to_yaml(values)
     try:
-        if file.is_dir() or (file.exists() and file.read_bytes() not in (b"", text.encode())):
-            raise ConfigError(f"out: {file} exists and has other contents, so it is not overwritten")
+        if not (file.is_file() and file.read_bytes() == text.encode()):
+            check_output("out", file, mark=None)
         file.parent.mkdir(parents=True, exist_ok=True)
         write_file(file, text.encode())
     except OSError as error:

@@ -14,10 +14,11 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.config.files import load_config
+from slipstream.config.files import load_config, write_file
 from slipstream.config.values import Json
+from slipstream.errors import ConfigError
 from slipstream.store.counters import Counter
-from slipstream.system.files import replace_path
+from slipstream.system.outputs import check_output
 from slipstream.watch.budget import list_process_names, read_traces
 
 NAMES = {
@@ -39,6 +40,7 @@ ARGUMENTS = {  # what `version` and `amount` of a span are; None: nothing
     Counter.T_SEND: ("version", None),
     Counter.T_APPLY: ("version", "staleness"),
 }
+MARK = rb'\A\{"displayTimeUnit":"ms","traceEvents":\[\{"ph":"M","name":"process_name","pid":1,"tid":0,"ts":0,'
 Spans = NDArray[np.void]
 
 
@@ -50,6 +52,8 @@ def write(directory: Path, out: Path | None = None, last: float = 0.0) -> Json |
     by_worker = read_traces(directory)
     if not by_worker:
         return None
+    out = out or directory / "trace.json"
+    check_output("out", out, MARK)
     lives = [kept for incarnations in by_worker.values() for kept, _ in incarnations.values()]
     end = max(float(kept["ended"].max()) for kept in lives)
     begin = max(min(float(kept["begun"].min()) for kept in lives), end - last if last else 0.0)
@@ -60,12 +64,10 @@ def write(directory: Path, out: Path | None = None, last: float = 0.0) -> Json |
     run = load_config(directory / "config.yaml")
     title = f"{run.env} {run.algorithm} ({run.update})"
     events = list(build_timeline(tracks, dict(enumerate(list_process_names(run))), title, begin))
-    out = out or directory / "trace.json"
-    part = out.with_name(f".{out.name}.part")
-    part.write_text(
-        json.dumps({"displayTimeUnit": "ms", "traceEvents": events}, separators=(",", ":")), encoding="utf-8"
-    )
-    replace_path(part, out)
+    try:
+        write_file(out, json.dumps({"displayTimeUnit": "ms", "traceEvents": events}, separators=(",", ":")).encode())
+    except OSError as error:
+        raise ConfigError(f"out: cannot write {out}: {error.strerror}") from None
     return {
         "file": str(out),
         "spans": sum(e["ph"] == "X" for e in events),

@@ -8,8 +8,11 @@ from pathlib import Path
 
 from slipstream.errors import ConfigError
 from slipstream.store.checkpoint import write_file
+from slipstream.system.outputs import check_output
 from slipstream.tools.report.page import render_content, render_document
 from slipstream.tools.report.run_files import read_run
+
+MARK = rb'\A<!doctype html>\n.*?<body data-live="".*<script type="application/json" id="charts">'
 
 
 def report(runs: Sequence[str | os.PathLike[str]], out: str | os.PathLike[str] | None = None) -> Path:
@@ -20,12 +23,13 @@ def report(runs: Sequence[str | os.PathLike[str]], out: str | os.PathLike[str] |
         out: the file; default: `report.html` in the first directory.
 
     Raises:
-        ConfigError: no runs, one that is none, or a file that cannot be written.
+        ConfigError: no runs, one that is none, or a file that is no report or cannot be written.
     """
     if not runs:
         raise ConfigError("report: which run? For example: slipstream report runs/CartPole-v1-a3c-…")
-    page = render_document(render_content([read_run(Path(run)) for run in dict.fromkeys(map(str, runs))]))
     file = Path(out) if out else Path(runs[0]) / "report.html"
+    check_output("out", file, MARK)
+    page = render_document(render_content([read_run(Path(run)) for run in dict.fromkeys(map(str, runs))]))
     try:
         write_file(file, page.encode(errors="replace"))
     except OSError as e:

@@ -17,6 +17,7 @@ import numpy as np
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Array
 from slipstream.system.files import replace_path
+from slipstream.system.outputs import SIGNATURE, check_output
 
 FASTEST_GIF = 50.0  # frames a second: browsers show shorter delays than 0.02 s as 0.1 s
 FAILURE = "ffmpeg could not write the video"
@@ -24,26 +25,27 @@ CAUSE = "ffmpeg has printed the cause, such as a full disk, to stderr"
 # A palette per frame, so that encoding need not wait for the last frame.
 PALETTE = "split[a][b];[a]palettegen=stats_mode=single[p];[b][p]paletteuse=new=1:dither=none"
 COMMON_OPTIONS: dict[str, Any] = {"quality": None, "macro_block_size": 1, "ffmpeg_log_level": "error"}
+COMMENT = ("-metadata", f"comment={SIGNATURE.decode()}")
 KINDS: dict[str, dict[str, Any]] = {  # how ffmpeg writes each suffix; every browser plays them
-    ".mp4": {"codec": "libx264", "output_params": ["-crf", "20", "-movflags", "+faststart"]},
+    ".mp4": {"codec": "libx264", "output_params": ["-crf", "20", "-movflags", "+faststart", *COMMENT]},
     ".gif": {"codec": "gif", "pix_fmt_out": "pal8", "output_params": ["-vf", PALETTE, "-gifflags", "-transdiff"]},
 }
 
 
-def check(out: Path) -> None:
-    """Reject an output path that cannot be written, before any episode is played.
+def check(out: Path | None) -> None:
+    """Reject an output path that cannot be written, before any episode is played. None is the default path.
 
     Raises:
-        ConfigError: another suffix, a missing extra, or a directory.
+        ConfigError: another suffix, a missing extra, or a file that is no video of Slipstream's.
     """
-    if out.suffix.lower() not in KINDS:
+    if out is not None and out.suffix.lower() not in KINDS:
         raise ConfigError(f"out: {out} ends in neither {' nor '.join(KINDS)}")
     try:
         importlib.import_module("imageio_ffmpeg")
     except ImportError:
         raise ConfigError("a video needs imageio_ffmpeg: pip install 'slipstream-rl[video]'") from None
-    if out.is_dir():
-        raise ConfigError(f"out: {out} is a directory")
+    if out is not None:
+        check_output("out", out, SIGNATURE)
 
 
 @contextmanager
@@ -106,6 +108,8 @@ class Film:
         import imageio_ffmpeg
 
         self.close()
+        if self.path.suffix == ".gif":
+            self._sign_gif()
         frames = 0
         with suppress(OSError, RuntimeError):  # it is no video
             # Unlike `count_frames_and_secs`, this leaves the terminal's input alone.
@@ -113,6 +117,14 @@ class Film:
             frames = sum(isinstance(item, bytes) for item in reader)
         if frames < self.frames:
             raise RunFailed(f"{FAILURE}: it has {frames:,} of {self.frames:,} frames; {CAUSE}")
+
+    def _sign_gif(self) -> None:
+        """Put a comment before the file's trailer, as ffmpeg writes none in this format."""
+        with suppress(OSError), self.path.open("r+b") as file:  # reading it back reports a file that has failed
+            file.seek(-1, os.SEEK_END)
+            if file.read(1) == b";":
+                file.seek(-1, os.SEEK_END)
+                file.write(b"\x21\xfe" + bytes([len(SIGNATURE)]) + SIGNATURE + b"\x00;")
 
     def close(self) -> None:
         """End ffmpeg, in whatever state it is."""

@@ -113,7 +113,7 @@ def record_video(
         raise ConfigError(f"fps: {fps:g} is not above 0 and at most 1000")
     _check_window(live, out, fps)
     if not live:
-        encoder.check(Path(out or "video.mp4"))
+        encoder.check(Path(out) if out else None)
     policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs, base=base)
     if policy.needs_base:
         find_base(policy.run, policy.objects)
