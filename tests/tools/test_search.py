@@ -178,7 +178,8 @@ def test_failures_are_kept_and_end_a_hopeless_search(tmp_path: Path) -> None:
         (["--ranges", "{gama: [0.9]}"], "Did you mean 'algo.gamma'"),
         (["--ranges", "{gamma: [often]}"], "'often' is not float"),
         (["--trials", "0"], "trials: 0 is too small"),
-        (["--save", "mine.yaml"], "was not written by a search"),
+        (["--save", "mine.yaml"], "mine.yaml is no earlier output of this kind"),
+        (["--out", "own"], "options.png exists, so it is not overwritten"),
         (["--save", "there/best.yaml"], "there is no directory there"),
         (["--out", "damaged"], "search.journal: cannot be read"),
         (["--algo", "a3"], "Did you mean 'a3c'"),
@@ -186,6 +187,8 @@ def test_failures_are_kept_and_end_a_hopeless_search(tmp_path: Path) -> None:
 )
 def test_an_invalid_request_is_one_line(tmp_path: Path, given: list[str], said: str) -> None:
     (tmp_path / "mine.yaml").write_text("env: CartPole-v1\n")
+    (tmp_path / "own").mkdir()
+    (tmp_path / "own" / "options.png").write_text("a picture")
     (tmp_path / "damaged").mkdir()
     (tmp_path / "damaged" / "search.journal").write_bytes(b"\x00\x01 no journal\n\n")
     done = command("search", "CartPole-v1", "--trials", 1, *given, cwd=tmp_path)

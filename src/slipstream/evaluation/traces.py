@@ -6,7 +6,6 @@ import csv
 import io
 import json
 import math
-import zipfile
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -17,7 +16,8 @@ from slipstream.config.files import write_file
 from slipstream.envs.columns import Cell, flatten_value, name_columns, split_leaves
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
-from slipstream.experience.replay_buffer.demonstrations import FIELDS, DemonstrationEpisodes
+from slipstream.experience.replay_buffer.demonstrations import DemonstrationEpisodes
+from slipstream.system.outputs import SIGNATURE, check_output, sign_archive
 from slipstream.verdict.episode import PlayedEpisode, TracedStep
 
 PLOT_FILE = "episode.json"  # in a run's directory
@@ -37,16 +37,9 @@ def check_destination(file: Path, env: Description | None) -> None:
         raise ConfigError(f"save: {file} must end in .npz or .csv")
     if not file.parent.is_dir():
         raise ConfigError(f"save: there is no directory {file.parent}")
-    if file.exists() and file.stat().st_size and (is_table or not _holds_demonstrations(file)):
-        raise ConfigError(f"save: {file} exists and is not overwritten; remove it, or choose another name")
+    check_output("save", file, None if is_table else SIGNATURE)  # the user's own logs have the same columns or arrays
     if is_table and env is not None and len(name_columns("obs", env.observation_space)) > MAX_CSV_COLUMNS:
         raise ConfigError(f"save: the observations need more than {MAX_CSV_COLUMNS:,} columns; use a .npz file")
-
-
-def _holds_demonstrations(file: Path) -> bool:
-    with suppress(OSError, zipfile.BadZipFile), zipfile.ZipFile(file) as archive:
-        return set(archive.namelist()) == {f"{name}.npy" for name in FIELDS}
-    return False
 
 
 def save_episodes(file: Path, episodes: Sequence[PlayedEpisode], env: Description) -> None:
@@ -54,6 +47,7 @@ def save_episodes(file: Path, episodes: Sequence[PlayedEpisode], env: Descriptio
     check_destination(file, env)
     if file.suffix == ".npz":
         _save_demonstrations(file, episodes, env)
+        sign_archive(file)
         return
     rows = [
         {"episode": number, "step": index, **row}

@@ -22,6 +22,7 @@ from slipstream.migrations import FORMAT, Stored, check_format, lift
 from slipstream.nets.policy_limits import check_sizes
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import Arrays
+from slipstream.system.outputs import check_output
 
 MARKER = "slipstream_policy"  # the key of the format's number
 SUFFIX = ".safetensors"
@@ -105,8 +106,7 @@ class PolicyFile:
         """
         if path.is_dir():
             raise ConfigError(f"{path} is a directory; name a file, such as {path / f'policy{SUFFIX}'}")
-        if path.exists() and path.stat().st_size and not is_marked(path):
-            raise ConfigError(f"{path} exists and is no policy file, so it is not overwritten")
+        check_output("save", path, rb"\A.{0,128}" + MARKER.encode())
         values = {name: value for name, value in vars(self).items() if name not in ("weights", "moments", "design")}
         values = {MARKER: FORMAT, **values, "usage": vars(self.usage), "order": list(self.weights)}
         arrays = {PREFIX + name: array for name, array in self.weights.items()} | {"moments": self.moments}

@@ -16,6 +16,7 @@ from slipstream.sb3 import original
 from slipstream.sb3.evaluation import evaluate_policy
 from slipstream.sb3.unsupported import refuse, refuse_any
 from slipstream.sb3.vec_env import to_vec_env
+from slipstream.system.outputs import check_output
 from slipstream.training.callbacks import EVENTS, Progress
 
 
@@ -147,6 +148,8 @@ class EvalCallback(BaseCallback):
     def __post_init__(self) -> None:
         super().__init__(self.verbose)
         self._children = [c for c in (self.callback_on_new_best, self.callback_after_eval) if c is not None]
+        if self.log_path is not None:
+            check_output("log_path", Path(self.log_path, "evaluations.npz"), rb"ep_lengths\.npy.*successes\.npy")
         self.eval_env = to_vec_env(self.eval_env)
         self.best_mean_reward = self.last_mean_reward = -math.inf
         self.evaluations_timesteps: list[int] = []

@@ -24,6 +24,7 @@ from slipstream.experience.collector import Collector
 from slipstream.rollout import Array
 from slipstream.store.contribution import Contribution
 from slipstream.store.recording import Kind, to_strict_json
+from slipstream.system.outputs import check_output
 from slipstream.workers.actor import Actor
 from slipstream.workers.worker import Worker
 
@@ -132,10 +133,20 @@ def describe(poll: Look, arrays: dict[str, Array], c: Contribution | None, why: 
     return to_strict_json(told)  # type: ignore[no-any-return]
 
 
+def check_place(place: Path) -> None:
+    """Raise ConfigError if `write` would replace a file of the user's."""
+    if place.suffix == ".npz":
+        check_output("dump", place, rb"\APK\x03\x04.{26}rollout\.\w+\.npy")
+        check_output("dump", place.with_suffix(".json"), rb'\A\{\s+"worker": \d+,\s+"start": \d+,\s+"rollout": ')
+    elif place.is_file():
+        raise ConfigError(f"dump: {place} is a file; name a directory, or a file that ends in .npz")
+
+
 def write(place: Path, arrays: dict[str, Array], told: Json) -> Path:
     """Write arrays (.npz) and the rest (.json) side by side; `place` is the first, or a directory for both."""
     if place.suffix != ".npz":
         place = place / f"update{told['update']}-worker{told['worker']}.npz"
+    check_place(place)
     place.parent.mkdir(parents=True, exist_ok=True)
     np.savez_compressed(place, **arrays)  # type: ignore[arg-type]
     place.with_suffix(".json").write_text(json.dumps(told, indent=1) + "\n", encoding="utf-8")

@@ -55,6 +55,8 @@ def aim_at_worker(recorded: RecordedRun, inspection: Inspection) -> Aim:
     entry = one_update.find(recorded.entries, worker, recorded.until)
     if first is not None and entry < first.state["entries"]:
         raise ConfigError(f"from: what worker {worker} did for that update was before {first.path.name}")
+    if inspection.dump is not None:
+        one_update.check_place(inspection.dump)
     return Aim(entry, one_update.Look(recorded.entries[entry], inspection.debug), inspection.dump)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import statistics
 import warnings
 from dataclasses import dataclass
@@ -19,6 +20,7 @@ from slipstream.errors import ConfigError, RunFailed
 from slipstream.migrations import FORMAT
 from slipstream.planning.search_ranges import Choice, SearchRange
 from slipstream.store.checkpoint import write_file
+from slipstream.system.outputs import check_output
 from slipstream.tools.search.metrics import Metric
 from slipstream.tools.search.study import Tell, format_value
 from slipstream.training.trials.runner import TrialRunner
@@ -91,8 +93,7 @@ def check_overwrite(file: Path) -> None:
     Raises:
         ConfigError: the file is somebody's.
     """
-    if file.exists() and not file.read_text(encoding="utf-8", errors="replace").startswith(SEARCH_HEADING):
-        raise ConfigError(f"save: {file} is there and was not written by a search; choose another name")
+    check_output("save", file, rb"\A" + re.escape(SEARCH_HEADING.encode()))
     if not file.parent.is_dir():
         raise ConfigError(f"save: there is no directory {file.parent}")
 

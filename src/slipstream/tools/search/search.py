@@ -18,9 +18,10 @@ from slipstream.errors import ConfigError, Interrupted, quote_shell_word
 from slipstream.evaluation.matches.games import is_competitive
 from slipstream.planning.completion import complete_run
 from slipstream.planning.search_ranges import get_search_space
+from slipstream.system.outputs import check_output
 from slipstream.tools.search import results
 from slipstream.tools.search.metrics import parse_metric
-from slipstream.tools.search.study import Study, open_study
+from slipstream.tools.search.study import JOURNAL, Study, open_study
 from slipstream.training.session.lasting_directory import make_lasting
 from slipstream.training.trials.on_cluster import measure_capacity
 from slipstream.training.trials.runner import TrialRunner
@@ -114,6 +115,9 @@ def search(
     ranges = get_search_space(template, options.ranges)
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", f"search-{template.env.split(':')[-1]}-{shorten_name(template.algorithm)}")
     directory = make_lasting(Path(options.out) if options.out else Path("runs") / name)
+    if not (directory / JOURNAL).exists():
+        for result in ("best.yaml", "options.png"):
+            check_output("out", directory / result, mark=None)
     same = {
         "env": template.env,
         "algorithm": template.algorithm,
