@@ -26,6 +26,7 @@ from slipstream.planning.allotment import MANY_EPISODES
 os.environ.update(telemetry.OFF)
 gc.set_threshold(50_000, 20, 100)  # thousands of tests are collected, and none of them is garbage
 torch.set_num_threads(1)
+os.environ["XDG_STATE_HOME"] = str(Path(__file__).parents[1] / "build" / "state")  # not the user's key and token
 os.environ.setdefault("SLIPSTREAM_STANDBY", "60")  # one process imports torch, and is there for all tests
 
 settings.register_profile(

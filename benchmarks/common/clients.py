@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -13,6 +14,8 @@ from typing import Any
 import gymnasium as gym
 import numpy as np
 from gymnasium import spaces
+
+from slipstream.tools.serve.server import obtain_default_token
 
 
 @contextmanager
@@ -25,6 +28,11 @@ def serving(*arguments: object) -> Iterator[tuple[subprocess.Popen[str], int]]:
         finally:
             server.terminate()
             server.communicate()
+
+
+def find_token() -> str:
+    """The token of a server that this user has started without `--token`."""
+    return os.environ.get("SLIPSTREAM_TOKEN") or obtain_default_token()[1]
 
 
 def stated(space: gym.Space) -> dict[str, Any]:
@@ -52,7 +60,7 @@ class Client:
         self.lines = self.socket.makefile("rb")
         if env is not None:
             both = {"observations": stated(env.observation_space), "actions": stated(env.action_space)}
-            self.greeted = self.ask({"protocol": 1, **both, **greeting})
+            self.greeted = self.ask({"protocol": 1, "token": find_token(), **both, **greeting})
 
     def ask(self, message: Any) -> dict[str, Any]:
         line = message if isinstance(message, bytes) else json.dumps(message, default=lambda v: v.tolist()).encode()

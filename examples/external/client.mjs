@@ -1,7 +1,11 @@
 // A tank whose pump must hold the level at 5, as a client of `slipstream serve`:  node client.mjs 5555
+import { readFileSync } from "node:fs";
 import { connect } from "node:net";
+import { homedir } from "node:os";
 import { createInterface } from "node:readline";
 
+const state = process.env.XDG_STATE_HOME || `${homedir()}/.local/state`;
+const token = process.env.SLIPSTREAM_TOKEN || readFileSync(`${state}/slipstream/token`, "utf8").trim();
 const socket = connect({ host: "127.0.0.1", port: Number(process.argv[2] ?? 5555), noDelay: true });
 const lines = createInterface({ input: socket })[Symbol.asyncIterator]();
 
@@ -12,7 +16,7 @@ async function ask(message) {
   return answer;
 }
 
-await ask({ protocol: 1, observations: { low: [0], high: [10] }, actions: { n: 2 } });
+await ask({ protocol: 1, token, observations: { low: [0], high: [10] }, actions: { n: 2 } });
 let answer, level;
 do {
   level = 10 * Math.random();

@@ -196,11 +196,11 @@ def test_an_agent_trains_and_its_run_is_served():
                 step = env.step(episode.act(*step[:2]))
             episode.end(*step[:2], terminated=step[2])
     assert agent.result.updates
-    with start("serve", "r", "--port", 0) as server:
+    with start("serve", "r", "--port", 0, "--token", "t") as server:
         port = int(next(line for line in server.stdout if "listening" in line).rpartition(":")[2])
         with socket.create_connection(("127.0.0.1", port)) as client, client.makefile() as answers:
             spaces = b'"observations": {"low": null, "high": null, "shape": [4]}, "actions": {"n": 2}'
-            client.sendall(b'{"protocol": 1, ' + spaces + b'}\r\n{"obs": [0, 0, 0, 0]}\r\n')
+            client.sendall(b'{"protocol": 1, "token": "t", ' + spaces + b'}\r\n{"obs": [0, 0, 0, 0]}\r\n')
             assert json.loads(answers.readline())["ok"]
             assert json.loads(answers.readline())["action"] in (0, 1)
 

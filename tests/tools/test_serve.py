@@ -14,9 +14,10 @@ from pathlib import Path
 import gymnasium as gym
 import pytest
 from gymnasium import spaces
+from stored_data import DATA
 
 import slipstream as ss
-from benchmarks.common.clients import Client, drive, play, serving, stated
+from benchmarks.common.clients import Client, drive, find_token, play, serving, stated
 from slipstream.tools.serve import server as tcp
 from slipstream.tools.serve.services import LearningBackend
 from slipstream.tools.serve.spaces import read_space
@@ -45,6 +46,17 @@ def test_every_space_can_be_stated() -> None:
 def test_another_address_needs_a_token() -> None:
     with pytest.raises(ss.ConfigError, match="needs a token"):
         tcp.listen("0.0.0.0", 0, "")
+
+
+@pytest.mark.heavy
+def test_only_the_user_is_admitted_by_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    env = gym.make("CartPole-v1")
+    with serving(DATA / "runs-format-3" / "cartpole-appo.safetensors") as (_, port):
+        assert (tmp_path / "slipstream" / "token").stat().st_mode & 0o077 == 0
+        for token in (None, "", "0" * 64):
+            assert "token" in Client(port, env, token=token).greeted["error"]
+        assert Client(port, env).greeted == {"ok": True}
 
 
 @pytest.mark.slow
@@ -106,6 +118,7 @@ def test_spaces_as_other_languages_write_them(form: dict, space: gym.Space) -> N
 @pytest.mark.trains
 def test_an_endless_client_with_the_same_fields_in_every_line(tmp_path: Path, capfd: pytest.CaptureFixture) -> None:
     line = {"protocol": [1], "observations": {"n": 3}, "actions": {"n": 2}, "obs": [], "reward": 0, "info": []}
+    line |= {"token": [find_token()]}
     line |= {"terminated": [False], "action_mask": {}}
     with serving("--total-steps", 600, "--run", tmp_path, "--show", "none") as (server, port):
         mistaken, client = Client(port), Client(port)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import sys
 from dataclasses import dataclass
 
 from slipstream.cli.parsing import parse_known_options
@@ -13,7 +14,7 @@ from slipstream.cli.train_options import parse_train_arguments
 from slipstream.config.run import EXTERNAL
 from slipstream.errors import ConfigError, Interrupted
 from slipstream.policies.loading import load
-from slipstream.tools.serve.server import SocketServer, listen
+from slipstream.tools.serve.server import SocketServer, listen, obtain_default_token
 from slipstream.tools.serve.services import Acting, LearningBackend
 from slipstream.training.external.options import read_external_request
 from slipstream.training.session.result import Result
@@ -32,9 +33,9 @@ class Serve:
     port: int = 5555
     """Port; 0: a free one, which is printed."""
     host: str = "127.0.0.1"
-    """Address to listen on; any but loopback needs a token, and nothing is encrypted."""
+    """Address to listen on; any but loopback needs a token of your choice, and nothing is encrypted."""
     token: str = ""
-    """A secret that clients must send; default: $SLIPSTREAM_TOKEN."""
+    """A secret that clients must send; default: $SLIPSTREAM_TOKEN, or else that in ~/.local/state/slipstream/token."""
     wait: bool = False
     """Clients that are faster than the learner wait for it."""
     sample: bool = False
@@ -46,12 +47,12 @@ class Serve:
 def main(arguments: list[str]) -> Result | None:
     """Serve until the run ends or a signal comes; returns the result of training."""
     a, rest = parse_known_options(Serve, arguments, "slipstream serve [POLICY]")
-    token = a.token or os.environ.get("SLIPSTREAM_TOKEN", "")
+    given = a.token or os.environ.get("SLIPSTREAM_TOKEN", "")
     if rest and not rest[0].startswith("-"):
         if rest[1:] or a.wait:
             raise ConfigError(f"{[*rest, '--wait'][1]}: is for training, and the policy {rest[0]} does not learn")
-        server = SocketServer(Acting(load(rest[0], base=a.base), a.sample), token)
-        with listen(a.host, a.port, token) as listener, catch_stop_signals() as signals:
+        server = SocketServer(Acting(load(rest[0], base=a.base), a.sample), _choose_token(given))
+        with listen(a.host, a.port, given) as listener, catch_stop_signals() as signals:
             asyncio.run(server.serve(listener, lambda: False, lambda: bool(signals)))
         return None
     if a.sample:
@@ -63,9 +64,19 @@ def main(arguments: list[str]) -> Result | None:
     own = {"run": command.run, "show": show, "notify": command.notify, "wait": a.wait}
     read_external_request(asked.settings, None)  # refuses bad options before a client connects
     service = LearningBackend(asked.settings | own)
-    with listen(a.host, a.port, token) as listener:
+    token = _choose_token(given)
+    with listen(a.host, a.port, given) as listener:
         service.prepare()
         return _train(service, listener, token)
+
+
+def _choose_token(given: str) -> str:
+    """The token itself is not printed, as others may read a job's output."""
+    if given:
+        return given
+    file, token = obtain_default_token()
+    print(f'clients send the text of {file} as "token"', file=sys.stderr, flush=True)
+    return token
 
 
 def _train(service: LearningBackend, listener: socket.socket, token: str) -> Result | None:

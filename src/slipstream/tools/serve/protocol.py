@@ -81,7 +81,7 @@ class Conversation:
 
     def _greet(self, message: Json) -> Json:
         if self.token and not hmac.compare_digest(ascii(read_scalar(message.get("token"))), ascii(self.token)):
-            raise ArgumentError("token: is missing or wrong")
+            raise ArgumentError("token: is missing or wrong; the server names its file when it starts")
         if read_scalar(message.get("protocol")) != VERSION:
             raise ArgumentError(
                 f"protocol: {abbreviate_value(message.get('protocol'))}, but this server speaks {VERSION}"

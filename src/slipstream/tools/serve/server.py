@@ -10,9 +10,11 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import cast
 
 from slipstream.errors import ConfigError
+from slipstream.system.user_secrets import obtain_secret
 from slipstream.tools.serve.protocol import Backend, Conversation, encode
 
 LONGEST_LINE = 4 * 2**20  # bytes
@@ -23,8 +25,16 @@ MAX_NOTICES = 30  # of connections, and of the kinds of refusal
 KEEPALIVE_SECONDS = 60  # of silence, after which TCP checks that a client's machine is still there
 
 
+def obtain_default_token() -> tuple[Path, str]:
+    """Return the file and the text of the user's token. It stays the same, so clients survive a server's restart."""
+    secret = obtain_secret("token")
+    if secret is None:
+        raise ConfigError("token: no home or temporary folder can hold one; set SLIPSTREAM_TOKEN, or --token")
+    return secret[0], secret[1].decode(errors="replace")
+
+
 def listen(host: str, port: int, token: str) -> socket.socket:
-    """A listening socket; raises ConfigError where there can be none, or it needs a token."""
+    """A listening socket; raises ConfigError where there can be none, or it needs a `token` of the user's choice."""
     if not 0 <= port < 2**16:
         raise ConfigError(f"port: {port} is not from 0 to 65535")
     try:
@@ -58,7 +68,7 @@ class SocketServer:
         if kind not in self.refusals and len(self.refusals) < MAX_NOTICES:
             self.refusals.add(kind)
             printable = "".join(c if c.isprintable() else "?" for c in why)
-            print(f"warning: a line of client {number} was refused: {printable}", file=sys.stderr, flush=True)
+            print(f"a line of client {number} was refused: {printable}", file=sys.stderr, flush=True)
 
     async def serve(self, listener: socket.socket, finished: Callable[[], bool], stopped: Callable[[], bool]) -> None:
         """Until `stopped`, or until `finished` and the clients have left. Raises what has ended the run."""
