@@ -17,7 +17,6 @@ import os
 import select
 import signal
 import socket
-import stat
 import struct
 import sys
 import tempfile
@@ -29,6 +28,7 @@ from typing import Any
 from slipstream.system import pidfd
 from slipstream.system.launcher_channel import LENGTH, frame_message, receive_exactly
 from slipstream.system.process_state import list_interpreter_flags
+from slipstream.system.user_secrets import make_private_directory
 
 VARIABLE = "SLIPSTREAM_STANDBY"
 SHELLS_OWN = {"_", "PWD", "OLDPWD", "SHLVL", "COLUMNS", "LINES"}  # differ from command to command
@@ -116,11 +116,7 @@ def _make_private_directory() -> Path:
     """
     runtime = os.environ.get("XDG_RUNTIME_DIR")
     room = Path(runtime, "slipstream") if runtime else Path(tempfile.gettempdir(), f"slipstream-{os.getuid()}")
-    room.mkdir(mode=0o700, exist_ok=True)
-    status = room.lstat()
-    if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.getuid() or status.st_mode & 0o077:
-        raise PermissionError(f"{room} is not this user's alone")
-    return room
+    return make_private_directory(room)
 
 
 def adopt(key: str, inherited: dict[str, Any]) -> tuple[socket.socket, Adopted] | None:
