@@ -663,6 +663,16 @@ def test_a_name_stays_text(comparison: GridResult) -> None:
     assert sheets.list_run_rows(c)[0]["configuration"] == c.cells[0]
     assert "<img" not in report.render_page(c)
     assert r"=1+1 \<img src=x> \*a\*" in report.format_markdown(c)
+    assert r"a \&amp; b & c" in report.format_markdown(rename_first_cell(comparison, "a &amp; b & c"))
+
+
+@pytest.mark.parametrize("delimiter", ",;\t")
+def test_no_delimiter_makes_a_formula_of_a_name(delimiter: str) -> None:
+    name = f"x{delimiter}=2+2"
+    text = sheets.format_csv([{"configuration": name, "failure": "x;=1\t@a", "metric_x;-1": -1.5, "seed": None}])
+    cells = [cell for row in csv.reader(io.StringIO(text), delimiter=delimiter) for cell in row]
+    assert not [cell for cell in cells if cell.startswith(sheets.FORMULA_MARKS) and cell != "-1.5"]
+    assert list(csv.reader(io.StringIO(text)))[1] == [name, "x;'=1\t'@a", "-1.5", ""]
 
 
 @pytest.mark.heavy

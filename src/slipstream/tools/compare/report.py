@@ -50,8 +50,8 @@ def format_markdown(c: GridResult) -> str:
 
 
 def _escape(text: str) -> str:
-    """An underscore within a word has no meaning in Markdown."""
-    return re.sub(r"([\\`*|<\[$~]|(?<![^\W_])_)", r"\\\1", text)
+    """An underscore within a word has no meaning in Markdown, nor has an ampersand that begins no entity."""
+    return re.sub(r"([\\`*|<\[$~]|&(?=#?\w+;)|(?<![^\W_])_)", r"\\\1", text)
 
 
 def _format_markdown_table(table: Table) -> list[str]:

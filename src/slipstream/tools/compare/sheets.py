@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import csv
-import io
 from collections.abc import Sequence
 
+from slipstream.config.csv_writer import format_csv_row
 from slipstream.config.values import Json
 from slipstream.tools.compare.statistics import TO_TARGET, GridResult, Measured, summarize_cell
 
@@ -71,11 +70,9 @@ def list_summary_rows(c: GridResult) -> list[Json]:
 
 def format_csv(rows: Sequence[Json]) -> str:
     """Format rows that have the same columns."""
-    out = io.StringIO()
-    writer = csv.writer(out, lineterminator="\n")
-    writer.writerows(map(list, rows[:1]))
-    writer.writerows([_keep_as_text(name, value) for name, value in row.items()] for row in rows)
-    return out.getvalue()
+    lines = [format_csv_row(row.keys()) for row in rows[:1]]
+    lines += [format_csv_row(_keep_as_text(name, value) for name, value in row.items()) for row in rows]
+    return "".join(f"{line}\n" for line in lines)
 
 
 def _keep_as_text(column: str, value: object) -> object:
