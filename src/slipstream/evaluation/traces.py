@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import csv
-import io
 import json
 import math
 from collections.abc import Iterator, Sequence
@@ -12,6 +10,7 @@ from pathlib import Path
 
 import numpy as np
 
+from slipstream.config.csv_writer import format_csv_row
 from slipstream.config.files import write_file
 from slipstream.envs.columns import Cell, flatten_value, name_columns, split_leaves
 from slipstream.envs.description import Description
@@ -54,11 +53,11 @@ def save_episodes(file: Path, episodes: Sequence[PlayedEpisode], env: Descriptio
         for number, episode in enumerate(episodes)
         for index, row in enumerate(_tabulate(episode.trace, env, observations=True))
     ]
-    table = csv.DictWriter(text := io.StringIO(), list(dict.fromkeys(name for row in rows for name in row)))
-    table.writeheader()
-    table.writerows({name: _format_cell(cell) for name, cell in row.items()} for row in rows)
+    columns = list(dict.fromkeys(name for row in rows for name in row))
+    table = [columns, *([_format_cell(row.get(name, "")) for name in columns] for row in rows)]
+    text = "".join(f"{format_csv_row(cells)}\r\n" for cells in table)
     try:  # spreadsheets need the byte order mark to recognize UTF-8
-        write_file(file, text.getvalue().encode("ascii" if text.getvalue().isascii() else "utf-8-sig", "replace"))
+        write_file(file, text.encode("ascii" if text.isascii() else "utf-8-sig", "replace"))
     except OSError as error:
         raise ConfigError(f"save: cannot write {file}: {error.strerror}") from None
 
