@@ -141,6 +141,15 @@ def test_equal_returns_are_not_one_episode(tmp_path: Path) -> None:
     assert (len(test.values), test.cut, test.is_one_episode) == (20, 20, False)
 
 
+@pytest.mark.trains
+def test_a_quiet_comparison_shows_no_progress(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("slipstream.evaluation.asked_episodes.FIRST_PROGRESS_SECONDS", 0)
+    ss.compare("CartPole-v1", algos=["a3c", "ppo"], seeds=1, total_steps=200, workers=1, out=tmp_path, show="none")
+    assert capsys.readouterr() == ("", "")
+
+
 def test_a_run_without_a_policy_has_a_reason_and_no_test(tmp_path: Path) -> None:
     assert take_final_test(tmp_path, plan_configuration("x", "CartPole-v1", {}), 5).startswith("ConfigError: ")
     assert not list(tmp_path.iterdir())

@@ -6,6 +6,7 @@ import sys
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
+from contextvars import ContextVar
 from dataclasses import replace
 from pathlib import Path
 from statistics import fmean
@@ -37,6 +38,7 @@ from slipstream.watch.reader import read_json
 
 FIRST_PROGRESS_SECONDS = 5.0
 PROGRESS_SECONDS = 10.0
+SHOWS_PROGRESS = ContextVar("shows_progress", default=True)
 
 
 class AskedEpisodes(Driver):
@@ -205,7 +207,8 @@ def show_progress(name: str, played: list[PlayedEpisode], schedule: Schedule) ->
             print(f"{name}: {len(played)} of {schedule.episodes} episodes; {state}", file=sys.stderr, flush=True)
             wait = PROGRESS_SECONDS
 
-    threading.Thread(target=report_progress, daemon=True).start()
+    if SHOWS_PROGRESS.get():
+        threading.Thread(target=report_progress, daemon=True).start()
     try:
         yield
     finally:

@@ -17,6 +17,7 @@ from typing import Any
 
 from slipstream.config.values import Json, fold_case
 from slipstream.errors import ConfigError, Interrupted, RunFailed, abbreviate_value, unknown
+from slipstream.evaluation.asked_episodes import SHOWS_PROGRESS
 from slipstream.tools.compare.checks import check_same_test, plan_configuration
 from slipstream.tools.compare.configurations import (
     Configuration,
@@ -99,6 +100,7 @@ def compare(
     described = {each.name: describe_keywords(each.keywords) for each in listed}
     with open_comparison(directory, {"call": call | {"configurations": described}}, jobs):
         execution.announce()
+        setting = SHOWS_PROGRESS.set(show != "none")
         try:
             runs = [execution.finish_run(job, train_job) for job in jobs]
             for index, run in enumerate(runs):
@@ -108,6 +110,8 @@ def compare(
             result = publish_result(execution.conclude(runs, command, _describe_configurations(described)))
         except (KeyboardInterrupt, Interrupted) as error:
             raise Interrupted.by(error, f"; the same call with out={str(directory)!r} resumes the comparison") from None
+        finally:
+            SHOWS_PROGRESS.reset(setting)
     say(f"\n{result!r}" if is_in_notebook() else f"\n{result}")
     return result
 
