@@ -186,7 +186,7 @@ def test_a_resume_at_another_site_that_ends_before_its_test_delivers_the_control
     with pytest.raises(ZeroDivisionError):
         ss.resume(won, total_steps=10**7, env_kwargs={"leak": 0.35}, on_update=lambda _: 1 // 0, show="none")
     assert ss.load(won).usage.follows_base
-    with pytest.warns(UserWarning, match="does not hold for what"):
+    with pytest.raises(ss.ConfigError, match="does not hold for what"):
         ss.judge(won, recorded=True, show="none")
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from numbers import Integral
@@ -64,7 +63,7 @@ def judge(
         evaluate_time_limit: as in `train`, for a run that was not given one. Its later tests keep it; 0 clears it.
         fixed_task: likewise as in `train`. Its later tests keep it; False clears it.
         recorded: compute the verdict of the last test again from its record. That needs no simulator, and changes
-            nothing.
+            nothing. It is refused if the run has changed since that test.
 
     Raises:
         ConfigError: there is no such run, it is being trained, or one of its objects is missing.
@@ -139,8 +138,10 @@ def _judge_record(directory: Path, show: str) -> Verdict:
     case = read_case(directory)
     if has_changed_since(directory, case):
         steps = case.record.plays[FINAL].steps
-        note = f"this verdict is of step {steps:,}, and does not hold for what {directory} has become since"
-        warnings.warn(f"{note}; `slipstream judge {quote_shell_word(directory)}` tests that", stacklevel=3)
+        raise ConfigError(
+            f"recorded: the last test is of step {steps:,}, and does not hold for what {directory} has become since; "
+            f"`slipstream judge {quote_shell_word(directory)}` tests that"
+        )
     labels = replace(case.record.labels, directory=str(directory))  # the run may have moved
     _, verdict = judge_case(replace(case, record=replace(case.record, labels=labels)))
     if show in ("auto", "plain"):
