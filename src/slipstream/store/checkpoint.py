@@ -30,6 +30,7 @@ from slipstream.rollout import Array
 from slipstream.store import step_size
 from slipstream.store.layout import Header, Slot, Word, compute_checksum
 from slipstream.store.parameters import Store
+from slipstream.store.run_lock import find_trainer
 from slipstream.store.segments_file import read_segments
 from slipstream.system.files import remove_file, replace_path, sync_directory
 
@@ -376,8 +377,16 @@ def load_newest(directory: Path) -> Loaded:
     why = f": {'; '.join(text for _, text in problems)}" if problems else ""
     what = "no whole checkpoint" if directory.is_dir() else "no such run directory"
     if (directory / "config.yaml").exists() and not problems:
-        why = (
-            ": it ended before the first was written, some seconds after its start (or watch.checkpoint_every is 0). "
-            f"`slipstream train --config {quote_shell_word(directory / 'config.yaml')}` does it again"
-        )
+        why = f": {_explain_lack_of_checkpoints(directory)}"
     raise ConfigError(f"{directory}: {what}{why}")
+
+
+def _explain_lack_of_checkpoints(directory: Path) -> str:
+    if (trainer := find_trainer(directory)) is not None:
+        return f"process {trainer} is still training it; wait for its end, or stop it"
+    if (directory / "budget.json").exists() and not (directory / "summary.json").exists():
+        return f"its time budget has not ended; `slipstream resume {quote_shell_word(directory)}` continues it"
+    return (
+        "it ended before the first was written, some seconds after its start (or watch.checkpoint_every is 0). "
+        f"`slipstream train --config {quote_shell_word(directory / 'config.yaml')}` does it again"
+    )
