@@ -25,6 +25,7 @@ from slipstream.rollout import Array, Environment, Rollout, Saved
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
+from slipstream.warning import warn
 from slipstream.workers.actor import report_episodes
 
 MAX_OPEN_EPISODES = 4096  # that are open at once
@@ -123,7 +124,7 @@ class ExternalActor:
             row[Counter.ROLLOUTS_DROPPED] += 1
             if not self.warned and row[Counter.ROLLOUTS_DROPPED] * len(rollout.action) > context.run.total_steps / 10:
                 self.warned = True
-                context.log("warning", BEHIND)
+                warn("speed", BEHIND, to=context.log)
 
     def _send_backlog(self) -> bool:
         """Send the waiting rollouts, and return whether there is room for another."""
