@@ -15,6 +15,7 @@ from slipstream.version import __version__ as __version__
 
 if TYPE_CHECKING:
     from slipstream.config.run import Run
+    from slipstream.config.trust import trust
     from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
     from slipstream.evaluation.evaluate import evaluate
     from slipstream.evaluation.result import Evaluation
@@ -75,7 +76,7 @@ _PLACES = {
     "diff": "tools.replay.diff", "Diff": "tools.replay.diff",
     "record_video": "tools.video.record", "Video": "tools.video.record",
     "compare": "tools.compare.call", "ComparisonResult": "tools.compare.result",
-    "Run": "config.run",
+    "Run": "config.run", "trust": "config.trust",
     "ConfigError": "errors", "Interrupted": "errors", "RunFailed": "errors", "SlipstreamError": "errors",
 }  # fmt: skip
 
@@ -121,6 +122,7 @@ __all__ = [  # not client_app and server_app, which need Flower
     "start",
     "stress",
     "train",
+    "trust",
 ]
 
 

@@ -70,6 +70,7 @@ LATER = {
     "budget.json",
     "race.jsonl",
     "sources.json",
+    "seals.json",
     "attempts/",
     "tuning/",
     "cloning.safetensors",

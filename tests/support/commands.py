@@ -28,6 +28,7 @@ OWN_OPTIONS = {
     "serve": "serve:Serve",
     "stress": "stress:Stress",
     "trace": "trace:TraceOptions",
+    "trust": "trust:Trust",
     "tune-workers": "tune_workers:TuneArguments",
     "watch": "watch:WatchArguments",
 }

@@ -11,6 +11,8 @@ from typing import Any
 
 import pytest
 
+import slipstream as ss
+
 DATA = Path(__file__).parents[1] / "data"
 COMMITS = {
     "runs-format-1": "b0a9f86",
@@ -58,12 +60,13 @@ def require_environment(name: str) -> None:
 
 
 def copy_stored(name: str, place: Path) -> Path:
-    """Copy a stored folder, with its policy file and the user's files beside it."""
+    """Copy a stored folder, with its policy file and the user's files beside it, and trust it."""
     source = DATA / name
     copy = Path(shutil.copytree(source, place / source.name))
     for file in (f"{source.name}.safetensors", *USER_FILES):
         if (source.parent / file).exists():
             shutil.copy(source.parent / file, place)
+    ss.trust(copy)
     return copy
 
 

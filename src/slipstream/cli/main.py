@@ -31,6 +31,7 @@ Use a policy:
   slipstream export RUN             write a policy file, ONNX, torch, NumPy or a C header
   slipstream arena PLAYER PLAYER    a tournament of a game, with Elo ratings and exploitability
   slipstream play RUN               play a game against a trained policy
+  slipstream trust RUN              allow the code that someone else's run names to be imported
 
 Inspect a run:
   slipstream report RUN [RUN ...]   write an HTML report of one or several runs
@@ -60,6 +61,7 @@ COMMANDS = {  # only the module of the command is imported
     "stress": "stress:run_command",
     "watch": "watch:run_command",
     "export": "export:run_command",
+    "trust": "trust:run_command",
     "replay": "replay:replay_command",
     "trace": "trace:run_trace_command",
     "diff": "replay:run_diff_command",

@@ -8,6 +8,8 @@ from pathlib import Path
 from slipstream.cli.json_output import put
 from slipstream.cli.parsing import parse_options
 from slipstream.config.argument_types import RunPath
+from slipstream.config.named_code import COMPONENTS
+from slipstream.config.trust import require_trust
 from slipstream.config.values import Json
 from slipstream.display import align_columns
 from slipstream.tools.timeline import write
@@ -31,6 +33,7 @@ class TraceOptions:
 def run_trace_command(arguments: list[str]) -> int:
     """Run `slipstream trace`, and return the exit code."""
     a = parse_options(TraceOptions, arguments, "slipstream trace")
+    require_trust(Path(a.run), COMPONENTS)
     spent = budget(a.run)
     made = write(Path(a.run), Path(a.out) if a.out else None, a.last)
     if a.json:

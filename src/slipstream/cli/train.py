@@ -8,6 +8,8 @@ from typing import Any
 from slipstream.cli.json_output import put
 from slipstream.cli.train_options import parse_settings, parse_train_arguments, preview_words
 from slipstream.config.files import load_config
+from slipstream.config.named_code import COMPONENTS
+from slipstream.config.trust import require_trust
 from slipstream.config.values import Json
 from slipstream.digits import format_figure
 from slipstream.errors import ConfigError, format_count
@@ -65,6 +67,7 @@ def resume_command(arguments: list[str], launcher: Launcher | None) -> int:
     directory = next(filter(is_run, paths), None)
     if directory is None:
         raise ConfigError(f"{paths[0]}: no run there{suggest_run(paths[0])}")
+    require_trust(directory, COMPONENTS)  # `resume` checks the other code against the arguments
     _, settings, command = parse_settings(load_config(directory / "config.yaml"), arguments, "slipstream resume RUN")
     show = "json" if command.json else command.show
     with postpone_ending():

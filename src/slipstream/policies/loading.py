@@ -16,10 +16,13 @@ from slipstream.assembly.environment import find_spare_index
 from slipstream.assembly.network_source import choose_own_code
 from slipstream.assembly.policy_contents import restore_run
 from slipstream.assembly.user_objects import drop_foreign_arguments, load_user_objects, override_env_kwargs
+from slipstream.assembly.withheld_code import replace_environment, withhold_code
 from slipstream.config.arguments import External
 from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.files import run_from_dict
+from slipstream.config.named_code import Code
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.trust import list_untrusted, make_trust_error, note_passed_code
 from slipstream.config.values import Json, match_name
 from slipstream.envs import description
 from slipstream.envs.controllers import bind_controller, import_controller, is_controller
@@ -45,7 +48,7 @@ def load(
 ) -> Policy:
     """Load the policy of a policy file, of a run's newest intact checkpoint, of a checkpoint, or of a pool member.
 
-    Loading a policy file imports nothing that it names.
+    Loading a policy file imports nothing that it names. Someone else's run imports its code only after `trust`.
 
     Args:
         run: a file of `Policy.save`; a run directory, a checkpoint or `pool/` file in it; or the result of `train`.
@@ -61,10 +64,11 @@ def load(
             which the verdict does not hold.
 
     Raises:
-        ConfigError: nothing there to load, it is damaged, or the controller has changed.
+        ConfigError: nothing there to load, it is damaged, the controller has changed, or it needs untrusted code.
     """
+    note_passed_code(env, torso, network, base)
     torso = choose_own_code(torso, network)
-    policy = _load_policy(run, which, env, torso, env_kwargs)
+    policy = _load_policy(run, which, env, torso, env_kwargs, imports_base=check_base and base is None)
     if base is not None:
         if not policy.run.base:
             raise ConfigError(f"base: {os.fspath(run)} was trained without one, so it corrects no controller")
@@ -82,6 +86,7 @@ def _load_policy(
     env: object,
     torso: Callable[..., Any] | None,
     env_kwargs: dict[str, Any] | None,
+    imports_base: bool,
 ) -> Policy:
     if not isinstance(run, str | os.PathLike):
         raise ArgumentError(f"run: {type(run).__name__} is neither a run's directory nor the result of train")
@@ -95,18 +100,37 @@ def _load_policy(
     if Path(run).suffix == policy_file.SUFFIX and not Path(run).exists():
         raise ConfigError(f"{run}: no such file")
     loaded = read_stored_policy(_find_checkpoint(Path(run), which) if which else Path(run))
+    directory = checkpoint.find_run_directory(Path(run))
+    known: UserObjects = getattr(run, "given", None) or UserObjects()  # of the result of `train`
+    untrusted = list_untrusted(directory)
+    _refuse_needed_code(directory, untrusted, (torso or known.torso) is None, imports_base and known.base is None)
+    stand_in = None
+    if env is None and known.env is None:
+        stand_in = replace_environment(directory, loaded.state["config"], untrusted)
+    loaded.state["config"] = withhold_code(loaded.state["config"], untrusted)
     options = run_from_dict(loaded.state["config"])
-    objects = load_user_objects(run, env, torso, bool(options.exclusive))
-    if find_trainer(checkpoint.find_run_directory(Path(run))) is not None:  # its own environments are open
+    objects = load_user_objects(run, stand_in or env, torso, bool(options.exclusive))
+    if find_trainer(directory) is not None:  # its own environments are open
         objects = replace(
             objects,
             first_index=assign_env_indices(options)["video" if Path(run).name == checkpoint.VIDEO_POLICY else "end"],
         )
     else:
-        objects = replace(objects, spare_index=find_spare_index(options, checkpoint.find_run_directory(Path(run))))
+        objects = replace(objects, spare_index=find_spare_index(options, directory))
     if env is not None:
         options = drop_foreign_arguments(options, objects)
     return Policy(override_env_kwargs(options, objects, Path(run), env_kwargs), objects, loaded)
+
+
+def _refuse_needed_code(directory: Path, untrusted: list[Code], imports_network: bool, imports_base: bool) -> None:
+    """A policy acts without its environment, so that is refused only when it is to be made."""
+    unneeded = {"env"}
+    if not imports_network:
+        unneeded |= {"network", "torso", "own_torso"}
+    if not imports_base:
+        unneeded.add("base")
+    if any(each.option not in unneeded for each in untrusted):
+        raise make_trust_error(directory, untrusted)
 
 
 def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kwargs: dict[str, Any] | None) -> Policy:

@@ -30,7 +30,8 @@ def make_private_directory(room: Path) -> Path:
     return room
 
 
-def _list_folders() -> Iterator[Path]:
+def list_secret_folders() -> Iterator[Path]:
+    """List the folders that may hold secrets, the lasting one first."""
     with suppress(OSError):
         yield locate_state_folder()
     with suppress(OSError):
@@ -41,7 +42,7 @@ def _list_folders() -> Iterator[Path]:
 def read_secrets(name: str) -> list[bytes]:
     """Read a secret from each folder that has one of this name."""
     found = []
-    for folder in _list_folders():
+    for folder in list_secret_folders():
         with suppress(OSError):
             found.append((folder / name).read_bytes().strip())
     return list(filter(None, found))
@@ -49,7 +50,7 @@ def read_secrets(name: str) -> list[bytes]:
 
 def obtain_secret(name: str) -> tuple[Path, bytes] | None:
     """Return the file and the text of a secret, which is made if need be. None: no folder can hold it."""
-    for folder in _list_folders():
+    for folder in list_secret_folders():
         with suppress(OSError):
             if not (folder / name).exists():
                 _create_secret(folder / name)

@@ -13,6 +13,7 @@ from slipstream.assembly.network_source import choose_own_code
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import count_listed_episodes, select_split
+from slipstream.config.trust import note_passed_code, require_trust
 from slipstream.config.values import Json, fold_case
 from slipstream.envs.controllers import Controller
 from slipstream.errors import ConfigError, abbreviate_value, quote_shell_word
@@ -70,6 +71,7 @@ def judge(
         RunFailed: the test has failed; the earlier verdict stays.
         Interrupted: Ctrl-C; the scenarios until then give the verdict, unless the earlier one had more.
     """
+    note_passed_code(env, torso, network, base, against, metrics)
     torso = choose_own_code(torso, network)
     if episodes is not None and not (isinstance(episodes, Integral) and episodes >= MIN_EPISODES):
         raise ConfigError(f"episodes: {abbreviate_value(episodes)} is not a whole number of at least {MIN_EPISODES}")
@@ -81,6 +83,7 @@ def judge(
             raise ConfigError("recorded: plays no episode, so it takes no option of a test")
         return _judge_record(directory, show)
     loaded = checkpoint.load_newest(directory)
+    require_trust(directory)
     options = run_from_dict(loaded.state["config"])
     horizon = _check_horizon(evaluate_time_limit, options, directory)
     _check_fixed_task(fixed_task, options)

@@ -14,9 +14,11 @@ from statistics import fmean
 
 import numpy as np
 
+from slipstream.config.files import run_to_dict
 from slipstream.config.machine import use_one_thread
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import identify_value, list_scenarios
+from slipstream.config.trust import note_passed_code
 from slipstream.errors import Interrupted, format_one_line
 from slipstream.evaluation.evaluate import play_shared_episodes
 from slipstream.evaluation.matches.opponents import MatchOpponents, list_users_player
@@ -89,6 +91,12 @@ class _StoredRun:
         return str(self.directory)
 
 
+def _load_policy(directory: Path, planned: Planned) -> Policy:
+    """The comparison may be someone else's, so its runs import only what this call has been given."""
+    note_passed_code(run_to_dict(planned.run))
+    return load(_StoredRun(directory, planned.objects))
+
+
 def take_final_test(directory: Path, planned: Planned, episodes: int | None) -> FinalTest | str:
     """Play the test, or return the reason why it cannot be played.
 
@@ -98,7 +106,7 @@ def take_final_test(directory: Path, planned: Planned, episodes: int | None) -> 
     try:
         if damage := _describe_damage(directory):
             return damage
-        policy = load(_StoredRun(directory, planned.objects))
+        policy = _load_policy(directory, planned)
         if _identify_scenarios(policy.run, policy.objects) != _identify_scenarios(planned.run, planned.objects):
             return OTHER_SCENARIOS
         test = _play_matches(policy, episodes) if planned.is_game else _play_episodes(policy, directory, episodes)
@@ -139,7 +147,7 @@ def _has_changed(before: dict[str, float], now: dict[str, float]) -> bool:
 def measure_direct_lead(own: tuple[Path, Planned], other: tuple[Path, Planned], episodes: int | None) -> float | None:
     """Return the lead of one run's policy in a match against another's, or None if they cannot play each other."""
     try:
-        policy, opponent = (load(_StoredRun(directory, planned.objects)) for directory, planned in (own, other))
+        policy, opponent = (_load_policy(directory, planned) for directory, planned in (own, other))
         opponents: MatchOpponents = {PlayerId(Role.AGAINST, other[1].name): store_policy(opponent)}
         return _play_opponents(policy, opponents, episodes, has_baselines=False).mean
     except Interrupted:

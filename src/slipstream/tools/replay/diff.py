@@ -16,7 +16,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.files import list_differences, run_from_dict
+from slipstream.config.named_code import COMPONENTS
 from slipstream.config.source_files import relocate_sources
+from slipstream.config.trust import require_trust
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.store import recording
@@ -82,6 +84,7 @@ def diff(a: str | os.PathLike[str], b: str | os.PathLike[str]) -> Diff:
     for run in runs:
         if not (run / "parts.json").exists():
             raise ConfigError(f"{run}: not a run directory")
+        require_trust(run, COMPONENTS)
     parts = [read_segments(run) for run in runs]
     one, two = (recording.read(run / "schedule.bin") for run in runs)
     same = _count_equal_events(one, two)

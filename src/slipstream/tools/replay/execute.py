@@ -19,6 +19,7 @@ from slipstream.assembly.user_objects import load_user_objects, override_env_kwa
 from slipstream.config.files import read_config, run_from_dict
 from slipstream.config.machine import use_one_thread
 from slipstream.config.source_files import relocate_sources
+from slipstream.config.trust import note_passed_code, require_trust
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, quote_shell_word
 from slipstream.migrations.backup import find_backup
@@ -64,6 +65,7 @@ def replay(
         ConfigError: the run was not recorded, or cannot be, or cannot begin with that checkpoint.
         Differs: at the first difference; names worker, rollout and update.
     """
+    note_passed_code(env, torso, network)
     torso = choose_own_code(torso, network)
     directory = Path(run)
     if worker is None and (debug or dump is not None):
@@ -132,6 +134,7 @@ def _list_segments(directory: Path) -> list[Json]:
     if not (directory / "parts.json").exists():
         raise ConfigError(f"{directory}: not a run directory")
     read_config(directory / "config.yaml")  # rejects a newer format
+    require_trust(directory)
     parts = [relocate_sources(part, directory) for part in read_segments(directory)]
     for part in parts:
         if why_not := run_from_dict(part["config"]).unrepeatable:

@@ -13,6 +13,7 @@ from slipstream.assembly.network_source import choose_own_code
 from slipstream.config.metrics import read_yardstick
 from slipstream.config.robust import normalize_robust
 from slipstream.config.scenario_lists import select_split
+from slipstream.config.trust import note_passed_code, require_trust
 from slipstream.config.user_objects import CallIdentity
 from slipstream.config.values import fold_case
 from slipstream.envs.controllers import Controller
@@ -88,6 +89,7 @@ def stress(
         Interrupted: Ctrl-C; the margins until then are kept.
     """
     show = fold_case(show)
+    note_passed_code(env, torso, network, base, against)
     torso = choose_own_code(torso, network)
     if episodes is not None and not (isinstance(episodes, Integral) and episodes >= MIN_EQUAL_EPISODES):
         least = MIN_EQUAL_EPISODES
@@ -95,6 +97,7 @@ def stress(
     ranges = normalize_robust(sizes, "sizes")
     directory = require_run(run)
     loaded = checkpoint.load_newest(directory)
+    require_trust(directory)
     objects = restore_objects(run, loaded, env, torso, base, None)
     finished = FinishedRun(directory, objects, read_summary(directory))
     if finished.run.has_one_seed:

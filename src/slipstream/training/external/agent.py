@@ -23,6 +23,7 @@ from slipstream.assembly.life import Life
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.files import load_config
 from slipstream.config.run import EXTERNAL, Run, UserObjects
+from slipstream.config.trust import note_passed_code, require_trust
 from slipstream.envs.core.sequences import pad_sequences
 from slipstream.envs.core.spaces import Space, list_leaves
 from slipstream.envs.description import describe
@@ -112,6 +113,7 @@ class Agent:
         self._starter = futures.ThreadPoolExecutor(1, initializer=make_thread_initializer())
         self._episodes = WeakSet[AgentEpisode]()
         if run and requeue.can_continue(Path(run)):
+            note_passed_code(torso, settings, self._request.stated)
             self._continue(Path(run))
         else:
             self._prepare()
@@ -157,6 +159,7 @@ class Agent:
         self._await_actor()
 
     def _continue(self, directory: Path) -> None:
+        require_trust(directory)
         if (old := load_config(directory / "config.yaml")).env != EXTERNAL:
             raise ConfigError(f"run: {directory} was trained on {old.env}; init= starts a new run from its policy")
         settings = requeue.find_changes(directory, self._request)
