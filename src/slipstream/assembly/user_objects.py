@@ -19,6 +19,7 @@ from slipstream.config import arguments
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import identify_value
 from slipstream.config.source_files import relocate_sources
+from slipstream.config.trust import seal_run
 from slipstream.config.user_objects import ControllerSample
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
@@ -151,6 +152,7 @@ def write_user_objects(directory: Path, made: UserObjects, run: Run | None = Non
         for path, data in arguments.list_missing_files(getattr(run, name), made.arguments, directory).items():
             path.parent.mkdir(exist_ok=True)
             checkpoint.write_file(path, data)
+    seal_run(directory)
 
 
 class Remembered:

@@ -19,6 +19,7 @@ from slipstream.config.registry import expand_a2c, get_hyperparameter_class, get
 from slipstream.config.robust import normalize_robust
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import normalize_scenarios
+from slipstream.config.trust import note_passed_code, require_trust
 from slipstream.config.tuning import expand_tune, list_implied_options
 from slipstream.config.values import KWARGS, Json, coerce, flatten_options, nest_options, replace_aliases
 from slipstream.config.yaml_files import SEARCH_HEADING
@@ -150,6 +151,9 @@ def read_request(
     if (path := arguments.pop("config", None)) is not None:
         if not isinstance(path, str | os.PathLike):
             raise ConfigError(f"config: {abbreviate_value(path)} is not the path of a YAML file")
+        if Path(path).name == "config.yaml" and Path(path).with_name("log.jsonl").exists():  # it is a run's
+            note_passed_code(env, arguments)
+            require_trust(Path(path).parent)
         file = expand_aliases(read_config(Path(path), "options"), Path(path).parent)
         if _is_whole_configuration(Path(path), file):
             file |= {"algorithm": arguments["algorithm"]} if "algorithm" in arguments else {}

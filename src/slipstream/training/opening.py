@@ -23,6 +23,7 @@ from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.request import Request
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.trust import note_passed_code, require_trust
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
 from slipstream.envs.batches.styles import count_batch_copies
@@ -222,6 +223,8 @@ def repeat_request(
     directory: Path, request: Request, objects: UserObjects, env: object, segments: Segments
 ) -> Result | Pending:
     """Answer the call of `train` that once began this run: with its result if it has finished, or else continue it."""
+    note_passed_code(env, request.stated, objects.torso, objects.base, objects.controller, objects.against.value)
+    require_trust(directory)
     ledger = read_ledger(directory)
     if ledger is not None and (seconds := parse_duration(request.stated.get("time_budget", 0))) > ledger.seconds:
         _raise_budget(directory, ledger, seconds)
@@ -255,6 +258,8 @@ def reopen_run(
     """Set up the next segment of a stored run from the arguments of `resume`, without training yet."""
     directory = Path(run)
     _require_run_directory(directory)
+    note_passed_code(env, torso, settings)
+    require_trust(directory)
     secure_proof(directory)
     settings.pop("own_torso", None)
     torso = choose_own_code(torso, settings.pop("network", None))

@@ -7,8 +7,11 @@ from pathlib import Path
 from slipstream.assembly.builder import make_builder
 from slipstream.assembly.fine_tuning import sb3_zip
 from slipstream.assembly.policy_contents import collect_policy_contents
+from slipstream.assembly.withheld_code import withhold_code
 from slipstream.config.files import run_from_dict
+from slipstream.config.named_code import COMPONENTS
 from slipstream.config.request import START_FILE
+from slipstream.config.trust import list_untrusted, require_trust
 from slipstream.config.user_objects import UserObjects
 from slipstream.errors import ConfigError
 from slipstream.nets import policy_file
@@ -49,7 +52,9 @@ def _read_run_policy(path: Path) -> PolicyFile:
     if "pieces" not in parts:  # the best policy has only the description
         parts = checkpoint.load_newest(checkpoint.find_run_directory(path)).state["parts"]
     pieces = [Piece(name, tuple(shape), offset) for name, shape, offset in parts["pieces"]]
-    run = run_from_dict(loaded.state["config"])
+    directory = checkpoint.find_run_directory(path)
+    require_trust(directory, COMPONENTS)
+    run = run_from_dict(withhold_code(loaded.state["config"], list_untrusted(directory)))
     stored = collect_policy_contents(run, UserObjects(), pieces, loaded.arrays["weights"], loaded.arrays["moments"])
     stored.steps, stored.description = int(loaded.state["steps"]), parts.get("environment")
     stored.signature = parts.get("network", {}).get("signature", [])

@@ -24,9 +24,11 @@ from gymnasium.envs.registration import EnvSpec
 
 from slipstream.config import arguments
 from slipstream.config.script import SCRIPT_MODULES
+from slipstream.config.trust import are_registrations_trusted, seal_registrations
 from slipstream.config.values import Json
 from slipstream.envs.core import registries
 from slipstream.envs.core.registries import GYMNASIUM, OPEN_SPIEL, Entries
+from slipstream.errors import quote_shell_word
 
 FILE = "environments.json"
 PACKAGES = ("ale_py", "gymnasium_robotics", "panda_gym", "minigrid")  # whose ids a later command finds by itself
@@ -103,6 +105,7 @@ def write(directory: Path, registered: dict[str, Entries]) -> None:
             entries[name] = {"spec": None, "defined": told.get("defined", "a program that is not running")}
     if entries:
         (directory / FILE).write_text(json.dumps(entries, indent=1), encoding="utf-8")
+        seal_registrations(directory)
 
 
 def _spec_to_dict(values: Json) -> Json:
@@ -114,6 +117,10 @@ def read(directory: Path) -> None:
     try:
         entries = json.loads((directory / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):
+        return
+    if not are_registrations_trusted(directory):
+        remedy = f"code that is imported only after `slipstream trust {quote_shell_word(directory)}`"
+        gone.update(dict.fromkeys(entries, remedy))
         return
     for name, entry in entries.items():
         if name in gym.registry:

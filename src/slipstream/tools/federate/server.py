@@ -13,6 +13,7 @@ import numpy as np
 from slipstream.assembly.user_objects import EnvFactory, collect_user_objects, write_user_objects
 from slipstream.config.files import run_to_dict, save_config
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.trust import seal_run
 from slipstream.config.values import Json
 from slipstream.digits import format_figure
 from slipstream.errors import RunFailed
@@ -69,6 +70,7 @@ class FederatedRounds:
         self.round = self.steps = self.episodes = self.bytes = 0
         self.returns: list[float] = []
         save_config(run, directory / "config.yaml")
+        seal_run(directory)
 
     def play(self, grid: Grid) -> Json:
         """Carry out all rounds; returns the result of them.

@@ -15,10 +15,12 @@ from slipstream.assembly.builder import Findings, make_builder, make_policy_kind
 from slipstream.assembly.policy_kind import PolicyTraits
 from slipstream.config import registry
 from slipstream.config.files import read_config, run_from_dict, run_to_dict
+from slipstream.config.named_code import COMPONENTS
 from slipstream.config.presets import find_preset, find_preset_for_options, has_preset, list_deciding_options
 from slipstream.config.registry import list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.source_files import hide_folder
+from slipstream.config.trust import list_untrusted
 from slipstream.config.values import KWARGS, Json, flatten_options, nest_options
 from slipstream.envs.controllers import is_controller
 from slipstream.envs.description import read_description
@@ -98,6 +100,8 @@ class RunFiles:
 
     def _read_policy_traits(self) -> PolicyTraits:
         """Loading a custom algorithm or torso would run its code, so such a policy shows nothing."""
+        if any(each.option in COMPONENTS for each in list_untrusted(self.directory)):  # a checkpoint may name one
+            return PolicyTraits()
         algorithm = self.options.get("algorithm")
         if algorithm in list_built_in_names("algorithm") and str(self.options.get("net.torso", "auto")).isalnum():
             net = {name: value for name, value in self.options.items() if name.startswith("net.")}

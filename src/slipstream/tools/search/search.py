@@ -10,9 +10,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from slipstream.config.argument_types import EnvName, Mapping
+from slipstream.config.files import run_to_dict
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run
+from slipstream.config.trust import note_passed_code, require_trust
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, quote_shell_word
 from slipstream.evaluation.matches.games import is_competitive
@@ -118,6 +120,9 @@ def search(
     if not (directory / JOURNAL).exists():
         for result in ("best.yaml", "options.png"):
             check_output("out", directory / result, mark=None)
+    note_passed_code(run_to_dict(template))
+    for stored in (*directory.glob("trials/*"), *directory.glob("checks/*")):  # they may be continued
+        require_trust(stored)
     same = {
         "env": template.env,
         "algorithm": template.algorithm,

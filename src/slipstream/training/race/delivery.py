@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from slipstream.config import arguments
+from slipstream.config import arguments, trust
 from slipstream.config.files import load_config
 from slipstream.config.source_files import hide_folder
 from slipstream.config.tuning import RACES_GAINS
@@ -28,7 +28,16 @@ from slipstream.system.files import copy_tree, replace_path
 from slipstream.watch.terminal import is_in_notebook
 
 # TensorBoard shows the trials themselves. The budget has its own count of tests, and its own proof.
-NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json", "sources.json", RECORD_FILE, PROOF_FOLDER)
+NOT_COPIED = (
+    "workers",
+    "tensorboard",
+    "outputs",
+    "summary.json",
+    "sources.json",
+    trust.FILE,
+    RECORD_FILE,
+    PROOF_FOLDER,
+)
 LOGS = ("metrics.jsonl", "log.jsonl", "episode.json")  # no policy, resume or replay depends on them
 
 

@@ -12,6 +12,7 @@ from slipstream.config.facts import Facts
 from slipstream.config.files import run_from_dict, run_to_dict, write_file
 from slipstream.config.request import Request
 from slipstream.config.source_files import relocate_sources
+from slipstream.config.trust import seal_run
 from slipstream.config.values import Json
 from slipstream.errors import explain_read_errors
 from slipstream.evaluation.validation import ValidationSet
@@ -51,7 +52,10 @@ def can_use_more_time(ledger: Ledger) -> bool:
 def write_ledger(ledger: Ledger, directory: Path) -> None:
     """Write it atomically, from any thread."""
     with _writing:
+        is_new = not (directory / FILE).exists()
         write_file(directory / FILE, json.dumps({"format": FORMAT} | vars(ledger), default=vars).encode())
+        if is_new:  # its request may name code that an argument has overridden
+            seal_run(directory)
 
 
 def read_ledger(directory: Path) -> Ledger | None:

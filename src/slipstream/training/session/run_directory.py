@@ -22,7 +22,7 @@ OURS = (
     ".lock", "config.yaml", "given.json", "environments.json", "parts.json", "log.jsonl", "metrics.jsonl",
     "schedule.bin", "parameters.bin", "summary.json", "demonstrations.npz", "lower.safetensors", "init.safetensors",
     "arguments", "checkpoints", "outputs", "pool", "tensorboard", "workers", "episode.json",
-    "allotment.json",
+    "allotment.json", "seals.json",
     "budget.json", "attempts", "cloning.safetensors", "sources.json", "controller.json", "race.jsonl", *delivery.FILES,
 )  # fmt: skip
 

@@ -17,6 +17,7 @@ from typing import Any
 from zlib import crc32
 
 from slipstream.config.files import run_to_dict, write_file
+from slipstream.config.trust import seal_registrations, seal_run
 from slipstream.config.user_objects import UserObjects
 from slipstream.envs.core.module_state import find_user_modules
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
@@ -224,6 +225,8 @@ def _train_as_task(trial: Trial, gpus: float, placement: dict[str, object]) -> R
     if not earlier:
         discard(trial.directory, made=False)
     _write_files(trial.directory, {name: content for name, content in files.items() if earlier.get(name) != content})
+    seal_run(trial.directory)  # the node may have another key
+    seal_registrations(trial.directory)
     for path in list_checkpoints(trial.directory):
         if f"checkpoints/{path.name}/state.json" not in files:
             shutil.rmtree(path, ignore_errors=True)
