@@ -18,6 +18,7 @@ from slipstream.cli import main as cli
 from slipstream.config import trust
 from slipstream.config.named_code import find_code
 from slipstream.store import checkpoint
+from slipstream.tools.compare.options import CompareOptions, read_stored_options
 from slipstream.tools.report.write import report
 
 SOURCE = """
@@ -154,6 +155,17 @@ def test_a_received_run_registers_nothing(tmp_path: Path) -> None:
     ss.trust(run)
     ss.load(run)
     assert gym.registry.pop("Planted-v0")
+
+
+@pytest.mark.parametrize("changed", [{"env": "plant.py:Plant"}, {"train": "--base plant.py:control"}])
+@pytest.mark.usefixtures("stranger")
+def test_a_received_comparison_does_not_repeat_its_command(changed: dict[str, str], tmp_path: Path) -> None:
+    Path("plant.py").write_text(SOURCE)
+    Path("plan.json").write_text(json.dumps({"options": {"env": "Pendulum-v1", "seeds": 1} | changed}))
+    with pytest.raises(ss.ConfigError, match="slipstream trust "):
+        read_stored_options(CompareOptions(out="."))
+    trust.seal_run(tmp_path)
+    assert read_stored_options(CompareOptions(out=".")).seeds == 1
 
 
 @pytest.mark.parametrize(

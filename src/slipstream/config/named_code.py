@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import json
+import os
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -21,14 +22,15 @@ from slipstream.migrations import lift_values
 COMPONENTS = tuple(KINDS)  # the options whose code may be imported as soon as a configuration is read
 # The other options that may name code, by the last part of their names.
 DEFINITIONS = ("env", "network", "torso", "own_torso", "base", "against", "init", "anchors", "metrics")
+COMPARISON = "compare"  # in the place of an option, for the command of a comparison
 # These only select an environment or a player of a library.
 SELECTIONS = {
     "env": r"(openspiel|envpool|gymnax|jaxmarl|sumo):.*|pettingzoo:(atari|butterfly|classic|sisl|mpe)/\w+_v\d+",
     "against": r"mcts:\d+",
     "anchors": r"mcts:\d+",
 }
-INNER_RUNS = ("attempts/*", "tuning", "members/*")
-FILES = ("config.yaml", "given.json", "parts.json", "budget.json", "population.json", "state.json")
+INNER_RUNS = ("attempts/*", "tuning", "members/*", "*-seed[0-9]*")
+FILES = ("config.yaml", "given.json", "parts.json", "budget.json", "population.json", "state.json", "plan.json")
 POLICIES = ("checkpoints/*/state.json", "checkpoints/*", "pool/*", "proof/*")
 UNREADABLE = OSError, ValueError, LookupError, TypeError, AttributeError, ConfigError  # their readers fail too
 
@@ -51,9 +53,21 @@ def find_code(directory: Path) -> set[Code]:
     for folder in list_run_folders(directory):
         for file in (path for pattern in FILES + POLICIES for path in folder.glob(pattern) if path.is_file()):
             with suppress(*UNREADABLE):
+                if file.name == "plan.json":
+                    found.update(_list_compared_code(json.loads(file.read_bytes())["options"]))
+                    continue
                 for options in _read_options(file):
                     found.update(_list_code(relocate_sources(options, folder)))
     return found
+
+
+def _list_compared_code(options: Json) -> list[Code]:
+    """A comparison stores the text of a command. Any word of it that is no flag and no number may lead to code."""
+    env, compress, train = (str(options.get(name, "")) for name in ("env", "compress", "train"))
+    is_plain = all(re.fullmatch(r"--[\w.-]+|[\d_.,+-]+(e-?\d+)?", word) for word in train.split())
+    if is_plain and not _is_code("env", env) and not _is_code("compress", compress.replace("+", ",") or "none"):
+        return []
+    return [Code(COMPARISON, f"{env} --compress {compress} -- {train}")]
 
 
 def _read_options(file: Path) -> Iterator[Json]:
@@ -120,16 +134,14 @@ def _list_texts(value: Any) -> list[str]:
     if isinstance(value, dict | list | tuple):
         items = value.values() if isinstance(value, dict) else value
         return [text for item in items for text in _list_texts(item)]
-    return [str(value).strip()] if isinstance(value, str | Path) else []
+    return [] if value is None else [str(value)]
 
 
 def _is_code(option: str, name: str) -> bool:
     if option == "compress":  # an option of one compression may name another
         parts = (part.strip().removeprefix("values=") for part in name.split(","))
-        names = (
-            part.partition(":")[0] for part in parts if not re.fullmatch(r"(feedback|momentum|warmup)=[\w.+-]+", part)
-        )
-        return any(_is_custom(option, each) for each in names)
+        names = (part for part in parts if not part.startswith(("feedback=", "momentum=", "warmup=")))
+        return any(_is_custom(option, each.partition(":")[0]) for each in names)
     if option in COMPONENTS:
         return _is_custom(option, name)
     if option == "net.torso":
@@ -139,7 +151,7 @@ def _is_code(option: str, name: str) -> bool:
         return False
     if option == "metrics" and re.fullmatch(r"\w+\(.*\)", name):  # the reduction of a key
         return False
-    return is_file or ":" in re.sub(r"^[A-Za-z]:[/\\]", "", name)
+    return is_file or ":" in os.path.splitdrive(name)[1]
 
 
 def _is_custom(option: str, name: str) -> bool:

@@ -20,7 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from slipstream.config.files import write_file
-from slipstream.config.named_code import Code, find_code, list_run_folders
+from slipstream.config.named_code import COMPARISON, Code, find_code, list_run_folders
 from slipstream.errors import ConfigError, format_one_line, quote_shell_word
 from slipstream.system.user_secrets import list_secret_folders, locate_state_folder, obtain_secret, read_secrets
 
@@ -97,9 +97,9 @@ def are_registrations_trusted(directory: Path) -> bool:
     return not _select_unsealed(directory, _list_registrations([directory]))
 
 
-def seal_run(directory: Path) -> None:
-    """Mark the code that a run names as the user's. The run is new, or `require_trust` has let it pass."""
-    code = find_code(directory)
+def seal_run(directory: Path, options: Collection[str] | None = None) -> None:
+    """Mark the code of these options, or of all, as the user's. It is new, or `require_trust` has let it pass."""
+    code = {each for each in find_code(directory) if options is None or each.option in options}
     if code or (directory / REGISTRATIONS).exists():
         _add_seals(directory, code)
 
@@ -132,7 +132,8 @@ def _select_unsealed(directory: Path, code: set[Code]) -> list[Code]:
 
 def _compute_seal(key: bytes, code: Code) -> str:
     """A seal leaves out the file's folder, which changes when the project moves."""
-    return hmac.new(key, ascii(re.sub(r".*[/\\](?=[^/\\]*\.py\b)", "", code.name)).encode(), "sha256").hexdigest()
+    name = code.name if code.option == COMPARISON else re.sub(r".*[/\\](?=[^/\\]*\.py\b)", "", code.name)
+    return hmac.new(key, ascii(name).encode(), "sha256").hexdigest()
 
 
 def _read_seals(file: Path) -> set[str]:

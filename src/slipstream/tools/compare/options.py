@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from slipstream.config.argument_types import OptionalEnvName
+from slipstream.config.named_code import COMPARISON
+from slipstream.config.trust import require_trust
 from slipstream.errors import ConfigError
 from slipstream.system.desktop import join_command
 from slipstream.tools.compare.storage import name_directory, read_plan
@@ -63,7 +65,7 @@ def read_stored_options(options: CompareOptions) -> CompareOptions:
     """Read the options of the comparison in `--out DIR`, if no environment is given.
 
     Raises:
-        ConfigError: there is none, or other options are given too.
+        ConfigError: there is none, it names untrusted code, or other options are given too.
     """
     if options.env:
         return options
@@ -78,6 +80,7 @@ def read_stored_options(options: CompareOptions) -> CompareOptions:
         )
     if dataclasses.replace(options, out=None, json=False, episodes=None) != CompareOptions():
         raise ConfigError("compare: options of a comparison that exists are changed with its ENV given too")
+    require_trust(Path(str(options.out)), [COMPARISON])
     stored = CompareOptions(**{**saved["options"], "out": options.out, "json": options.json})
     return stored if options.episodes is None else dataclasses.replace(stored, episodes=options.episodes)
 

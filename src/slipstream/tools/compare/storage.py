@@ -12,7 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from slipstream.config.named_code import COMPARISON
 from slipstream.config.source_files import drop_folder
+from slipstream.config.trust import seal_run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, format_one_line
 from slipstream.store.checkpoint import write_file
@@ -68,6 +70,7 @@ def open_comparison(out: Path, plan: Json, jobs: Sequence[Job]) -> Iterator[None
         for job in jobs:
             read_finished_run(job)
         write_file(out / PLAN, json.dumps(plan, indent=1).encode())
+        seal_run(out, [COMPARISON])
         yield
 
 

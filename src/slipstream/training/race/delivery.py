@@ -28,16 +28,7 @@ from slipstream.system.files import copy_tree, replace_path
 from slipstream.watch.terminal import is_in_notebook
 
 # TensorBoard shows the trials themselves. The budget has its own count of tests, and its own proof.
-NOT_COPIED = (
-    "workers",
-    "tensorboard",
-    "outputs",
-    "summary.json",
-    "sources.json",
-    trust.FILE,
-    RECORD_FILE,
-    PROOF_FOLDER,
-)
+NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json", "sources.json", RECORD_FILE, PROOF_FOLDER)
 LOGS = ("metrics.jsonl", "log.jsonl", "episode.json")  # no policy, resume or replay depends on them
 
 
@@ -49,7 +40,7 @@ def deliver(trial: Path, directory: Path) -> list[str]:
     """
     staging = directory / ".delivery"
     shutil.rmtree(staging, ignore_errors=True)
-    copy_tree(trial, staging, _copy_file, (".*", *NOT_COPIED))
+    copy_tree(trial, staging, _copy_file, (".*", trust.FILE, *NOT_COPIED))
     undelivered = []
     for path in sorted(staging.iterdir(), key=lambda path: (path.name != "checkpoints", path.name)):
         try:
