@@ -21,6 +21,7 @@ from harness import command, finish, start, until
 
 import slipstream as ss
 from slipstream.cli import main as cli
+from slipstream.system.outputs import SIGNATURE
 from slipstream.tools.video import encoder
 from slipstream.tools.video import render as stage
 
@@ -295,10 +296,10 @@ def test_interrupted_video_is_whole(cartpole: Path, tmp_path: Path) -> None:
 @pytest.mark.parametrize("kind", [Growing, Breaks])
 @pytest.mark.parametrize("name", ["a.mp4", "a.gif"])
 def test_nothing_is_left_of_a_failure(kind: type[Odd], name: str, odd: Path, tmp_path: Path) -> None:
-    (tmp_path / name).write_text("an older one")
+    (tmp_path / name).write_bytes(older := b"an older one, " + SIGNATURE)
     with pytest.raises(ss.RunFailed, match=r"changed their size|broken on purpose"):
         ss.record_video(odd, 1, env=kind, out=tmp_path / name)
-    assert (tmp_path / name).read_text() == "an older one"
+    assert (tmp_path / name).read_bytes() == older
     assert os.listdir(tmp_path) == [name]
 
 
