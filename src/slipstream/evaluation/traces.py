@@ -54,8 +54,9 @@ def save_episodes(file: Path, episodes: Sequence[PlayedEpisode], env: Descriptio
         for index, row in enumerate(_tabulate(episode.trace, env, observations=True))
     ]
     columns = list(dict.fromkeys(name for row in rows for name in row))
-    table = [columns, *([_format_cell(row.get(name, "")) for name in columns] for row in rows)]
-    text = "".join(f"{format_csv_row(cells)}\r\n" for cells in table)
+    lines = [format_csv_row(columns)]
+    lines += [format_csv_row(_format_cell(row.get(name, "")) for name in columns) for row in rows]
+    text = "".join(f"{line}\r\n" for line in lines)
     try:  # spreadsheets need the byte order mark to recognize UTF-8
         write_file(file, text.encode("ascii" if text.isascii() else "utf-8-sig", "replace"))
     except OSError as error:
