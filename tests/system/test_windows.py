@@ -26,6 +26,7 @@ from slipstream.tools.report import control
 
 pytestmark = pytest.mark.skipif(sys.platform != "win32", reason="see `make test-windows`")
 DATA = Path(__file__).parents[1] / "data"
+os.environ["XDG_STATE_HOME"] = str(DATA.parents[1] / "build" / "state")  # as conftest.py does, which may be left out
 PLANT = """
 import os, subprocess, sys, time
 import gymnasium as gym
