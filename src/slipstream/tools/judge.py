@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from numbers import Integral
@@ -14,6 +13,7 @@ from slipstream.assembly.network_source import choose_own_code
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import count_listed_episodes, select_split
+from slipstream.config.trust import note_passed_code, require_trust
 from slipstream.config.values import Json, fold_case
 from slipstream.envs.controllers import Controller
 from slipstream.errors import ConfigError, abbreviate_value, quote_shell_word
@@ -64,13 +64,14 @@ def judge(
         evaluate_time_limit: as in `train`, for a run that was not given one. Its later tests keep it; 0 clears it.
         fixed_task: likewise as in `train`. Its later tests keep it; False clears it.
         recorded: compute the verdict of the last test again from its record. That needs no simulator, and changes
-            nothing.
+            nothing. It is refused if the run has changed since that test.
 
     Raises:
         ConfigError: there is no such run, it is being trained, or one of its objects is missing.
         RunFailed: the test has failed; the earlier verdict stays.
         Interrupted: Ctrl-C; the scenarios until then give the verdict, unless the earlier one had more.
     """
+    note_passed_code(env, torso, network, base, against, metrics)
     torso = choose_own_code(torso, network)
     if episodes is not None and not (isinstance(episodes, Integral) and episodes >= MIN_EPISODES):
         raise ConfigError(f"episodes: {abbreviate_value(episodes)} is not a whole number of at least {MIN_EPISODES}")
@@ -82,6 +83,7 @@ def judge(
             raise ConfigError("recorded: plays no episode, so it takes no option of a test")
         return _judge_record(directory, show)
     loaded = checkpoint.load_newest(directory)
+    require_trust(directory)
     options = run_from_dict(loaded.state["config"])
     horizon = _check_horizon(evaluate_time_limit, options, directory)
     _check_fixed_task(fixed_task, options)
@@ -139,8 +141,10 @@ def _judge_record(directory: Path, show: str) -> Verdict:
     case = read_case(directory)
     if has_changed_since(directory, case):
         steps = case.record.plays[FINAL].steps
-        note = f"this verdict is of step {steps:,}, and does not hold for what {directory} has become since"
-        warnings.warn(f"{note}; `slipstream judge {quote_shell_word(directory)}` tests that", stacklevel=3)
+        raise ConfigError(
+            f"recorded: the last test is of step {steps:,}, and does not hold for what {directory} has become since; "
+            f"`slipstream judge {quote_shell_word(directory)}` tests that"
+        )
     labels = replace(case.record.labels, directory=str(directory))  # the run may have moved
     _, verdict = judge_case(replace(case, record=replace(case.record, labels=labels)))
     if show in ("auto", "plain"):

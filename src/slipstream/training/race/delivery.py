@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from slipstream.config import arguments
+from slipstream.config import arguments, trust
 from slipstream.config.files import load_config
 from slipstream.config.source_files import hide_folder
 from slipstream.config.tuning import RACES_GAINS
@@ -40,7 +40,7 @@ def deliver(trial: Path, directory: Path) -> list[str]:
     """
     staging = directory / ".delivery"
     shutil.rmtree(staging, ignore_errors=True)
-    copy_tree(trial, staging, _copy_file, (".*", *NOT_COPIED))
+    copy_tree(trial, staging, _copy_file, (".*", trust.FILE, *NOT_COPIED))
     undelivered = []
     for path in sorted(staging.iterdir(), key=lambda path: (path.name != "checkpoints", path.name)):
         try:
