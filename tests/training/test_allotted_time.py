@@ -139,4 +139,4 @@ def test_a_player_that_hangs_ends_a_test_without_a_limit(tmp_path: Path, monkeyp
     Path("trained").touch()
     run = ss.resume(run, total_steps=run.steps + 200, limits={"hang_seconds": 3}, show="none")
     assert run.verdict.outcome == "undecided"
-    assert "no step has ended for 3 s (limits.hang_seconds)" in str(run.verdict)
+    assert "not returned for 3 s (limits.hang_seconds): it hangs in hang_in_late_episodes" in str(run.verdict)

@@ -262,7 +262,8 @@ class Limits:
     max_nonfinite: int = option(20, NOT_NEGATIVE)
     """Number of consecutive NaN or infinite gradients in one worker before the run fails."""
     hang_seconds: float = option(120.0, NOT_NEGATIVE)
-    """Seconds without a heartbeat, as in a single step or reset, after which a worker is restarted."""
+    """Seconds without a heartbeat, as in a single step or reset, after which a worker is restarted, an episode of
+    a test fails, or `check` ends."""
     lock_seconds: float = option(5.0, NOT_NEGATIVE)
     """Seconds for which a lock holder, server or learner may be suspended before it is restarted."""
     max_seconds: float = option(0.0, NOT_NEGATIVE)

@@ -28,6 +28,7 @@ from slipstream.envs.core.generators import GeneratorStates, seed_generators
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.core.watchdog import Patience, watch_calls
 from slipstream.envs.seeding import has_own_generators, set_episode_seeds
 from slipstream.envs.wrappers.global_seeds import GlobalSeeds
 from slipstream.envs.wrappers.perturbed import includes_unchanged_plant
@@ -155,7 +156,7 @@ class Scheduler:
         least_seconds: that a worker plays in turns, even if a busy machine has started it just before the deadline.
         paired: a vectorized environment is reset for each round of episodes, as only then does it repeat their seeds.
         is_here: the calling thread is the only worker.
-        is_test: a share is one scenario even without a deadline, and a worker that hangs ends the play.
+        is_test: a share is one scenario even without a deadline.
         width: the most episodes of a round, in a batch whose copies may share a draw; 0: no limit.
         outputs: the folder of the files that a simulator writes.
     """
@@ -183,9 +184,10 @@ class Scheduler:
         return self.is_test or self.deadline < math.inf
 
     @property
-    def hang_seconds(self) -> float:
-        """The time without a step after which a worker hangs, where no deadline would end it; 0: never."""
-        return self.run.limits.hang_seconds if self.is_test and math.isinf(self.deadline) else 0.0
+    def patience(self) -> Patience:
+        """How long a call of the simulator or of a player may take."""
+        patience = Patience(self.run.limits.hang_seconds, fails_episodes=True)
+        return patience if self.is_here else replace(patience, is_strict=self.plays_rounds, deadline=self.deadline)
 
     @property
     def has_indexed_copies(self) -> bool:
@@ -226,15 +228,16 @@ class Scheduler:
     ) -> Generator[Item, None, None]:
         """Yield the items of jobs that run where the workers do; raises SlipstreamError if one fails."""
         if self.is_here:
-            for job in jobs:
-                yield from job()
+            with watch_calls(self.patience):
+                for job in jobs:
+                    yield from job()
             return
         make_pool = borrow_simulators(self.run, self.objects, first_index + len(jobs), self.copies, bool(self.outputs))
         is_threaded = self.run.backend == "thread"
         generators = GeneratorStates() if is_threaded and self.staging.seeds_globals else None
         try:
             indices = range(first_index, first_index + len(jobs))
-            yield from run_jobs(jobs, is_threaded, should_stop, make_pool, indices, self.hang_seconds)
+            yield from run_jobs(jobs, is_threaded, should_stop, make_pool, indices, self.patience)
         finally:
             if generators is not None:  # threads seed those of the user's own process
                 generators.restore()
@@ -391,9 +394,7 @@ class Scheduler:
                     continue
                 work = partial(started.detach()._work_once, name, quota, leader)
                 jobs = [partial(work, share, index) for index, share in enumerate(shares_left)]
-                for report in run_jobs(
-                    jobs, should_stop=should_stop, make_pool=make_pool, hang_seconds=self.hang_seconds
-                ):
+                for report in run_jobs(jobs, should_stop=should_stop, make_pool=make_pool, patience=self.patience):
                     if isinstance(report, PlayerError):
                         failed.add(name)
                     yield report

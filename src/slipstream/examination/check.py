@@ -30,6 +30,7 @@ from slipstream.display import show_briefly
 from slipstream.envs import registry
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.core.watchdog import Patience, watch_calls
 from slipstream.envs.wrappers.delegate import strip_wrappers
 from slipstream.errors import USER_ERRORS, ConfigError, SlipstreamError, abbreviate_value, convert_exit
 from slipstream.examination import play_facts, probe, random_play, shared_state
@@ -148,7 +149,8 @@ def check_env(
 
     def examine(run: Run, objects: UserObjects) -> Facts:
         try:
-            examined.append(_examine(run, objects, outcome, asked))
+            with watch_calls(Patience(run.limits.hang_seconds)):
+                examined.append(_examine(run, objects, outcome, asked))
         except SlipstreamError as e:
             outcome.problems.append(
                 _make_fatal_problem(e.__cause__ if not isinstance(e, ConfigError) and e.__cause__ else e)
@@ -189,7 +191,8 @@ def check_env(
 def _check_network(run: Run, objects: UserObjects, outcome: EnvCheck) -> list[str]:
     """Return what `train` would say of the user's network, or add its problem."""
     try:
-        env = get_description(run, objects)
+        with watch_calls(Patience(run.limits.hang_seconds)):
+            env = get_description(run, objects)
         findings = get_findings(run, objects, env)
     except ConfigError as error:
         outcome.problems.append(Problem("error", str(error), "correct the network"))
@@ -208,6 +211,8 @@ def _make_fatal_problem(error: BaseException) -> Problem:
         usual = "correct the environment, or the space that it declares"
         if text.startswith("tune"):
             usual = "correct that option"
+        if "limits.hang_seconds" in text:
+            usual = "correct it there, or raise that limit if the call is only slow"
         return Problem("error", text, remedy or usual)
     frame = traceback.extract_tb(error.__traceback__)[-1]
     text = f"{frame.name} raised {type(error).__name__}: {error} ({frame.filename}, line {frame.lineno})"

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import gc
 import os
 import sys
 import threading
-import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from slipstream.envs.core.watchdog import is_in_debugger, list_stacks
 from slipstream.errors import RunFailed
 from slipstream.processes.jobs import leave_error
 from slipstream.processes.launcher import Launcher, acquire
@@ -203,15 +202,16 @@ class ThreadPool:
         return False
 
     def dump(self, index: int) -> None:
-        """Write all stacks to the worker's output."""
-        import faulthandler
-
-        with open(self.room / f"{index}.txt", "ab") as out:
-            faulthandler.dump_traceback(out, all_threads=True)
+        """Write the worker's stack to its output, in the form that a process gives it."""
+        thread = self.jobs.get(index)
+        with open(self.room / f"{index}.txt", "a", encoding="utf-8") as out:
+            print("Current thread (most recent call first):", file=out)
+            for frame in list_stacks().get(thread and thread.ident, []):
+                print(f'  File "{frame.f_code.co_filename}", line {frame.f_lineno} in {frame.f_code.co_name}', file=out)
 
     def is_in_debugger(self, index: int) -> bool:
         """Whether any thread waits at a breakpoint, which holds the others up too."""
-        return not _list_running_functions().isdisjoint(("interaction", "do_wait_suspend"))
+        return is_in_debugger()
 
     def interrupt(self, index: int) -> None:
         """Do nothing, as a thread cannot be interrupted."""
@@ -245,19 +245,3 @@ class MixedPool(ProcessPool):
         """See `ProcessPool.close`."""
         super().close(keep)
         self.threads.close()
-
-
-def _list_running_functions() -> set[str]:
-    """Name the functions on the stacks of all threads.
-
-    Python 3.11 may collect garbage while it makes a frame object. A finalizer then lets the frame's thread run on, and
-    the object points to freed memory.
-    """
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        stacks = map(traceback.walk_stack, sys._current_frames().values())
-        return {frame.f_code.co_name for stack in stacks for frame, _ in stack}
-    finally:
-        if was_enabled:
-            gc.enable()

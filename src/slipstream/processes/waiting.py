@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import time
 from collections.abc import Callable
+from traceback import FrameSummary
 
+from slipstream.envs.core.watchdog import explain_hang, name_place
 from slipstream.errors import Interrupted, RunFailed
 from slipstream.processes.job_errors import read_job_error, read_job_output, shorten_output
 from slipstream.processes.process_pool import ProcessPool, ThreadPool
@@ -14,6 +17,8 @@ from slipstream.system.resources import is_asleep
 from slipstream.workers.entry_points import BEAT
 
 POLL_SECONDS = 0.005  # seconds between polls
+DUMP_SECONDS = 0.1  # in which a job writes its stacks
+DUMPED_FRAME = re.compile(r'File "(.+)", line (\d+) in (.+)')
 PROMPT_SECONDS, MAX_PROMPT_LINES = 1.0, 10  # an environment that stalls may have asked the user to start a program
 
 
@@ -34,15 +39,20 @@ def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[],
         if silence > PROMPT_SECONDS:
             shown = _show_output(pool, shown)
         if silence > seconds:
-            pool.dump(0)
-            time.sleep(0.1)  # for the dump
-            raise RunFailed(
-                f"environment and network were not made in {seconds} s "
-                f"(limits.hang_seconds); where it hangs:\n{shorten_output(read_job_output(pool, 0))}"
-            )
+            raise read_hang(pool, 0, seconds)
     remove_file(pool.room / BEAT)
     if ended[0].code != 0:
         raise read_job_error(pool, ended[0], "the run could not be set up")
+
+
+def read_hang(pool: ProcessPool | ThreadPool, index: int, seconds: float) -> RunFailed:
+    """Return the error of a job that has been silent for so long, with the stacks of its threads."""
+    pool.dump(index)
+    time.sleep(DUMP_SECONDS)
+    stacks = shorten_output(read_job_output(pool, index))
+    frames = [FrameSummary(file, int(line), name) for file, line, name in DUMPED_FRAME.findall(stacks)]
+    place = name_place(frames) if frames else "a process that does not answer"
+    return RunFailed(f"{explain_hang(seconds, place)}\n{stacks}")
 
 
 def _is_asleep(pool: ProcessPool | ThreadPool) -> bool:

@@ -8,9 +8,10 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from types import FrameType
 
 from slipstream.system import pidfd
 
@@ -71,6 +72,32 @@ def send_signal(pid: int, number: signal.Signals, is_same: Callable[[], bool] = 
         send(handle)
     finally:
         close(handle)
+
+
+@contextmanager
+def interruptible(handle: Callable[[FrameType], bool]) -> Iterator[None]:
+    """In the main thread, pass `INTERRUPT` to a function, which tells whether the signal was meant for it."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+
+    def handle_or_pass_on(number: int, frame: FrameType | None) -> None:
+        if not (frame and handle(frame)) and callable(before):
+            before(number, frame)
+
+    before = signal.signal(INTERRUPT, handle_or_pass_on)
+    try:
+        yield
+    finally:
+        signal.signal(INTERRUPT, before or signal.SIG_DFL)
+
+
+def interrupt_main_thread() -> None:
+    """Send `INTERRUPT` from another thread, so that it also ends a sleep or a wait for a socket."""
+    if sys.platform == "win32":
+        signal.raise_signal(INTERRUPT)
+    else:
+        signal.pthread_kill(threading.main_thread().ident or 0, INTERRUPT)
 
 
 def leave_signals_to_parent(*numbers: signal.Signals) -> None:

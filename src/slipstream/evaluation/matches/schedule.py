@@ -14,6 +14,7 @@ from slipstream.assembly.user_objects import find_unsendable
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.core.generators import GeneratorStates
+from slipstream.envs.core.watchdog import Patience
 from slipstream.errors import USER_ERRORS, ConfigError, format_one_line
 from slipstream.evaluation.jobs import borrow_simulators, run_jobs
 from slipstream.evaluation.layout import get_step_limit
@@ -73,7 +74,8 @@ class MatchSchedule:
         if has_threads and exists_once(run, self.objects):
             return self.play_here()
         make_pool = borrow_simulators(run, self.objects, 1, 1, uses_files=True)
-        reports = run_jobs([self._stream], has_threads, should_stop, make_pool, hang_seconds=run.limits.hang_seconds)
+        patience = Patience(run.limits.hang_seconds, is_strict=True)
+        reports = run_jobs([self._stream], has_threads, should_stop, make_pool, patience=patience)
         with closing(reports):
             return _get_last(reports, note_pairs)
 
