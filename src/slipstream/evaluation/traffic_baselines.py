@@ -10,6 +10,7 @@ import numpy as np
 
 from slipstream.config.run import Hierarchy, Run, UserObjects
 from slipstream.display import align_columns
+from slipstream.envs.core.watchdog import Patience, watch_calls
 from slipstream.errors import ConfigError
 from slipstream.evaluation.episodes import ENDLESS, play_episodes, require_completed
 from slipstream.evaluation.player_setup import PlayerSetup, Schedule
@@ -34,7 +35,10 @@ def play_with_baselines(side: PlayerSetup, schedule: Schedule) -> tuple[list[Pla
     played, simulated = [], []
     schedule = replace(schedule, scenarios=replace(schedule.scenarios, streams=1), simulators=1)
     scheduler = side.make_scheduler(schedule)
-    with closing(scheduler.open_environment(0, scheduler.derive_batch_seeds(0))) as env:
+    with (
+        watch_calls(scheduler.patience),
+        closing(scheduler.open_environment(0, scheduler.derive_batch_seeds(0))) as env,
+    ):
         for episode in scheduler.play_here(env, side.make_quota(schedule, scheduler)):
             played.append(episode)
             if not (episode.cut or episode.error):
@@ -51,7 +55,7 @@ def compare(
     by_controller = {"trained policy": [figures for _, figures in played]}
     fresh = make_untrained_policy(replace(options, init="", hierarchy=Hierarchy()), objects)
     rows: Any = open_environments(policy, options, objects, 1)
-    with closing(rows):
+    with watch_calls(Patience(options.limits.hang_seconds)), closing(rows):
         by_controller["untrained policy"] = [_run_episode(fresh, rows, seed, deterministic) for seed, _ in played]
         by_controller |= {name: [rows.baseline(name, seed) for seed, _ in played] for name in rows.baselines}
     return {

@@ -15,6 +15,7 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.controllers import Situation
 from slipstream.envs.core import infos
 from slipstream.envs.core.spaces import Space, make_action_decoder, make_observation_encoder
+from slipstream.envs.core.watchdog import Patience, watch_calls
 from slipstream.envs.description import Description
 from slipstream.envs.families.board_games.positions import Game, ZooPosition
 from slipstream.envs.families.board_games.rows import Boards
@@ -206,5 +207,8 @@ def extract_game(env: Environment, run: Run) -> MatchGame:
 @contextmanager
 def open_game(run: Run, objects: UserObjects) -> Iterator[MatchGame]:
     """Open one environment of a run as a game; raises as `extract_game`."""
-    with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 1))) as env:
+    with (
+        watch_calls(Patience(run.limits.hang_seconds)),
+        closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 1))) as env,
+    ):
         yield extract_game(env, run)

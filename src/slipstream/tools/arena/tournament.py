@@ -16,8 +16,10 @@ from numpy.random import SeedSequence
 
 from slipstream.config.machine import use_one_thread
 from slipstream.config.names import normalize_player
+from slipstream.config.options import Limits
 from slipstream.config.values import Json
 from slipstream.envs.controllers import Controller, is_controller, name_controller
+from slipstream.envs.core.watchdog import Patience, watch_calls
 from slipstream.envs.families.board_games import rows as boards
 from slipstream.envs.families.board_games.positions import Game
 from slipstream.envs.families.board_games.programs import BoardPlayer, is_program
@@ -191,6 +193,7 @@ def arena(
     *seeds, match_seeds = np.random.SeedSequence(seed).spawn(len(specs) + 1)
     first = next((each for each in known if isinstance(each, Policy)), None)
     with ExitStack() as stack:
+        stack.enter_context(watch_calls(Patience((first.run.limits if first else Limits).hang_seconds)))
         if _is_board_game(first, env):
             rules, players = _seat_at_board(boards.load(_choose_env(first, env)), known, names, seeds)
         else:

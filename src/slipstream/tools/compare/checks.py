@@ -15,6 +15,7 @@ from slipstream.config.scenario_lists import identify_value, list_scenarios, sel
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs import registry
+from slipstream.envs.core.watchdog import Patience, watch_calls
 from slipstream.envs.description import Description, describe
 from slipstream.envs.families.multi_agent.teams import ONE_TEAM
 from slipstream.envs.signatures import list_keywords
@@ -74,7 +75,10 @@ def plan_configuration(name: str, env: object, keywords: Json) -> Planned:
 def _open_once(run: Run, objects: UserObjects) -> Description:
     """A preset needs no examination, so nothing else would try the arguments before the first run."""
     try:
-        with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 1))) as env:
+        with (
+            watch_calls(Patience(run.limits.hang_seconds)),
+            closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 1))) as env,
+        ):
             return describe(env)
     except SlipstreamError:
         raise

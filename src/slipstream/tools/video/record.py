@@ -19,6 +19,7 @@ from slipstream.config.machine import use_one_thread
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.core.watchdog import Patience, watch_calls
 from slipstream.envs.families.board_games.rows import Boards
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.errors import ConfigError, Interrupted, RunFailed
@@ -123,11 +124,14 @@ def record_video(
     options = policy.run if seed is None else run_from_dict({"seed": seed}, policy.run)
     deterministic = policy.deterministic if deterministic is None else deterministic
     sequence = derive_seeds(options, Role.EVALUATION, 1)
-    rows, asked = render.build(policy, "human" if live else "rgb_array", sequence)
+    patience = Patience(policy.run.limits.hang_seconds)
+    with watch_calls(patience):
+        rows, asked = render.build(policy, "human" if live else "rgb_array", sequence)
     file = None if live else Path(out) if out else get_artifact_path(Path(run), policy, "videos", ".mp4")
     fps = fps or float(asked or 30)
     player = make_policy_player(policy, deterministic, rows)
     with ExitStack() as cleanup:
+        cleanup.enter_context(watch_calls(patience))
         cleanup.callback(rows.close)
         stopped = cleanup.enter_context(catch_stop_signals(_exit_on_second_signal))
         camera = _Camera(_check_shown)

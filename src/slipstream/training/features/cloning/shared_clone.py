@@ -9,6 +9,7 @@ from pathlib import Path
 
 from slipstream.assembly.fine_tuning import source
 from slipstream.config.run import Run, UserObjects
+from slipstream.envs.core.watchdog import Patience
 from slipstream.evaluation.jobs import borrow_simulators, run_jobs
 from slipstream.planning.plan import Plan, list_values
 from slipstream.planning.resolver import resolve_again
@@ -41,6 +42,8 @@ def provide_clone(run: Run, objects: UserObjects, directory: Path, should_stop: 
     if all((directory / name).exists() for name in FILES):
         return replace(objects, clone={name: (directory / name).read_bytes() for name in FILES})
     make_pool = borrow_simulators(run, objects, 1, run.copies, uses_files=True)
-    for files in run_jobs([partial(clone_teacher, run, objects)], run.backend == "thread", should_stop, make_pool):
+    jobs = [partial(clone_teacher, run, objects)]
+    patience = Patience(run.limits.hang_seconds, is_strict=True, fails_episodes=True)
+    for files in run_jobs(jobs, run.backend == "thread", should_stop, make_pool, patience=patience):
         objects = replace(objects, clone=files)
     return objects
