@@ -33,19 +33,23 @@ class SeededEpisodes:
             return None
         return self.copies.mask[: self.count]
 
-    def begin(self, seed: int) -> None:
-        """Open an episode in the next environment. One that raises is replaced, and tries again."""
+    def begin(self, seed: int) -> bool:
+        """Open an episode in the next environment. One that raises is replaced, and tries again.
+
+        Returns False if that fails too. The open episode then has another seed.
+        """
         copies = self.copies
         row = self.count
-        while True:
+        self.count += 1
+        for _ in range(2):
             HEARTBEAT.get()()
             copies.seeds[row] = seed
             try:
                 copies._open(row)
-                break
+                return True
             except USER_ERRORS as error:
                 replace_failed_environment(copies, row, error)
-        self.count += 1
+        return False
 
     def step(self, raw: Array, begun: BegunStep | None = None) -> tuple[list[float], list[int]]:
         """Step the open episodes; return their rewards, which are NaN after an error, and the rows that end."""

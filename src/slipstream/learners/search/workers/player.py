@@ -98,16 +98,17 @@ class PopulationPlayer:
     def begin(self, job: EpisodeJob) -> None:
         """Begin a job's episode in a free environment."""
         row = len(self.jobs)
+        has_begun = True
         if isinstance(self.episodes, BatchEpisodes):
             self.episodes.add(self._find_wave(job), job.index % self.capacity, job.seed)
         else:
-            self.episodes.begin(job.seed)
+            has_begun = self.episodes.begin(job.seed)
         self.jobs.append(job)
         self.weights[row] = job.weights
         self.state[row] = 0
-        self.totals[row] = 0
+        self.totals[row] = 0 if has_begun else np.nan
         self.first_steps[row] = self.steps
-        self.last_steps[row] = self.steps + limit_episode_steps(self.run, job.batch)
+        self.last_steps[row] = self.steps + (limit_episode_steps(self.run, job.batch) if has_begun else 1)
         self.next_cut = min(self.next_cut, int(self.last_steps[row]))
         measurement = None
         if job.batch % PURPOSES in (Purpose.RANDOM_UNITS, Purpose.UNITS):
@@ -274,6 +275,8 @@ class PopulationPlayer:
         length = int(self.steps - self.first_steps[row])
         metrics = self._read_metrics(row) if self.metrics else ()
         episode = BatchEpisode(job.batch, job.index, float(self.totals[row]), length, is_cut, moments, metrics)
+        if np.isfinite(episode.total):  # all candidates meet a seed that raises, and that is one failure
+            self.episodes.copies.recent.forget()
         last = len(self.jobs) - 1
         self.episodes.remove(row)
         for array in (self.weights, self.state, self.totals, self.first_steps, self.last_steps):
