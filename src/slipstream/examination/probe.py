@@ -73,6 +73,7 @@ EXPENSIVE_COUNTS = (MIN_TIMED_STEPS, 25, 50, 100)  # only these, so that a sligh
 MIN_HURRIED_STEPS = 3  # of random play, however short the limit of time
 RETIMED_STEPS, MAX_RETIMED_SECONDS = 200, 5e-4
 BATCH_CALL_SECONDS = 15e-6  # of a step that many environments would share
+OTHER_SEEDS = 2  # that a tuning tries after one that has crashed or hung its examination
 _costs = WeakKeyDictionary[Environment, tuple[float, float]]()  # the MiB and the seconds that making it has taken
 
 
@@ -402,7 +403,10 @@ def measure_facts(
         RunFailed: it cannot be made.
     """
     rival = same_steps.find_rival(run, objects) if run.backend == "process" else None
-    values, failed = run_in_worker(partial(examine, algorithm=algorithm, rival=rival), run, objects, launcher)
+    job = partial(examine, algorithm=algorithm, rival=rival)
+    values, failed = run_in_worker(job, run, objects, launcher)
+    if failed and not values["base"] and run.base and (run.tune or run.finds_gains) and not run.residual.races_gains:
+        values = _examine_other_seeds(job, run, objects, launcher, failed[0])
     values["warnings"] += failed
     samples = zip(values.pop("samples", []), (None, rival), strict=False)
     facts = Facts.from_dict(values)
@@ -410,6 +414,17 @@ def measure_facts(
     if any(sample and _differs_in_workers(run, objects, sample, player) for sample, player in samples):
         return replace(facts, differs_in_workers=True)
     return facts
+
+
+def _examine_other_seeds(
+    job: Callable[[Run, UserObjects, Path], None], run: Run, objects: UserObjects, launcher: Launcher | None, why: str
+) -> Json:
+    """A tuning cannot begin without the controller's facts; raises RunFailed if no seed gives them."""
+    for offset in range(0 if run.exclusive else OTHER_SEEDS):
+        values, _ = run_in_worker(job, replace(run, seed=run.seed + 1 + offset), objects, launcher)
+        if values["base"]:
+            return values
+    raise RunFailed(f"tune: the controller could not be examined, as {why}")
 
 
 def _differs_in_workers(run: Run, objects: UserObjects, sample: same_steps.Sample, rival: Controller | None) -> bool:

@@ -20,6 +20,7 @@ from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
 from slipstream.system.files import remove_file
+from slipstream.warning import warn
 from slipstream.watch.log import Log
 
 SECONDS_PER_RESTART = 300.0  # seconds of work for each of which one restart is forgiven
@@ -45,6 +46,7 @@ class WorkerRecord:
     died: float | None = None  # when the incarnation before this one died
     killed: str = ""  # why the supervisor killed it
     recent: int = 0  # restarts that are not yet forgiven
+    finished_jobs: float = 0.0  # when it died last
     progressed: float = 0.0  # when its last heartbeat was seen
     not_before: float = 0.0  # when it may be started again
 
@@ -168,6 +170,10 @@ class Supervisor:
         if kind == "copies":
             raise TooManyCopies(f"{who}: {message}")
         worked = 0.0 if seat.died is None else seat.progressed - seat.died
+        finished_jobs = float(self.store.rows[index, Counter.FINISHED_JOBS])
+        if finished_jobs > seat.finished_jobs:  # the fault is one of some episodes, which are not repeated for ever
+            seat.recent = 0
+        seat.finished_jobs = finished_jobs
         seat.recent = max(0, seat.recent - int(max(0.0, worked) / SECONDS_PER_RESTART)) + 1
         if seat.recent > self.limits.max_restarts:
             is_refused = kind == "raised" and self._has_never_started(index)
@@ -176,11 +182,7 @@ class Supervisor:
                 f"last: {message}\n{trace}"
             )
         seat.died = time.monotonic()
-        self.log(
-            "warning",
-            f"{who} replaced ({seat.recent} of {self.limits.max_restarts})",
-            subject=index,
-        )
+        warn("speed", f"{who} replaced ({seat.recent} of {self.limits.max_restarts})", self.log, subject=index)
 
     def _has_never_started(self, index: int) -> bool:
         """Tell whether a worker has always failed to open its environments, while another has opened its own."""

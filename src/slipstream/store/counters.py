@@ -83,6 +83,7 @@ class Counter(IntEnum):
     REWARDED = 65  # and their steps
     OPEN_STEPS = 66  # of the rollout that is being collected, where steps are slow
     MASKS = 67  # 1 once its environments have masked actions
+    FINISHED_JOBS = 68  # episodes of a search, whose learner gives up those that kill their workers
     HISTOGRAM = 72  # STALENESS_BINS numbers from here on
 
 

@@ -29,7 +29,7 @@ from slipstream.nets.small.feedback import UNBOUNDED
 from slipstream.policies.kinds.small import SmallKind, lay_out_feedback
 from slipstream.rollout import Array, Environment
 
-JOB_FIELDS, RESULT_FIELDS = 5, 5
+JOB_FIELDS, RESULT_FIELDS = 6, 5
 MESSAGES = 16  # in each worker's ring buffer
 MESSAGE_EPISODES = 128
 

@@ -51,7 +51,9 @@ class StagedDirector(Director):
 
     def _complete_units(self, results: Results) -> News:
         progress = self.progress
-        self.space.measure(self.blocks, np.array([episode.moments for episode in results.list_episodes()]))
+        moments = [episode.moments for episode in results.list_episodes() if episode.moments is not None]
+        if moments:  # an episode that has killed its worker has none
+            self.space.measure(self.blocks, np.array(moments))
         rng = self._make_rng(2, progress.batches)
         step_size = self.run.algo.step_size
         if progress.is_restart:

@@ -1,7 +1,7 @@
 """Jobs on their way to the workers, and results on their way back. A Ray cluster mirrors both as they are.
 
-The board is part of the published version, and lists all jobs that are still open. So a worker that has been restarted
-finds those of its predecessor. Results go through the ring buffer that other runs have for rollouts.
+The board is part of the published version, and lists all jobs that are still open. A worker that has been restarted
+leaves those of its predecessor to the learner. Results go through the ring buffer that other runs have for rollouts.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class EpisodeJob:
 
 
 class JobBoard:
-    """Views of a slot's board. A job has a serial number, its batch, index and seed, and its row of weights."""
+    """Views of a slot's board. A job is a serial number, batch, index, seed, row of weights and incarnation."""
 
     def __init__(self, slot: Slot, shape: BoardShape) -> None:
         size = shape.workers * shape.jobs * JOB_FIELDS
@@ -47,9 +47,10 @@ class JobBoard:
 class JobReader:
     """Reads the jobs that one worker has not seen yet."""
 
-    def __init__(self, store: Store, shape: BoardShape, worker: int) -> None:
+    def __init__(self, store: Store, shape: BoardShape, worker: int, incarnation: int) -> None:
         self.store = store
         self.worker = worker
+        self.incarnation = incarnation
         self.boards = [JobBoard(slot, shape) for slot in store.slots]
         self.tick = -1
         self.serial = 0.0
@@ -61,7 +62,7 @@ class JobReader:
             board = self.boards[tick % len(self.boards)]
             store.fence()
             fields = board.jobs[self.worker].copy()
-            fields = fields[fields[:, 0] > self.serial].astype(np.int64)
+            fields = fields[(fields[:, 0] > self.serial) & (fields[:, 5] == self.incarnation)].astype(np.int64)
             weights = board.weights.take(fields[:, 4], 0, mode="clip")
             store.fence()
             if store.tick - tick < len(self.boards) - 1:

@@ -14,7 +14,7 @@ from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.metrics import list_metrics
 from slipstream.config.values import METRICS_KEY, Json
 from slipstream.learners.search import state
-from slipstream.learners.search.batches import News, Purpose, Results
+from slipstream.learners.search.batches import BatchEpisode, News, Purpose, Results
 from slipstream.learners.search.parts import BoardShape, make_director, share_steps
 from slipstream.learners.search.workers.dispatcher import Dispatcher
 from slipstream.learners.search.workers.exchange import JobBoard, ResultRing
@@ -22,6 +22,7 @@ from slipstream.rollout import Array, Saved
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Slot
 from slipstream.store.parameters import Store
+from slipstream.warning import warn
 from slipstream.workers.bookkeeping import record_version, report_episode
 from slipstream.workers.lifecycle import keep_working
 
@@ -72,10 +73,17 @@ class SearchLearner:
                 has_arrived = True
                 if episode.is_cut and episode.length >= self.context.run.algo.episode_steps:
                     self._warn_of_cuts()
-                results = self.dispatcher.accept(episode, worker)
-                if results is not None and self.store.current.steps < self.context.run.total_steps:
-                    self._complete(results)
+                self._accept(episode, worker)
+        while self.dispatcher.failed:
+            has_arrived = True
+            self.context.row[Counter.ENV_FAILURES] += 1
+            self._accept(self.dispatcher.failed.popleft())
         return has_arrived
+
+    def _accept(self, episode: BatchEpisode, worker: int | None = None) -> None:
+        results = self.dispatcher.accept(episode, worker)
+        if results is not None and self.store.current.steps < self.context.run.total_steps:
+            self._complete(results)
 
     def hand_out_jobs(self) -> None:
         """Publish new jobs, if there are any."""
@@ -99,9 +107,12 @@ class SearchLearner:
         dispatcher = self.dispatcher
         speeds = self._measure_speeds()
         has_changed = False
-        for worker in np.flatnonzero(speeds == 0).tolist():
-            has_changed |= bool(dispatcher.given[worker])
-            dispatcher.recall(worker)
+        incarnations = self.store.rows[: self.shape.workers, Counter.INCARNATION].astype(int).tolist()
+        for worker, incarnation in enumerate(incarnations):
+            if not speeds[worker] or incarnation != dispatcher.incarnations[worker]:
+                has_changed |= bool(dispatcher.given[worker])
+                dispatcher.recall(worker)
+        dispatcher.incarnations = incarnations
         has_changed |= dispatcher.assign(speeds)
         now = perf_counter()
         for worker, jobs in enumerate(dispatcher.given):
@@ -169,7 +180,7 @@ class SearchLearner:
             self.has_warned_of_cuts = True
             steps = self.context.run.algo.episode_steps
             text = f"episodes are cut after {steps:,} steps (algo.episode_steps); later rewards do not count"
-            self.context.log("warning", text)
+            warn("learning", text, self.context.log)
 
 
 def direct_search(learner: SearchLearner, store: Store, directory: Path) -> None:

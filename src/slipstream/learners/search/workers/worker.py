@@ -19,6 +19,7 @@ from slipstream.rollout import Array, Saved
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.parameters import Store
 from slipstream.verdict.metrics import explain_metric_error
+from slipstream.warning import warn
 from slipstream.workers.bookkeeping import report_failures
 from slipstream.workers.lifecycle import keep_working
 
@@ -34,7 +35,7 @@ class SearchWorker:
         slot = store.current  # a frozen network and its statistics are the same in every version
         self.player = PopulationPlayer(context.run, context.objects, context.index, slot.weights, slot.moments)
         shape = BoardShape.from_run(context.run, describe(self.player.env))
-        self.reader = JobReader(store, shape, context.index)
+        self.reader = JobReader(store, shape, context.index, context.incarnation)
         self.ring = ResultRing(store, shape, context.index)
         self.queue = JobQueue(context.run.copies, 1 if context.run.vector_size else context.run.worker_count)
         self.unsent: deque[BatchEpisode] = deque()
@@ -80,7 +81,7 @@ class SearchWorker:
             return
         for name in meter.errors.keys() - self.failed_metrics:
             self.failed_metrics.add(name)
-            self.context.log("warning", explain_metric_error(name, meter.errors[name]))
+            warn("option", explain_metric_error(name, meter.errors[name]), self.context.log)
 
     def send_results(self) -> None:
         """Send finished episodes as far as the ring has room."""
@@ -89,6 +90,7 @@ class SearchWorker:
             while self.unsent and len(message) < MESSAGE_EPISODES and message[-1].moments is None:
                 message.append(self.unsent.popleft())
             self.ring.send(message)
+            self.context.row[Counter.FINISHED_JOBS] += len(message)
             self.context.row[Counter.BYTES_ROLLOUTS] += self.store.layout.rollouts[1]
 
 
