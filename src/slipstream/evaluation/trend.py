@@ -12,7 +12,7 @@ import numpy as np
 from slipstream.config.values import Json
 from slipstream.digits import format_figure
 from slipstream.verdict.record import Trend
-from slipstream.watch.reader import read_metrics
+from slipstream.watch.reader import stream_metrics_backwards, stream_numbers
 
 MIN_EPISODES = 5  # in each quarter
 MIN_STANDARD_ERRORS = 3.0  # more than the usual 2, as the episodes of one policy version are not independent
@@ -64,31 +64,39 @@ def find_trend(directory: Path, deviation: float) -> tuple[Trend, tuple[float, .
 
     `deviation` is that of an episode's return.
     """
-    intervals = _read_intervals(directory)
-    if not intervals:
+    earlier, last = _sum_quarters(directory)
+    if min(earlier.episodes, last.episodes) < MIN_EPISODES:
         return "unknown", ()
-    steps, returns, episodes = np.array(intervals).T
-    middles = (steps + np.append(0, steps[:-1])) / 2 / max(1, steps[-1])
-    earlier = episodes * ((middles > 0.5) & (middles <= 0.75))
-    last = episodes * (middles > 0.75)
-    if min(earlier.sum(), last.sum()) < MIN_EPISODES:
-        return "unknown", ()
-    before = float(np.average(returns, weights=earlier))
-    after = float(np.average(returns, weights=last))
-    error = deviation * math.sqrt(1 / earlier.sum() + 1 / last.sum())
+    before = earlier.returns / earlier.episodes
+    after = last.returns / last.episodes
+    error = deviation * math.sqrt(1 / earlier.episodes + 1 / last.episodes)
     is_visible = format_figure(before) != format_figure(after)
     if not is_visible or abs(after - before) <= max(MIN_STANDARD_ERRORS * error, ROUNDING * abs(after)):
         return "level", (before, after)
     return "improving" if after > before else "falling", (before, after)
 
 
-def _read_intervals(directory: Path) -> list[tuple[int, float, int]]:
-    """Read the steps, the mean return and the number of episodes of each interval of the metrics."""
-    intervals = []
-    counted = 0
-    for metrics in read_metrics(directory):
-        if (mean := metrics.get("return_interval")) is not None:  # else no episode has ended
-            if math.isfinite(mean):
-                intervals.append((metrics["steps"], mean, max(0, metrics["episodes"] - counted)))
-            counted = metrics["episodes"]
-    return intervals
+@dataclass
+class _Sums:
+    returns: float = 0.0
+    episodes: float = 0.0
+
+
+def _sum_quarters(directory: Path) -> tuple[_Sums, _Sums]:
+    """Sum the episodes of the third and of the last quarter of the steps, by the middles of their lines' intervals."""
+    with_episodes = (line for line in stream_metrics_backwards(directory) if line.get("return_interval") is not None)
+    total = max(1, next(with_episodes, {}).get("steps", 0))
+    earlier = _Sums()
+    last = _Sums()
+    begun = counted = 0.0
+    for steps, mean, episodes in stream_numbers(directory, "steps", "return_interval", "episodes"):
+        if not math.isfinite(mean):  # no episode has ended
+            continue
+        if (middle := (begun + steps) / 2 / total) > 0.5:
+            quarter = last if middle > 0.75 else earlier
+            new = max(0.0, episodes - counted)
+            quarter.returns += new * mean
+            quarter.episodes += new
+        begun = steps
+        counted = episodes
+    return earlier, last

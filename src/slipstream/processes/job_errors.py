@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 from contextlib import suppress
 
@@ -10,6 +11,7 @@ from slipstream.errors import ConfigError, RunFailed, SlipstreamError, TooManyCo
 from slipstream.processes.process_pool import Ended, ProcessPool, ThreadPool
 
 MAX_OUTPUT = 2000  # characters in a message
+MAX_READ_BYTES = 2**20  # a simulator may have printed for a week
 
 
 def read_job_error(pool: ProcessPool | ThreadPool, ended: Ended, problem: str) -> SlipstreamError:
@@ -41,6 +43,8 @@ def shorten_output(text: str) -> str:
 
 
 def read_job_output(pool: ProcessPool | ThreadPool, index: int) -> str:
-    """Return what a job has printed."""
-    output = pool.room / f"{index}.txt"
-    return output.read_text(encoding="utf-8", errors="replace") if output.exists() else ""
+    """Return the end of what a job has printed."""
+    with suppress(FileNotFoundError), (pool.room / f"{index}.txt").open("rb") as file:
+        file.seek(max(0, file.seek(0, os.SEEK_END) - MAX_READ_BYTES))
+        return file.read().decode(errors="replace").replace("\r\n", "\n")
+    return ""

@@ -8,7 +8,9 @@ from __future__ import annotations
 import json
 import math
 import os
+import re
 from array import array
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -20,10 +22,15 @@ from slipstream.config.values import Json
 Array = NDArray[np.float64]
 SPARKLINE_SAMPLES = 64  # lines that are enough for a small curve
 MAX_FULL_READ_BYTES = 2**18  # bytes up to which a file is read whole for it
+MAX_ROWS = 2**15  # of `Metrics`, or nine hours of lines; each takes about 600 bytes
+BLOCK_BYTES = 2**16
+NUMBER = rb": ?(-?\d[\d.eE+-]*)"
 
 
 class Metrics:
     """The numbers of each metric, NaN where a line lacks one.
+
+    In a long run a row stands for several lines, and has the newest number of each metric among them.
 
     Attributes:
         worker_steps: environment steps of each worker.
@@ -40,6 +47,9 @@ class Metrics:
         self.columns: dict[str, array[float]] = {"steps": array("d"), "elapsed": array("d")}
         self.read, self.end = 0, b""  # bytes read, and their last line
         self.wall = self.before = 0.0
+        self.lines = 0
+        self.lines_per_row = 1
+        self.maxima: dict[str, float] = {}  # of all lines
         self.worker_steps: list[float] = []
         self.staleness: list[float] = []
         self.terms: list[str] = []
@@ -67,7 +77,7 @@ class Metrics:
 
     def get_max(self, name: str) -> float | None:
         """Return the maximum of a metric's finite values."""
-        return float(self.get_finite(name).max()) if self.has(name) else None
+        return self.maxima.get(name)
 
     def mean(self, name: str) -> float | None:
         """Return the mean of a metric's finite values."""
@@ -106,12 +116,36 @@ class Metrics:
             if not isinstance(line[name], list):
                 self.columns[name] = array("d", [math.nan]) * count
         line["elapsed"] = self.before + wall
-        for name, column in self.columns.items():
-            column.append(to_number(line.get(name)))
+        self._add_numbers(line)
         _sum(self.worker_steps, line.get("worker_steps_per_second"), seconds)
         said = line.get("terms")
         self.terms += [t for t in said if isinstance(t, str) and t not in self.terms] if isinstance(said, list) else []
         _sum(self.staleness, line.get("staleness_histogram"), 1.0)
+
+    def _add_numbers(self, line: Json) -> None:
+        if self.lines == MAX_ROWS * self.lines_per_row:
+            self._merge_rows()
+        begins_row = self.lines % self.lines_per_row == 0
+        self.lines += 1
+        for name, column in self.columns.items():
+            number = to_number(line.get(name))
+            if begins_row:
+                column.append(number)
+            if math.isfinite(number):
+                column[-1] = number
+                if number > self.maxima.get(name, -math.inf):
+                    self.maxima[name] = number
+
+    def _merge_rows(self) -> None:
+        self.lines_per_row *= 2
+        for name in self.columns:
+            earlier, later = self[name].reshape(-1, 2).T
+            self.columns[name] = array("d", np.where(np.isfinite(later), later, earlier).tobytes())
+
+    def list_rows(self, *names: str) -> list[Json]:
+        """List the finite numbers of some metrics in each row."""
+        rows = zip(*(self[name].tolist() for name in names), strict=True)
+        return [{name: n for name, n in zip(names, row, strict=True) if math.isfinite(n)} for row in rows]
 
 
 def _sum(total: list[float], values: object, weight: float) -> None:
@@ -161,8 +195,49 @@ def read_json(path: Path) -> Json:
     return {}
 
 
-def read_metrics(directory: Path) -> list[Json]:
-    """Read the intact lines of a run's metrics."""
+def stream_metrics(directory: Path) -> Iterator[Json]:
+    """Yield the intact lines of a run's metrics."""
     with suppress(OSError), (directory / "metrics.jsonl").open("rb") as file:
-        return [metrics for metrics in map(parse_line, file) if metrics is not None]
-    return []
+        yield from filter(None, map(parse_line, file))
+
+
+def read_metrics(directory: Path) -> list[Json]:
+    """Read all intact lines, each of which takes 7 kB of memory. This is only for a run that is known to be short."""
+    return list(stream_metrics(directory))
+
+
+def stream_numbers(directory: Path, *names: str) -> Iterator[list[float]]:
+    """Yield some metrics of each line, NaN where it lacks one. This is ten times as fast as parsing the lines."""
+    searches = [re.compile(re.escape(json.dumps(name).encode()) + NUMBER).search for name in names]
+    with suppress(OSError), (directory / "metrics.jsonl").open("rb") as file:
+        for line in file:
+            if line.endswith((b"}\n", b"}\r\n", b"}")):
+                yield [float(found[1]) if (found := search(line)) else math.nan for search in searches]
+
+
+def stream_lines_backwards(path: Path) -> Iterator[tuple[int, bytes]]:
+    """Yield a file's whole lines from the last to the first, each with the position of its end; raises OSError."""
+    with path.open("rb") as file:
+        start = file.seek(0, os.SEEK_END)
+        lines: list[bytes] = []
+        end = start
+        while start:
+            size = min(start, BLOCK_BYTES)
+            start = file.seek(start - size)
+            lines = (file.read(size) + b"".join(lines)).splitlines(keepends=True)
+            while len(lines) > 1 or (lines and not start):  # the first may begin in the block before
+                line = lines.pop()
+                if line.endswith(b"\n"):
+                    yield end, line
+                end -= len(line)
+
+
+def stream_metrics_backwards(directory: Path) -> Iterator[Json]:
+    """Yield the intact lines of a run's metrics, the newest first."""
+    with suppress(OSError):
+        yield from filter(None, (parse_line(line) for _, line in stream_lines_backwards(directory / "metrics.jsonl")))
+
+
+def read_last_metrics(directory: Path) -> Json:
+    """Read the newest line of a run's metrics, or nothing."""
+    return next(stream_metrics_backwards(directory), {})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -46,10 +47,10 @@ class Warnings:
                     lines.append(LoggedWarning(text, "alarm" in entry, "of_resume" in entry, entry["level"] == "note"))
         return lines
 
-    def _read(self) -> list[bytes]:
+    def _read(self) -> Iterator[bytes]:
         with suppress(OSError), self.log.open("rb") as file:
             file.seek(self.position)
-            whole = file.read().rpartition(b"\n")
-            self.position += len(whole[0]) + len(whole[1])
-            return [line for line in whole[0].splitlines() if b'"warning"' in line or b'"note"' in line]
-        return []
+            while (line := file.readline()).endswith(b"\n"):
+                self.position += len(line)
+                if b'"warning"' in line or b'"note"' in line:
+                    yield line

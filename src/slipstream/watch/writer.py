@@ -19,7 +19,7 @@ from slipstream.store.layout import Snapshot, Word
 from slipstream.store.parameters import Store
 from slipstream.watch.append import Appender
 from slipstream.watch.log import Log
-from slipstream.watch.reader import parse_line
+from slipstream.watch.reader import parse_line, stream_lines_backwards
 from slipstream.watch.trackers import FLUSH_SECONDS, INTERRUPTED_FLUSH_SECONDS, Outcome, Trackers
 
 
@@ -98,10 +98,6 @@ class Writer:
 def _cut(file: Path, first_step: int) -> None:
     """Forget the lines after a checkpoint that a resumed run continues from: it will do those steps again."""
     with suppress(OSError):
-        raw, kept = file.read_bytes(), 0
-        for line in raw.splitlines(keepends=True):
-            metrics = parse_line(line)
-            if metrics is None or metrics["steps"] >= first_step:  # the former was cut off by a kill
-                break
-            kept += len(line)
+        lines = ((end, parse_line(line)) for end, line in stream_lines_backwards(file))
+        kept = next((end for end, metrics in lines if metrics and metrics["steps"] < first_step), 0)
         os.truncate(file, kept)

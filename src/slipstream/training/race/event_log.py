@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
@@ -25,6 +26,7 @@ from slipstream.training.race.scheduling.messages import (
 )
 from slipstream.training.race.scheduling.scheduler import Scheduler
 from slipstream.training.race.scheduling.timetable import Strategy
+from slipstream.watch.reader import stream_lines_backwards
 
 FILE = "race.jsonl"
 EVENTS = {kind.__name__: kind for kind in (Trained, Validated, Failed, Stopped, Resized)}
@@ -52,8 +54,9 @@ class LoggedScheduler:
         self.scheduler.tell(now, event)
 
     def _drop_torn_line(self) -> None:
-        with suppress(OSError), self.file.open("r+b") as file:
-            file.truncate(file.read().rfind(b"\n") + 1)
+        with suppress(OSError):
+            end, _ = next(stream_lines_backwards(self.file), (0, b""))
+            os.truncate(self.file, end)
 
     def _append(self, line: Json) -> None:
         with suppress(OSError), self.file.open("a", encoding="utf-8") as file:  # the trials report a full disk
