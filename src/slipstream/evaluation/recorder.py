@@ -42,7 +42,7 @@ from slipstream.verdict.record import (
 from slipstream.verdict.statistics.claims import Checks
 from slipstream.verdict.statistics.matches import Match
 from slipstream.watch.episode_metrics import EXTREMES, PREFIX
-from slipstream.watch.reader import read_metrics
+from slipstream.watch.reader import stream_numbers
 
 
 def record_episodes(episodes: Sequence[PlayedEpisode], units: Mapping[str, int]) -> list[PlayedEpisode]:
@@ -60,8 +60,11 @@ def list_logged_metrics(run: Run, directory: Path, plays: Iterable[Play]) -> tup
     if not (unseen and episodes):
         return ()
     files = [*directory.glob("metrics.jsonl"), *directory.glob("attempts/*/metrics.jsonl")]
-    lines = [line for file in files for line in read_metrics(file.parent)]
-    return tuple(name for name in unseen if any(line.get(PREFIX + name) for line in lines))
+
+    def has_occurred(name: str) -> bool:
+        return any(abs(value) > 0 for file in files for (value,) in stream_numbers(file.parent, PREFIX + name))
+
+    return tuple(filter(has_occurred, unseen))
 
 
 def identify_player(finished: FinishedRun, name: str) -> PlayerId:

@@ -22,7 +22,7 @@ from slipstream.training.opening import Pending, open_run
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
 from slipstream.training.train import finish
-from slipstream.watch.reader import read_metrics
+from slipstream.watch.reader import Metrics, read_last_metrics, read_metrics
 
 if TYPE_CHECKING:
     from slipstream.policies.policy import Policy
@@ -120,7 +120,7 @@ class LiveRun:
         return str(self.directory)
 
     def __repr__(self) -> str:
-        last = (read_metrics(self.directory) or [{}])[-1]
+        last = read_last_metrics(self.directory)
         state = "running" if self.running else "ended" if self._error is None else f"ended: {self._error}"
         mean = last.get("return")
         seen = f"{last.get('steps', 0):,} steps" + ("" if mean is None else f", mean return {format_figure(mean)}")
@@ -145,16 +145,16 @@ class LiveRun:
             from matplotlib import pyplot
         except ImportError:
             raise ConfigError("plot: needs matplotlib: pip install 'slipstream-rl[notebook]'") from None
-        lines = read_metrics(self.directory)
-        known = {name for line in lines for name, value in line.items() if isinstance(value, int | float)}
+        metrics = Metrics(self.directory / "metrics.jsonl")
+        known = set(filter(metrics.has, metrics.columns))
         if axes is None:
             _, axes = pyplot.subplots()
         for name in flatten_names(names) or ["return"]:
-            if lines and name not in known:
+            if known and name not in known:
                 from slipstream.errors import unknown
 
                 raise unknown("plot", name, known)
-            points = [(line["steps"], line[name]) for line in lines if line.get(name) is not None]
+            points = [(line["steps"], line[name]) for line in metrics.list_rows("steps", name) if name in line]
             axes.plot([x for x, _ in points], [y for _, y in points], label=name)
         axes.set_xlabel("environment steps")
         axes.set_title(str(self.directory))

@@ -9,6 +9,7 @@ import warnings
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
@@ -74,7 +75,7 @@ from slipstream.training.race.scheduling.ledger import Ledger
 from slipstream.training.segments import Segments, apply_overrides, choose_fastest_workers, join_cluster
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory, store_inputs
-from slipstream.watch.reader import read_metrics
+from slipstream.watch.reader import stream_metrics_backwards
 from slipstream.watch.terminal import is_interactive
 
 
@@ -468,5 +469,7 @@ def _reopen_budget(
 def _estimate_total_steps(directory: Path, seconds: float) -> int:
     """Estimate a stored run's total steps after `seconds` more, from its latest speed."""
     with explain_read_errors(f"time_budget: {directory} has no record of its speed; give total_steps too"):
-        speed = statistics.fmean(line["steps_per_second"] for line in read_metrics(directory)[-100:-1])
+        speed = statistics.fmean(
+            line["steps_per_second"] for line in islice(stream_metrics_backwards(directory), 1, 100)
+        )
     return int(checkpoint.load_newest(directory).state["steps"] + max(1, seconds * speed))

@@ -43,7 +43,7 @@ from slipstream.training.session.result import Result, from_summary
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
 from slipstream.watch import terminal
-from slipstream.watch.reader import read_metrics
+from slipstream.watch.reader import read_last_metrics
 
 FILE = "population.json"
 REPLACED_FRACTION = 0.25  # the fraction of members that are replaced, and that are copied
@@ -268,9 +268,9 @@ class Population:
         replace_path(temporary, room / (f"{steps:012d}.{max(again) + 1}" if again else f"{steps:012d}"))
         for old in checkpoint.list_checkpoints(self.directory)[: -max(1, self.template.watch.keep_checkpoints)]:
             shutil.rmtree(old, ignore_errors=True)
-        if lines := read_metrics(self.get_directory(best)):
+        if last := read_last_metrics(self.get_directory(best)):
             with (self.directory / "metrics.jsonl").open("a", encoding="utf-8") as f:
-                f.write(json.dumps(lines[-1]) + "\n")
+                f.write(json.dumps(last) + "\n")
 
     def _write(self) -> None:
         state = {"round": self.round, "steps": self.steps, "solved": self.solved, "lives": self.lives}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import platform
 import re
+from collections.abc import Iterable
 from contextlib import suppress
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
@@ -20,7 +21,7 @@ from slipstream.errors import ConfigError, format_count, format_one_line
 from slipstream.tools.compare.statistics import MOVED, Measured
 from slipstream.tools.report.charts import MATCH_SCORE, PHASES, name_opponent, read_axis
 from slipstream.version import __version__
-from slipstream.watch.reader import Metrics, read_json, read_metrics
+from slipstream.watch.reader import Metrics, read_json, read_last_metrics, stream_metrics
 from slipstream.watch.warnings import Warnings
 
 CURVE = {  # the names in the metrics
@@ -60,8 +61,9 @@ def read_usage(directory: Path) -> Json:
 
 def collect(directory: Path, record: Json, is_game: bool = False) -> Measured:
     """The figures of a run from its directory and its record; what the run did not write is None."""
-    summary, lines = read_json(directory / "summary.json"), read_metrics(directory)
-    last: Json = lines[-1] if lines else {}
+    summary, last = read_json(directory / "summary.json"), read_last_metrics(directory)
+    metrics = Metrics(directory / "metrics.jsonl")
+    lines = metrics.list_rows(*CURVE.values(), "success_rate")
     failure = _describe_failure(record, summary)
     solved = summary.get("solved_at") if failure is None else None
     totals = {**{k: last.get(k) for k in ("steps", "updates", "bytes_down", "bytes_up")}, "seconds": last.get("wall")}
@@ -72,9 +74,7 @@ def collect(directory: Path, record: Json, is_game: bool = False) -> Measured:
         seen = [{"steps": 0, "updates": 0}, *lines]
         updates = np.interp(solved, [m["steps"] for m in seen], [m["updates"] for m in seen])
         steps, seconds = solved, summary["seconds_to_solved"]
-    metrics = Metrics(directory / "metrics.jsonl")
-    timed = [line | {"elapsed": elapsed} for line, elapsed in zip(lines, metrics["elapsed"], strict=False)]
-    known = [] if is_game else [m for m in timed if m.get("return") is not None]  # self-play's says nothing of strength
+    known = [] if is_game else [m for m in lines if m.get("return") is not None]  # self-play's says nothing of strength
     return Measured(
         cell=record["cell"],
         seed=record["seed"],
@@ -86,7 +86,7 @@ def collect(directory: Path, record: Json, is_game: bool = False) -> Measured:
         updates=float(updates),
         figures=_collect_figures(summary, totals, known, record),
         curve={name: [float(m[k]) for m in known] for name, k in CURVE.items()},
-        phases=_sum_phase_seconds(summary, lines),
+        phases=_sum_phase_seconds(summary, stream_metrics(directory)),
         staleness_histogram=[int(n) for n in summary.get("staleness_histogram", [])],
         total_steps=float(totals["steps"] or 0),
         total_seconds=float(totals["seconds"] or 0),
@@ -169,7 +169,7 @@ def _compute_ratio(a: float | None, b: float | None, scale: float = 1.0) -> floa
     return None if a is None or not b else a / b * scale
 
 
-def _sum_phase_seconds(summary: Json, lines: list[Json]) -> dict[str, float]:
+def _sum_phase_seconds(summary: Json, lines: Iterable[Json]) -> dict[str, float]:
     """Seconds of each phase, all workers together; a run that failed has their shares in its metrics."""
     if "phases" in summary:
         return {k: float(summary["phases"].get(k, 0.0)) for k in PHASES}
