@@ -172,3 +172,21 @@ def test_long_runs_keep_few_lines() -> None:
     assert health.MAX_PAST_LINES / 2 <= len(ill.past) <= health.MAX_PAST_LINES
     assert ill.past[0]["wall"] == 0
     assert len(ill.recent) <= health.WINDOW_SECONDS + 1
+
+
+def test_a_broken_worker_is_named_although_its_episodes_outlast_a_line() -> None:
+    def end_episodes(broken: float) -> Change:
+        def change(t: int) -> dict[str, Any]:
+            returns = [-3 + noise(t), -3 + noise(t), broken + noise(t)]
+            return {"worker_returns": [each if t % 30 == 7 * i else None for i, each in enumerate(returns)]}
+
+        return change
+
+    assert "worker 2 " in said(end_episodes(-25), workers=3)[0][2]
+    assert said(end_episodes(-3), workers=3) == []
+
+
+def test_an_episode_that_several_lines_repeat_counts_once() -> None:
+    health = Health(complete_run(run_from_dict({"workers": 2})), DISCRETE)
+    line = LINE | {"worker_returns": [100.0, 10.0]}
+    assert not any(health.poll(line | {"wall": float(t)}, ends_interval=t == 0) for t in range(60))

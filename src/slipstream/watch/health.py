@@ -7,13 +7,14 @@ returns the problem with figures and a remedy, or None. The thresholds are wide,
 from __future__ import annotations
 
 import math
-from collections import deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
 import numpy as np
 import psutil
+from numpy.typing import NDArray
 
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
@@ -40,6 +41,8 @@ OUTLIER_ERRORS, OUTLIER_FRACTION = (
     8.0,
     0.5,
 )  # a worker's difference from the others: standard errors, and fraction of their size
+MIN_ROUNDS = 10  # in which all workers have had a figure
+MAX_ROUNDS = 60
 MAX_ENVIRONMENT_FRACTION = 0.8  # fraction of the workers' time spent in the environment
 
 
@@ -157,24 +160,48 @@ def check_staleness(past: Lines, recent: Lines, run: Run) -> str | None:
     )
 
 
-def check_worker_outliers(past: Lines, recent: Lines, run: Run, name: str, what: str) -> str | None:
-    """A worker whose returns or losses differ from the others': of the differences in each line, the mean."""
-    lines = [m[name] for m in past[-60:] if m.get(name) and None not in m[name]]
-    if len(lines) < 2 * MIN_LINES or run.worker_count < 2:
+class WorkerOutliers:
+    """The alarm on a worker whose returns or losses differ from the others'.
+
+    It compares rounds. A round lasts as many lines as each worker needs to have a figure, as an episode may be long.
+    """
+
+    def __init__(self, name: str, what: str) -> None:
+        self.name = name
+        self.what = what
+        self.rounds: deque[NDArray[np.float64]] = deque(maxlen=MAX_ROUNDS)
+        self.sums: defaultdict[int, float] = defaultdict(float)  # of the open round, by worker
+        self.counts: Counter[int] = Counter()
+
+    def add(self, line: Line) -> None:
+        """Take the figures of a line, none of which was in an earlier one."""
+        figures = line.get(self.name) or []
+        for worker, figure in enumerate(figures):
+            if figure is not None and math.isfinite(figure):
+                self.sums[worker] += figure
+                self.counts[worker] += 1
+        if len(self.counts) == len(figures) > 1:
+            self.rounds.append(np.array([self.sums[worker] / self.counts[worker] for worker in range(len(figures))]))
+            self.sums.clear()
+            self.counts.clear()
+
+    def __call__(self, past: Lines, recent: Lines, run: Run) -> str | None:
+        """Judge the mean of a worker's differences in the rounds."""
+        if len(self.rounds) < MIN_ROUNDS or len(past) < 2 * MIN_LINES:
+            return None
+        values = np.array(self.rounds)  # [T, workers]
+        each = [own - np.median(np.delete(values, worker, 1), 1) for worker, own in enumerate(values.T)]
+        differences = np.abs(np.mean(each, 1))
+        errors = np.std(each, 1) / math.sqrt(len(values))
+        for worker in np.argsort(-differences, kind="stable").tolist():  # of three, one shifts the others' median
+            others = np.delete(values, worker, 1)
+            if differences[worker] > max(OUTLIER_ERRORS * errors[worker], OUTLIER_FRACTION * np.abs(others).mean()):
+                return (
+                    f"worker {worker} has a mean {self.what} of {values[:, worker].mean():.4g}, the others "
+                    f"{others.mean():.4g}, though all have the same weights: is its environment another one (a file, a "
+                    "port, a seed that it takes from the process)?"
+                )
         return None
-    values = np.array(lines, np.float64)  # [T, workers]
-    for worker in range(values.shape[1]):
-        others = np.delete(values, worker, 1)
-        difference = values[:, worker] - np.median(others, 1)
-        error = difference.std() / math.sqrt(len(difference))
-        size = float(np.abs(others).mean())
-        if abs(difference.mean()) > max(OUTLIER_ERRORS * error, OUTLIER_FRACTION * size) and np.isfinite(values).all():
-            return (
-                f"worker {worker} has a mean {what} of {values[:, worker].mean():.4g}, the others {others.mean():.4g}, "
-                "though all have the same weights: is its environment another one (a file, a port, a seed that it "
-                "takes from the process)?"
-            )
-    return None
 
 
 def check_environment_time(past: Lines, recent: Lines, run: Run) -> str | None:
@@ -213,6 +240,7 @@ def check_critic_support(past: Lines, recent: Lines, run: Run) -> str | None:
     )
 
 
+SPEED_ALARMS = ("memory grows", "slower", "slow environment")
 Alarm = Callable[[Lines, Lines, Run], str | None]
 
 
@@ -231,18 +259,25 @@ class Health:
             "slow environment": check_environment_time,
             "learning is over": check_learning_rate,
             "returns beyond the support": check_critic_support,
-            "losses differ": partial(check_worker_outliers, name="worker_losses", what="loss"),
         }
+        self.outliers = {"losses differ": WorkerOutliers("worker_losses", "loss")}
         if not find_algorithm(run.algorithm).by_value:  # there each actor explores to its own degree
-            self.alarms["returns differ"] = partial(check_worker_outliers, name="worker_returns", what="return")
+            self.outliers["returns differ"] = WorkerOutliers("worker_returns", "return")
+        self.alarms |= self.outliers
         self.past: list[Line] = []
         self.recent: deque[Line] = deque()
         self.every, self.seen = 1, 0  # of the lines that come, how many are kept in `past`
         self.looked = -math.inf  # when
         self.unwell: dict[str, float] = {}  # alarms that are on, and when they last had reason
 
-    def poll(self, line: Line) -> list[tuple[str, str]]:
-        """Check a line of metrics, and return (name, sentence) for each alarm that it raises."""
+    def poll(self, line: Line, ends_interval: bool = True) -> list[tuple[str, str]]:
+        """Check a line of metrics, and return (name, sentence) for each alarm that it raises.
+
+        Unless it `ends_interval`, the next line will have its episodes again.
+        """
+        if ends_interval:
+            for outliers in self.outliers.values():
+                outliers.add(line)
         if self.seen % self.every == 0:
             self.past.append(line)
         self.seen += 1

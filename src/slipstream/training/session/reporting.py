@@ -11,7 +11,8 @@ from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
 from slipstream.training.session.context import Context
 from slipstream.training.session.match_progress import has_opponents, read_scores
-from slipstream.watch.health import Health
+from slipstream.warning import warn
+from slipstream.watch.health import SPEED_ALARMS, Health
 from slipstream.watch.terminal import MATCH_SCORES
 from slipstream.watch.usage import ResourceUsage
 from slipstream.watch.writer import Writer
@@ -51,7 +52,7 @@ class Reporting:
             self.publish(self.measure())
 
     def measure_memory(self) -> None:
-        """Update the peak."""
+        """Measure the memory that the next lines report."""
         self.usage.measure_memory(self.context.supervisor.pool.list_pids())
 
     def measure(self) -> Json:
@@ -79,22 +80,22 @@ class Reporting:
             self.scores = read_scores(metrics) or self.scores
             shown[MATCH_SCORES] = self.scores
         context.view.show(metrics | shown, last)
-        if self.writer.accepts(metrics):
+        if ends_interval := self.writer.accepts(metrics):
             self.writer.write(metrics, context.store)
             context.meter.end_interval()
         if last:
             self.writer.write_last_histograms(context.store)
         context.supervisor.log_worker_output()
-        self._report_alarms(metrics)
+        self._report_alarms(metrics, ends_interval)
         context.show_warnings()
 
-    def _report_alarms(self, metrics: Json) -> None:
+    def _report_alarms(self, metrics: Json, ends_interval: bool) -> None:
         context = self.context
-        for name, text in self.health.poll(metrics):
-            context.log("warning", text, alarm=name)
+        for name, text in self.health.poll(metrics, ends_interval):
+            warn("speed" if name in SPEED_ALARMS else "learning", text, context.log, alarm=name)
         if context.meter.episodes.metrics and context.loaded is None:
             for text in context.meter.episodes.metrics.take_warnings():
-                context.log("warning", text)
+                warn("option", text, context.log)
         full = bool(context.store.control[Word.DISK_FULL])
         if full and not self.disk_full:
             context.say(f"the disk of {context.directory} is full: training waits for room for its recording", "error")
