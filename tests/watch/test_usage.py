@@ -99,3 +99,15 @@ def test_returns_and_losses_of_each_worker(tmp_path: Path) -> None:
         assert meter.poll()["worker_returns"] == found["worker_returns"]
         meter.end_interval()
         assert meter.poll()["worker_returns"] == [None, None, None]
+
+
+def test_the_peak_is_seen_while_the_caller_is_busy() -> None:
+    usage = ResourceUsage()
+    before = usage.measure_memory({})
+    deadline = time.monotonic() + 60
+    with usage.follow_peak(dict):
+        held = np.ones(200 * 2**20, np.uint8)
+        while usage.peak < before + 150 and time.monotonic() < deadline:
+            time.sleep(0.01)
+        del held
+    assert usage.peak >= before + 150

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+import threading
 import time
-from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import psutil
@@ -14,6 +15,9 @@ from slipstream.config.values import Json
 from slipstream.system.resources import measure_pss_mib, measure_work
 
 MIB = 2**20
+PEAK_SECONDS = 0.02  # between two looks at the resident sizes
+PEAK_CHANGE = 0.03  # of their sum, after which the PSS is measured again
+PAUSE_FACTOR = 50  # times the cost of a look that has found no new peak
 Pids = Mapping[int, int | None]  # processes of a run: whose seat each has; None: a launcher
 
 
@@ -56,6 +60,32 @@ class ResourceUsage:
         now = sum(self.groups.values())
         self.peak = max(self.peak, now)
         return now or None
+
+    @contextmanager
+    def follow_peak(self, list_pids: Callable[[], Pids]) -> Iterator[None]:
+        """Keep the peak in a thread, as memory is highest just when the caller is busy, such as with a checkpoint."""
+        is_over = threading.Event()
+        thread = threading.Thread(target=self._sample, args=(list_pids, is_over), name="slipstream-memory", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_over.set()
+            thread.join()
+
+    def _sample(self, list_pids: Callable[[], Pids], is_over: threading.Event) -> None:
+        """The PSS takes 10 ms for a process with PyTorch, so the cheap resident size tells when to measure it."""
+        measured = pause = 0.0
+        while not is_over.wait(max(PEAK_SECONDS, pause)):
+            begun = time.thread_time()
+            peak = self.peak
+            with suppress(RuntimeError):  # the caller has just changed its processes
+                pids = [os.getpid(), *list_pids()]
+                resident = _measure_rss_mib(pids) or 0.0
+                if abs(resident - measured) > PEAK_CHANGE * measured:
+                    measured = resident
+                    self.peak = max(measure_total_pss_mib(pids) or 0.0, self.peak)
+            pause = 0.0 if self.peak > peak else PAUSE_FACTOR * (time.thread_time() - begun)
 
     def poll(self, pids: Pids) -> Json:
         """Return the latest memory measurement, and from the second call on the usage since the previous one."""

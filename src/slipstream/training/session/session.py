@@ -29,6 +29,7 @@ from slipstream.training.session.result import Result, summarize
 from slipstream.training.session.services import make_pool, make_services
 from slipstream.training.session.start import Start
 from slipstream.training.session.stop_signals import catch_stop_signals
+from slipstream.warning import warn
 from slipstream.watch import terminal
 from slipstream.watch.episode_metrics import EpisodeMetrics
 from slipstream.watch.log import Log
@@ -75,7 +76,8 @@ class Session:
                         active.enter_context(use_one_thread())
                     note_sigterm_handler(self.claim)
                     self._start(self._build(cleanup), cleanup)
-                    result = self._train()
+                    with self.reporting.usage.follow_peak(self.pool.list_pids):
+                        result = self._train()
                 self.outcome = "finished"
                 return result
             except BaseException as e:
@@ -119,7 +121,8 @@ class Session:
         for segment in segments:
             cleanup.callback(segment.close)
         if (places := list_segment_directories()) and segments[0].place != places[0]:
-            context.log("warning", f"{places[0]} is too small; the parameter store is a file in {segments[0].place}")
+            text = f"{places[0]} is too small; the parameter store is a file in {segments[0].place}"
+            warn("speed", text, context.log)
         context.store = parameters.Store(segments[0].path)
         cleanup.callback(context.store.close)
         self.start.fill_store()
