@@ -217,13 +217,15 @@ def test_no_command_steps_an_exclusive_environment_unannounced(
 
 
 @pytest.mark.slow
-def test_a_stored_limit_holds_in_check_and_distilling_says_that_it_ends() -> None:
+def test_a_stored_limit_holds_in_check_and_distilling_must_lift_it() -> None:
     first = ss.train(Audited, base=open_too_far, residual={"limit": 0.004}, run="first", **SHORT)
     for start in ({"config": "first/config.yaml"}, {"init": first}):
         assert ss.check_env(Audited, base=open_too_far, **start).ok
     assert take_corrections().max() < 0.401
-    with pytest.warns(UserWarning, match=r"residual\.limit of 0\.004 does not hold"):
+    with pytest.raises(ss.ConfigError, match=r"residual\.limit of 0\.004 would not hold"):
         make_plan(*make_request(Audited, None, {"init": first}), examine=lambda *_: Facts("gaussian"))
+    lifted = make_request(Audited, None, {"init": first, "residual.limit": 0})
+    assert make_plan(*lifted, examine=lambda *_: Facts("gaussian")).run.teacher
 
 
 @pytest.mark.parametrize(

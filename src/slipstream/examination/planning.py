@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
@@ -52,6 +51,7 @@ from slipstream.planning.plan import Plan
 from slipstream.planning.resolver import draft_run, is_derived, resolve, resolve_again
 from slipstream.processes.launcher import Launcher
 from slipstream.system.resources import count_threads_per_core
+from slipstream.warning import warn
 
 UNUSED_NOISE = 0.01  # a given level is not calibrated
 DIFFERS = "the same seed gives other observations or rewards in a worker process than in this program"
@@ -176,9 +176,7 @@ def _move_workers_to_threads(request: Request) -> Request:
     """Only the user's own process has the simulator that the user means."""
     if request.stated.get("backend") or request.stated.get("cluster") or request.stated.get("keep_open"):
         raise ConfigError(f"env: {DIFFERS}. {DIFFERENCE_REMEDY}, or train with backend='thread' on this machine")
-    warnings.warn(
-        f"{DIFFERS}. So the workers are threads of this process, which is slower. {DIFFERENCE_REMEDY}", stacklevel=5
-    )
+    warn("speed", f"{DIFFERS}. So the workers are threads of this process, which is slower. {DIFFERENCE_REMEDY}")
     return request.with_arguments({"backend": "thread"})
 
 
@@ -233,11 +231,11 @@ def _inherit_options(request: Request, objects: UserObjects) -> tuple[Json, User
     options = inherit_options(start, request.stated, request.env == EXTERNAL)
     if options.get("teacher"):
         objects = check_base_of_policy("init", Path(init), objects.base, objects)
-        if limit := start.options.get("residual", {}).get("limit"):
-            warnings.warn(
-                f"init: its residual.limit of {limit:g} does not hold for the network that is distilled from it, which "
-                "may execute any action; give base too to keep the limit",
-                stacklevel=2,
+        limit = start.options.get("residual", {}).get("limit")
+        if limit and "residual.limit" not in request.stated:
+            raise ConfigError(
+                f"init: its residual.limit of {limit:g} would not hold for the network that is distilled from it; give "
+                "base too to keep the limit, or residual.limit=0 to allow any action"
             )
     return options, objects
 

@@ -18,6 +18,7 @@ from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Header, Slot
 from slipstream.store.parameters import Store
+from slipstream.warning import warn
 
 
 def report_episode(
@@ -25,7 +26,7 @@ def report_episode(
 ) -> None:
     """Add an episode to the returns of training, or warn that it has none."""
     if not math.isfinite(total):
-        context.log("warning", f"an episode has the return {total}, and is left out of the returns of training")
+        warn("learning", f"an episode has the return {total}, and is left out of the returns of training", context.log)
         return
     head = int(context.row[Counter.EPISODE_HEAD])
     numbers = total, length, store.current.steps, perf_counter(), 0, success
@@ -38,7 +39,7 @@ def report_failures(context: WorkerContext, env: Copies | Native) -> None:
     """Count and log the environments that have raised, and were replaced, since the last call."""
     for failure in env.failures:
         context.row[Counter.ENV_FAILURES] += 1
-        context.log("warning", f"environment failed: {failure}")
+        warn("learning", f"environment failed: {failure}", context.log)
     env.failures = []
 
 

@@ -22,6 +22,7 @@ from slipstream.store.optimizer import SharedOptimizer
 from slipstream.store.parameters import Store
 from slipstream.store.recording import Recorder
 from slipstream.store.timing import get_trace_path
+from slipstream.warning import warn
 from slipstream.watch.log import Log
 from slipstream.workers.job import Job
 
@@ -143,7 +144,7 @@ def serve(job: Job) -> None:
         held = run.compress.startswith("topk") and "feedback=no" not in run.compress
         if held and not incarnation and a.optimizer != "sgd":
             advice = "--algo.optimizer sgd, with its own learning rate, handles such sums correctly"
-            log("warning", f"topk sends sums of many gradients, which {a.optimizer} takes for one; {advice}")
+            warn("option", f"topk sends sums of many gradients, which {a.optimizer} takes for one; {advice}", log)
         while not control[Word.STOP]:
             row[Counter.BEAT] += 1
             if server.poll():

@@ -22,6 +22,7 @@ from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.messages import find_active_senders
 from slipstream.store.parameters import Store
+from slipstream.warning import warn
 from slipstream.workers.bookkeeping import record_version
 from slipstream.workers.lifecycle import keep_working
 
@@ -146,7 +147,8 @@ class Learner:
                 context.numbers.add(name, value)
         if metrics["skipped_updates"]:
             fraction = f"{100 * metrics['skipped_updates']:.1f} %"
-            context.log("warning", f"{fraction} of a round's updates were skipped, as their gradients were not finite")
+            text = f"{fraction} of a round's updates were skipped, as their gradients were not finite"
+            warn("learning", text, context.log)
         if not np.array_equal(before, exogenous):
             context.log("note", describe_exogenous_features(context.run, self.env, exogenous))
 

@@ -14,6 +14,7 @@ from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word, compute_checksum
 from slipstream.training.session.context import Context
+from slipstream.warning import warn
 
 FIRST_CHECKPOINT_SECONDS = 5.0  # seconds after which a killed run can be resumed
 CLOSING_TIME_FACTOR = 3  # times `limits.stop_seconds` for a worker that is closing its environments
@@ -75,10 +76,10 @@ class Checkpointing:
         """Pause all workers, write a checkpoint, and continue."""
         whole = self._pause(MAX_PAUSE_SECONDS, stopping=False)
         if not (whole or self.context.signal):
-            self.context.log(
-                "warning",
-                f"a worker did not come to the checkpoint in {MAX_PAUSE_SECONDS:g} s; its open episodes are not saved",
+            text = (
+                f"a worker did not come to the checkpoint in {MAX_PAUSE_SECONDS:g} s; its open episodes are not saved"
             )
+            warn("learning", text, self.context.log)
         saved = None if self.context.signal else self.save(patience=0.0)
         self.store.control[Word.RESUME] = self.requests
         self.saved = time.monotonic()
@@ -91,7 +92,8 @@ class Checkpointing:
             limit = max(limit, allot_span(Span.DRAIN, self.context.seconds))
             self._drain_independent_actors(limit)
         if self.supervisor.running and not self._pause(limit, stopping=True):
-            self.context.log("warning", f"workers {self._list_unpaused()} did not finish their rollouts in {limit} s")
+            text = f"workers {self._list_unpaused()} did not finish their rollouts in {limit} s"
+            warn("learning", text, self.context.log)
         self.store.control[Word.STOP] = 1
         # Paused workers exit at once; an exclusive environment must be closed before it is opened again, and an
         # independent actor finishes its step.

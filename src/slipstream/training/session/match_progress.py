@@ -145,7 +145,7 @@ class MatchProgress(Service):
         self.is_playing = False
         if ended.code:
             self.is_active = False
-            self.context.log("warning", f"no more matches during training: {supervisor.explain_failure(ended)}")
+            self.context.log("note", f"no more matches during training: {supervisor.explain_failure(ended)}")
         return not ended.code
 
     def _begin(self) -> None:

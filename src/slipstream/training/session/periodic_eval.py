@@ -37,6 +37,7 @@ from slipstream.training.session.context import Context, Service
 from slipstream.training.session.match_progress import describe_scores, list_match_metrics
 from slipstream.verdict.statistics.estimate import Rate, fails_more_often
 from slipstream.verdict.statistics.matches import MatchResult
+from slipstream.warning import warn
 
 MAX_FAILURES = 3  # in a row, after which evaluation is given up
 NICENESS = 10  # beside busy workers an evaluation gets a tenth of a core
@@ -186,7 +187,7 @@ class PeriodicEvaluation(Service):
             return None
         opponents = list_opponents(context.run, context.objects)
         if context.run.backend == "process" and (why := find_unsendable(UserObjects(), against=opponents)):
-            context.log("warning", f"the evaluations during training lack your opponent, as {why}")
+            warn("option", f"the evaluations during training lack your opponent, as {why}", context.log)
             return {player: source for player, source in opponents.items() if not player.is_opponent}
         return opponents
 

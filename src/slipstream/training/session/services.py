@@ -22,6 +22,7 @@ from slipstream.training.session.match_progress import MatchProgress
 from slipstream.training.session.periodic_eval import PeriodicEvaluation
 from slipstream.training.session.periodic_video import PeriodicVideo
 from slipstream.training.session.plan_alarm import PlanAlarm
+from slipstream.warning import warn
 from slipstream.watch.random_play import StillRandom
 from slipstream.watch.wrong_behaviour import EndsEarly
 
@@ -69,7 +70,7 @@ class ClusterWatch(Service):
         """See `Service.poll`."""
         self.pool.use_new_nodes()
         with suppress(IndexError):  # all trials take from them
-            self.context.log("warning", self.pool.reservation.warnings.popleft())
+            warn("speed", self.pool.reservation.warnings.popleft(), self.context.log)
 
     def metrics(self) -> list[Json]:
         """See `Service.metrics`."""
@@ -99,7 +100,7 @@ class NoProgressAlarm(Service):
         """See `Service.poll`."""
         episodes = self.context.meter.episodes
         if warning := self.check.poll(self.context.steps, episodes.returns, episodes.count):
-            self.context.log("warning", warning, alarm="no progress")
+            warn("learning", warning, self.context.log, alarm="no progress")
 
 
 class EarlyEndAlarm(Service):
@@ -121,4 +122,4 @@ class EarlyEndAlarm(Service):
             return
         self.seen = episodes.count
         if warning := self.check.poll(self.context.steps, episodes.returns, episodes.lengths):
-            self.context.log("warning", warning, alarm="episodes end early")
+            warn("learning", warning, self.context.log, alarm="episodes end early")
