@@ -203,10 +203,10 @@ class ThreadPool:
 
     def dump(self, index: int) -> None:
         """Write the worker's stack to its output, in the form that a process gives it."""
-        thread = self.jobs.get(index)
+        thread = self.jobs[index].ident if index in self.jobs else None
         with open(self.room / f"{index}.txt", "a", encoding="utf-8") as out:
             print("Current thread (most recent call first):", file=out)
-            for frame in list_stacks().get(thread and thread.ident, []):
+            for frame in list_stacks().get(thread, []):
                 print(f'  File "{frame.f_code.co_filename}", line {frame.f_lineno} in {frame.f_code.co_name}', file=out)
 
     def is_in_debugger(self, index: int) -> bool:

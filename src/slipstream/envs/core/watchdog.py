@@ -17,6 +17,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 from types import FrameType
 
 from slipstream.config.options import Limits
@@ -26,6 +27,7 @@ from slipstream.system.clock import read_clock
 from slipstream.system.signals import interrupt_main_thread, interruptible
 from slipstream.warning import warn
 
+PACKAGE = Path(__file__).parents[2]
 TICK_SECONDS = 0.25
 GRACE_SECONDS = 2.0  # in which an interrupted call must end
 LENIENCY = 30  # times the default limit, for a simulator that may be slower than any that has been trained
@@ -34,7 +36,6 @@ MIN_LATE_SECONDS = 2.0  # of a call that is taken to hang at a deadline
 LATE_FACTOR = 20  # times the longest call before it
 MIN_EARLIER_BEATS = 50  # which include a whole step of any batch, and so show how long that takes
 CALLERS = ("slipstream.", "gymnasium.utils.env_checker")  # modules
-OWN_PROGRAMS = ("slipstream.cli.main", "slipstream.processes.jobs")
 PROMPTS = ("interaction", "do_wait_suspend", "_input_request")  # functions of pdb, debugpy and Jupyter
 _watched = threading.local()
 _STACKS_LOCK = threading.Lock()  # or one watchdog would enable the collector for another
@@ -80,11 +81,10 @@ def explain_hang(seconds: float, place: str, bound: str = "limits.hang_seconds")
 
 def name_place(frames: list[traceback.FrameSummary]) -> str:
     """Name the innermost of the frames, which come first, that is the user's own, or else a library's."""
-    package = os.path.dirname(sys.modules["slipstream"].__file__ or "")
     standard = os.path.dirname(os.__file__)
 
     def rank(frame: traceback.FrameSummary) -> int:
-        if frame.filename.startswith(package):
+        if Path(frame.filename).is_relative_to(PACKAGE):
             return 2
         if "-packages" in frame.filename:
             return 1
@@ -97,8 +97,9 @@ def name_place(frames: list[traceback.FrameSummary]) -> str:
 def _end_own_process(text: str) -> None:
     """Name a call that cannot be interrupted, and end a command or a worker. The user's own program goes on."""
     print(f"error: {text}", file=sys.stderr, flush=True)
-    stack = list_stacks().get(threading.main_thread().ident, [])
-    if _list_call(stack) and any(_get_module(frame) in OWN_PROGRAMS for frame in stack):
+    program = Path(sys.argv[0])
+    is_own = program.stem == "slipstream" or program.is_relative_to(PACKAGE)
+    if is_own and _list_call(list_stacks().get(threading.main_thread().ident, [])):
         os._exit(RunFailed.exit_code)
 
 
