@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
 
+import gymnasium as gym
 import numpy as np
 import pytest
 import simple_pid
@@ -17,8 +18,10 @@ from slipstream.cli.train_options import parse_train_arguments
 from slipstream.config.request import read_request
 from slipstream.config.tuning import normalize_tune
 from slipstream.envs import controller_parameters
-from slipstream.envs.controller_dependents import Setting, choose_setting, is_shared
-from slipstream.envs.controllers import is_factory, make_episode_controller
+from slipstream.envs.controller_dependents import Setting, choose_setting
+from slipstream.envs.controller_effects import find_shared_change
+from slipstream.envs.controllers import Situation, is_factory, make_episode_controller
+from slipstream.envs.core.spaces import make_action_decoder
 from slipstream.envs.residual.parameters import Parameter, Parameters
 from slipstream.errors import ConfigError
 
@@ -177,15 +180,108 @@ class Numbered(Gain):
         Numbered.count += 1
 
 
+class Motor:
+    """The simulator."""
+
+    strength = 2.0
+    table = np.ones(2)
+
+    def __init__(self) -> None:
+        self.drive = 2.0
+
+    def step(self, action: Any) -> Any:
+        return self.strength * self.drive * self.table * SETTINGS["kp"] * action
+
+
+NOTES = {"last": 0.0}
+EFFECTS = {
+    "SETTINGS.kp": lambda kp, env: SETTINGS.update(kp=kp),
+    "Motor.strength": lambda kp, env: setattr(Motor, "strength", max(Motor.strength, kp // 50)),
+    "Motor.table": lambda kp, env: Motor.table.fill(kp / 2),
+    "Motor.drive": lambda kp, env: setattr(env, "drive", env.drive * kp / 2),
+}
+
+
+class Meddling:
+    def __init__(self, env: Any, effect: str, kp: float = 2.0) -> None:
+        EFFECTS[effect](kp, env)
+
+    def __call__(self, obs: Any) -> Any:
+        return obs
+
+
+def meddle_while_acting(obs: Any, kp: float = 2.0) -> Any:
+    Motor.strength = kp
+    return obs
+
+
+def note_the_action(obs: Any, kp: float = 2.0) -> Any:
+    NOTES["last"] = kp * obs[0]
+    return kp * obs
+
+
 @pytest.mark.parametrize(
-    ("controller", "shares"), [(GlobalSetter, True), (GlobalSetter(), True), (GlobalArgument, True), (Numbered, False)]
+    ("controller", "place"),
+    [
+        *((each, "SETTINGS.kp") for each in (GlobalSetter, GlobalSetter(), GlobalArgument)),
+        *((partial(Meddling, effect=place), place) for place in EFFECTS),
+        (meddle_while_acting, "Motor.strength"),
+        (Numbered, ""),
+        (note_the_action, ""),
+    ],
 )
-def test_a_value_that_the_controller_itself_shares_is_found_and_restored(controller: Any, shares: bool) -> None:
+def test_a_value_that_the_controller_itself_shares_is_found_and_restored(controller: Any, place: str) -> None:
+    motor = Motor()
+    decoder = make_action_decoder(gym.spaces.Box(-1, 1, (1,)))
+    situation = Situation(np.ones(1), env=motor)
+    assert find_shared_change(controller, decoder, situation, "kp", [2.0, 2.5, 200.0]) == place
+    assert motor.step(1).tolist() == [8, 8]
+
+
+def derive_half(controller: Any) -> float:
+    return controller.kp / 2
+
+
+class DerivedByFunction:
+    def __init__(self) -> None:
+        self.kp = 2.0
+        self.half = derive_half(self)
+
+    def __call__(self, obs: Any) -> Any:
+        return (self.kp + self.half) * obs[:1]
+
+
+class DerivedByProperty(DerivedByFunction):
+    part = property(derive_half)
+
+    def __init__(self) -> None:
+        self.kp = 2.0
+        self.half = self.part
+
+
+class Twins:
+    def __init__(self) -> None:
+        self.left = Gain()
+        self.right = Gain()
+
+    def __call__(self, obs: Any) -> Any:
+        return self.left(obs) + self.right(obs)
+
+
+@pytest.mark.parametrize(
+    ("controller", "name", "setting"),
+    [
+        (DerivedByFunction, "kp", Setting.IMPOSSIBLE),
+        (DerivedByProperty, "kp", Setting.IMPOSSIBLE),
+        (Twins, "left.kp", Setting.AS_ATTRIBUTE),
+    ],
+)
+def test_an_attribute_is_tried_as_if_it_were_typed_in(controller: Any, name: str, setting: Setting) -> None:
     def make(values: Any, constants: Any) -> Any:
         return make_episode_controller(controller, parameters=values, constants=constants)
 
-    assert is_shared(make, "kp", 2.0, 2.5) is shares
-    assert SETTINGS["kp"] == 2
+    assert choose_setting(make, name, 2.5, is_class=True) is setting
+    assert "__setattr__" not in vars(controller)
 
 
 class DerivedInReset:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import copy
 import dis
 import inspect
 import itertools
@@ -16,14 +15,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.envs.controller_parameters import (
-    convert_like,
-    find_attribute,
-    find_holders,
-    is_numeric,
-    list_numbers,
-    list_stored_numbers,
-)
+from slipstream.envs.controller_parameters import convert_like, find_attribute, find_holders, is_numeric, list_numbers
 from slipstream.errors import ConfigError
 
 CONSTRUCTORS = ("__init__", "__post_init__")
@@ -48,13 +40,15 @@ def choose_setting(make: MakeController, name: str, probe: object, is_class: boo
     holder = holders[-1]
     owner = next((kind for kind in type(holder).__mro__ if _is_constant_of(kind, last)), None)
     if owner is None or last in getattr(holder, "__dict__", ()):
+        is_read = is_read or (is_class and _differs_once_typed(make, type(holder), name, probe))
         return Setting.IMPOSSIBLE if is_read else Setting.AS_ATTRIBUTE
     if any(_is_read_from_class(kind, last) for kind in type(holder).__mro__[:-1]):
         return Setting.IMPOSSIBLE
     if not is_class or name.rpartition(".")[2] != last:
         return Setting.IMPOSSIBLE if is_read else Setting.AS_ATTRIBUTE
     try:
-        typed = _list_typed_numbers(make, owner, last, probe)
+        with _replace_constant(owner, last, probe):
+            typed = _list_steady_numbers(make)
         if not is_read and _has_numbers(make({name: probe}, ()), typed):
             return Setting.AS_ATTRIBUTE
         if name == last and _has_numbers(make({name: probe}, [name]), typed):
@@ -64,41 +58,51 @@ def choose_setting(make: MakeController, name: str, probe: object, is_class: boo
     return Setting.IMPOSSIBLE
 
 
-def is_shared(make: MakeController, name: str, own: object, probe: object) -> bool:
-    """Tell whether the controller's own code hands a value on to other instances, as a setter of a global does.
+def _differs_once_typed(make: MakeController, kind: type, name: str, probe: object) -> bool:
+    """Construct the controller as if its code assigned the value. That shows a read by a property or a function too."""
+    last = name.rpartition(".")[2]
+    with suppress(ConfigError, TypeError):  # it refuses the value, or is of a built-in type
+        own = find_attribute(make({}, ()), name)
+        if own is None:
+            return False
+        with _replace_assignment(kind, last, own.value, probe):
+            typed = _list_steady_numbers(make)
+        usual = _list_steady_numbers(make)
+        # Other parts of the same class have got the value too, so only what lies beside or above the attribute counts.
+        folder = name.removesuffix(last)
+        others = tuple(key.removesuffix(last) for key in typed if key.endswith(f".{last}") and key != name)
+        derived = [key for key in typed.keys() & usual.keys() if key.startswith(folder) or not others]
+        derived = [key for key in derived if not key.startswith(others) and not np.array_equal(typed[key], usual[key])]
+        tuned = list_numbers(make({name: probe}, ()))
+        return any(np.array_equal(usual[key], tuned.get(key, ())) for key in derived)
+    return False
 
-    Its `own` value is in place again afterwards.
-    """
-    witness = make({}, ())
-    first = _copy_numbers(witness, name)
-    make({name: own}, ())
-    usual = _copy_numbers(witness, name)
-    steady = [key for key in usual if np.array_equal(usual[key], first.get(key, ()))]  # unlike a count of instances
+
+@contextmanager
+def _replace_assignment(kind: Any, name: str, own: object, value: object) -> Iterator[None]:
+    assign = kind.__setattr__
+    is_inherited = "__setattr__" not in vars(kind)
+
+    def assign_other(holder: object, key: str, given: Any) -> None:
+        is_replaced = key == name and is_numeric(given) and np.array_equal(given, own)  # type: ignore[arg-type]
+        assign(holder, key, convert_like(given, value) if is_replaced else given)
+
+    kind.__setattr__ = assign_other
     try:
-        with suppress(ConfigError):  # it may refuse the value
-            make({name: probe}, ())
-        changed = _copy_numbers(witness, name)
+        yield
     finally:
-        make({name: own}, ())
-    return not all(np.array_equal(usual[key], changed.get(key, ())) for key in steady)
-
-
-def _copy_numbers(controller: object, name: str) -> dict[str, Any]:
-    numbers = list_stored_numbers(controller)
-    found = find_attribute(controller, name)
-    if found is not None and is_numeric(found.value):  # it may be a property
-        numbers[name] = found.value
-    return copy.deepcopy(numbers)
+        kind.__setattr__ = assign
+        if is_inherited:
+            del kind.__setattr__
 
 
 def _is_constant_of(kind: type, name: str) -> bool:
     return name in vars(kind) and not hasattr(vars(kind)[name], "__get__")
 
 
-def _list_typed_numbers(make: MakeController, owner: type, name: str, probe: object) -> dict[str, Any]:
-    """List the numbers of a controller whose class has the value, without those that differ in every instance."""
-    with _replace_constant(owner, name, probe):
-        first, second = (list_numbers(make({}, ())) for _ in range(2))
+def _list_steady_numbers(make: MakeController) -> dict[str, Any]:
+    """List the numbers of a controller, without those that differ in every instance."""
+    first, second = (list_numbers(make({}, ())) for _ in range(2))
     return {key: value for key, value in first.items() if np.array_equal(value, second.get(key, ()))}
 
 

@@ -14,7 +14,8 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs import controller_parameters
 from slipstream.envs.columns import flatten_value
-from slipstream.envs.controller_dependents import Setting, choose_setting, is_shared
+from slipstream.envs.controller_dependents import Setting, choose_setting
+from slipstream.envs.controller_effects import find_shared_change
 from slipstream.envs.controller_parameters import Found, is_numeric
 from slipstream.envs.controllers import ControlledEpisode, Situation, is_factory, name_controller
 from slipstream.envs.core.spaces import Actions
@@ -160,6 +161,11 @@ def _find_parameters(controller: Any, decoder: Actions, situation: Situation, tu
             raise _refuse_name(controller, name, [*arguments, *controller_parameters.list_attributes(function)])
         parameter = make_parameter(name, found, bounds)
         probe = _choose_probe(parameter)
+        if place := find_shared_place(controller, decoder, situation, parameter):
+            raise ConfigError(
+                f"tune: {name_controller(controller)} lets {name} change {place}, which all its instances share, or "
+                "the simulator, so one candidate would change the others; keep it in an attribute of the instance"
+            )
         setting = Setting.AS_ATTRIBUTE
         if name not in arguments:
             setting = choose_setting(make, name, probe, is_factory(controller))
@@ -169,17 +175,19 @@ def _find_parameters(controller: Any, decoder: Actions, situation: Situation, tu
                 "tuned value would act otherwise once it is typed in; make it an argument of the class, and give that "
                 "class or a partial"
             )
-        if is_shared(make, name, found.value, probe):
-            raise ConfigError(
-                f"tune: {name_controller(controller)} stores {name} where all its instances share it, so one candidate "
-                "would change the others; keep it in an attribute of the instance"
-            )
         parameters.append(replace(parameter, is_class_constant=setting is Setting.AS_CLASS_CONSTANT))
     if (count := sum(len(each.start) for each in parameters)) > MAX_ELEMENTS:
         raise ConfigError(f"tune: {count:,} numbers are more than the limit of {MAX_ELEMENTS}")
     own = {each.name: each.shape_value(each.start) for each in parameters}
     make(own, [each.name for each in parameters if each.is_class_constant])  # it raises for one that cannot be set
     return parameters
+
+
+def find_shared_place(controller: Any, decoder: Actions, situation: Situation, parameter: Parameter) -> str:
+    """Name what a parameter changes outside its instance, near its own value or at an end of its range."""
+    own, low, high = map(parameter.shape_value, (parameter.start, parameter.low, parameter.high))
+    values = [own, _choose_probe(parameter), low, high]
+    return find_shared_change(controller, decoder, situation, parameter.name, values)
 
 
 def _choose_probe(parameter: Parameter) -> object:

@@ -1,0 +1,54 @@
+"""Finds what a tuned value changes outside its own instance of the controller, such as a constant of the simulator."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any
+
+from slipstream.envs.controllers import ControlledEpisode, Situation
+from slipstream.envs.core.open_envs import OPEN
+from slipstream.envs.core.reachable import Reachable, name_path
+from slipstream.envs.core.spaces import Actions
+from slipstream.errors import ConfigError
+
+
+def find_shared_change(
+    controller: Any, decoder: Actions, situation: Situation, name: str, values: Sequence[object]
+) -> str:
+    """Name a shared place that follows the value of a parameter; the text is empty if there is none.
+
+    The first of the `values` is the controller's own. Whatever the others have changed is put back.
+    """
+
+    def begin(value: object) -> None:
+        ControlledEpisode(controller, decoder, parameters={name: value}).begin(situation)
+
+    def act(value: object) -> None:
+        ControlledEpisode(controller, decoder, parameters={name: value}).ask(situation)
+
+    simulators = [*OPEN.values(), situation.env]
+    # A controller may note its last action anywhere, as long as no simulator can read it there.
+    return _find_change(begin, [*simulators, controller], values) or _find_change(act, simulators, values)
+
+
+def _find_change(use: Callable[[object], None], roots: list[object], values: Sequence[object]) -> str:
+    def look_after(*used: object) -> Reachable:
+        for value in used:
+            with suppress(ConfigError):  # it may refuse the value
+                use(value)
+        return Reachable(roots)
+
+    own, *others = values
+    first = look_after(own)
+    usual = look_after(own)
+    restless = first.list_changes(usual)  # such as a count of instances
+    for value in others:
+        changed = usual.list_changes(look_after(value)) - restless
+        if changed:  # another thread may have done that
+            usual.restore(changed)
+            changed &= usual.list_changes(look_after(value))
+            usual.restore(changed)
+        if changed:
+            return min(map(name_path, changed))
+    return ""
