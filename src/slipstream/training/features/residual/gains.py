@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.envs import controller_parameters
-from slipstream.envs.controller_dependents import Setting, choose_setting, is_shared
+from slipstream.envs.controller_dependents import Setting, choose_setting
 from slipstream.envs.controller_parameters import Found, is_numeric, list_stored_numbers
 from slipstream.envs.controller_replay import ControllerReplay
 from slipstream.envs.controllers import ControlledEpisode, Situation, is_factory
@@ -24,7 +24,7 @@ from slipstream.envs.gain_names import is_pid_gain, select_gain_names
 from slipstream.envs.residual.parameters import Parameter
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
-from slipstream.training.features.residual.tuning import make_parameter
+from slipstream.training.features.residual.tuning import find_shared_place, make_parameter
 
 MAX_GAINS = 40  # numbers in all; a search for more would not get anywhere in its part of a budget
 MIN_STEPS, MAX_STEPS = 4, 300  # of one replay of the episodes
@@ -103,7 +103,7 @@ def _list_candidates(controller: Any, decoder: Actions, situation: Situation) ->
         parameter = make_parameter(name, Found(values[name], is_float=True), None)
         probe = _scale_value(parameter, SMALL_CHANGE)
         with suppress(ConfigError):
-            if is_shared(make, name, values[name], probe):
+            if find_shared_place(controller, decoder, situation, parameter):
                 continue
             setting = Setting.AS_ATTRIBUTE
             if name in arguments:
