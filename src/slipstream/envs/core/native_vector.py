@@ -106,6 +106,8 @@ class Native:
             raise convert_exit(error) from None
         self.ended = np.zeros(self.copies, bool)
         self.afresh = False
+        if self.reset_mode.declaration is not None:
+            self.reset_mode.declaration.forget_steps()
         return self._observe(obs, self._read_mask(obs, info, ~self.ended), ~self.ended)
 
     def _observe(self, obs: Any, mask: Array | None, starts: Array) -> tuple[Array, Array | None]:
@@ -141,12 +143,15 @@ class Native:
         reward = self._require_rows("reward", infos.as_rewards(reward))
         terminated = self._require_rows("terminated", np.asarray(terminated, bool))
         truncated = self._require_rows("truncated", np.asarray(truncated, bool))
+        ended = terminated | truncated
         self.reset_mode.check_resets(reward, self.ended)
+        declaration = self.reset_mode.declaration
+        if declaration is not None:
+            declaration.check_step(self.env, self.tensors, reward, ended)
         if self.transform is not None:
             reward = self.transform.mark_failures(reward)
         self.steps += 1
         self.recent.steps += self.copies
-        ended = terminated | truncated
         mode = self.reset_mode.find(self.env, self.tensors, info, ended)
         valid, final, unobserved = ~self.ended, None, None
         same = mode == AutoresetMode.SAME_STEP
@@ -165,11 +170,19 @@ class Native:
                 unobserved = truncated & ~terminated
             final = rows, self._encode_finals(select_rows(obs, rows) if finals is None else finals, rows)
             if not same:
-                obs, info = self.tensors.to_arrays(self.env.reset(options={"reset_mask": ended}))
+                obs, info = self._reset_by_mask(obs, ended)
                 mask = self._read_mask(obs, info, ended, mask)
         encoded, mask = self._observe(obs, mask, starts)
         said = self.infos.take()
         return Step(encoded, reward, terminated, truncated, valid, starts, final, mask, unobserved=unobserved, **said)
+
+    def _reset_by_mask(self, obs: Any, ended: Array) -> tuple[Any, dict[str, Any]]:
+        declaration = self.reset_mode.declaration
+        before = None if declaration is None else map_leaves(np.copy, obs)  # it may reuse its arrays
+        obs, info = self.tensors.to_arrays(self.env.reset(options={"reset_mask": ended}))
+        if declaration is not None:
+            declaration.check_masked_reset(self.env, self.tensors, before, obs, ended)
+        return obs, info
 
     def _require_rows(self, name: str, values: Array) -> Array:
         if values.size != self.copies:

@@ -1,4 +1,4 @@
-"""Finds out when a vectorized environment resets a copy: by its declaration, by its `info`, or by a probe."""
+"""Finds out when a vectorized environment resets a copy, by its `info` or by a probe, and tests its declaration."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import copy
 import random
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -15,15 +15,28 @@ from gymnasium.vector import AsyncVectorEnv, AutoresetMode, SyncVectorEnv
 
 from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.infos import as_rewards
-from slipstream.envs.core.instances import copy_of, pickle_environment, unwrap_environment
+from slipstream.envs.core.instances import copy_of, list_layers, pickle_environment, unwrap_environment
+from slipstream.envs.core.reachable import Reachable
 from slipstream.envs.core.rows import map_leaves, select_rows, stack_rows
 from slipstream.envs.core.tensors import TensorBridge
 from slipstream.errors import USER_ERRORS, ConfigError, format_one_line
 from slipstream.rollout import Array
 
 FINAL_KEYS = ("final_obs", "final_observation", "terminal_observation")
+GOES_ON = "the step after an episode's end is no reset, as it has a reward or an end"
+REMEDY = (
+    "declare gymnasium.vector.AutoresetMode.SAME_STEP if it resets a copy within its last step, NEXT_STEP if in the "
+    "step after that, or DISABLED if it resets only those of options['reset_mask']"
+)
 MAX_PROBED_STEPS = 2_000  # of one play
 OTHER_ACTIONS = 4  # that are tried in the step after an end
+OBEYED_STEPS = 20  # within which such an action must show
+TRUSTED_PACKAGES = ("gymnasium", "ale_py", "slipstream")  # their classes do as they declare
+# A copy of a simulator that uses any other package may share its state, as through the handle of a C library.
+PURE_PACKAGES = {
+    *("builtins", "abc", "collections", "copy", "dataclasses", "enum", "functools", "itertools", "math", "random"),
+    *("types", "typing", "numpy", "scipy", "pandas", "torch", "gymnasium", "_abc", "_random"),
+}
 
 
 class ResetMode:
@@ -31,12 +44,18 @@ class ResetMode:
 
     Attributes:
         known: None until then, unless the environment declares it.
+        declaration: None unless there is one to test.
     """
 
     def __init__(self, env: Any, is_exclusive: bool = False) -> None:
         self.known = _read_declared_mode(env)
         self.is_exclusive = is_exclusive
         self.is_probed = False
+        classes = type(unwrap_environment(env)).__mro__
+        stepping = next((kind for kind in classes if "step" in vars(kind)), type(env))
+        is_adapter = type(env).__module__.startswith("slipstream.")  # its library has only one mode
+        is_trusted = is_adapter or stepping.__module__.partition(".")[0] in TRUSTED_PACKAGES
+        self.declaration = None if self.known is None or is_trusted else _Declaration(self.known, is_exclusive)
 
     def find(self, env: Any, tensors: TensorBridge, info: dict[str, Any], ended: Array) -> AutoresetMode:
         """Return the mode, after a step with this `info`; raises ConfigError if it is needed and cannot be found."""
@@ -55,6 +74,97 @@ class ResetMode:
             raise _refuse("the step after an episode's end has a reward only at times")
 
 
+class _Declaration:
+    """Tests a declared mode. The steps after the first ends mostly confirm it, and otherwise copies are probed.
+
+    Attributes:
+        first_rewards: those of the first step after a `reset`.
+        ended: the rows that have ended in the last step.
+    """
+
+    def __init__(self, mode: AutoresetMode, is_exclusive: bool) -> None:
+        self.mode = mode
+        self.is_exclusive = is_exclusive
+        self.is_tested = False
+        self.is_doubted = False
+        self.pays_for_resets = False
+        self.forget_steps()
+
+    def forget_steps(self) -> None:
+        """Note that all copies begin anew."""
+        self.first_rewards: Array | None = None
+        self.ended = np.zeros(0, bool)
+
+    def check_step(self, env: Any, tensors: TensorBridge, reward: Array, ended: Array) -> None:
+        """Raise ConfigError if the environment does not reset as it declares."""
+        if self.is_tested or self.mode == AutoresetMode.DISABLED:
+            return
+        if self.first_rewards is None:
+            self.first_rewards = reward.copy()
+        if self.ended.any() and not self.is_doubted:
+            is_paid = bool(reward[self.ended].any())
+            ends_again = bool(ended[self.ended].all())
+            if self.mode == AutoresetMode.SAME_STEP:
+                self.is_tested = is_paid and not ends_again
+            else:
+                self.pays_for_resets = is_paid or ends_again
+                self.is_tested = bool(self.first_rewards.all()) and not self.pays_for_resets
+            self.is_doubted = not self.is_tested
+        self.ended = ended
+        if self.is_doubted and ended.any():
+            self.is_tested = True
+            self._refuse(self._find_fault(env, tensors, ended))
+
+    def check_masked_reset(self, env: Any, tensors: TensorBridge, before: Any, after: Any, ended: Array) -> None:
+        """Raise ConfigError if `reset` has begun the other rows' episodes anew too."""
+        if self.is_tested or ended.all() or _read_bytes(before, ~ended) == _read_bytes(after, ~ended):
+            return
+        self.is_tested = True
+        is_ignored = False  # their observations may merely have got new noise
+        with self._open_probe(env, tensors, ended) as probe:
+            is_ignored = probe is not None and probe.reset_rows(ended) == probe.reset_rows(np.ones_like(ended))
+        self._refuse("its reset also changes the copies that options['reset_mask'] leaves out" if is_ignored else "")
+
+    def _find_fault(self, env: Any, tensors: TensorBridge, ended: Array) -> str:
+        with self._open_probe(env, tensors, ended) as probe:
+            if probe is not None:
+                return self._probe_fault(probe)
+        return GOES_ON if self.pays_for_resets else ""
+
+    def _probe_fault(self, probe: _Probe) -> str:
+        plays = [probe.play(number, most=OBEYED_STEPS) for number in range(1 + OTHER_ACTIONS)]
+        if all(play.steps == 1 and play.ended.all() for play in plays) and probe.play(0, True, 2).steps > 1:
+            return "a copy whose episode has ended never begins another"
+        found = _read_mode(probe)
+        if found is not None and found != self.mode:
+            return f"a probe shows {found.name}"
+        obeys = any(play.course != plays[0].course for play in plays)
+        return GOES_ON if self.pays_for_resets and obeys else ""
+
+    @contextmanager
+    def _open_probe(self, env: Any, tensors: TensorBridge, rows: Array) -> Iterator[_Probe | None]:
+        """Give None if copies could disturb the environment. A probe that raises shows nothing."""
+        shared = Reachable(list_layers(env))
+        probe = None
+        if shared.packages <= PURE_PACKAGES and not self.is_exclusive:
+            with suppress(*USER_ERRORS):
+                probe = _Probe(env, tensors, rows)
+        with suppress(*USER_ERRORS):
+            yield probe
+        if probe is not None:
+            shared.restore()
+
+    def _refuse(self, fault: str) -> None:
+        if fault:
+            raise ConfigError(f"env: metadata['autoreset_mode'] is {self.mode.name}, but {fault}; {REMEDY}")
+
+
+def _read_bytes(obs: Any, rows: Array) -> list[bytes]:
+    found: list[bytes] = []
+    map_leaves(lambda leaf: found.append(leaf.tobytes()), select_rows(obs, rows))
+    return found
+
+
 def _read_declared_mode(env: Any) -> AutoresetMode | None:
     inner = unwrap_environment(env)
     if isinstance(inner, SyncVectorEnv | AsyncVectorEnv):  # in Gymnasium 1.1 those of one class share their metadata
@@ -64,11 +174,7 @@ def _read_declared_mode(env: Any) -> AutoresetMode | None:
 
 
 def _refuse(reason: str) -> ConfigError:
-    return ConfigError(
-        f"env: the vectorized environment has no metadata['autoreset_mode'], and {reason}; declare "
-        "gymnasium.vector.AutoresetMode.SAME_STEP if it resets a copy within its last step, NEXT_STEP if in the step "
-        "after that, or DISABLED"
-    )
+    return ConfigError(f"env: the vectorized environment has no metadata['autoreset_mode'], and {reason}; {REMEDY}")
 
 
 @dataclass
@@ -95,21 +201,31 @@ class _Probe:
         self.rows = rows
         self.space = copy.deepcopy(env.single_action_space)
 
-    def play(self, first_action: int = 0, is_fresh: bool = False) -> _Play:
+    def play(self, first_action: int = 0, is_fresh: bool = False, most: int = MAX_PROBED_STEPS) -> _Play:
         """Play random actions, of which only the first depends on the number `first_action`."""
-        env = copy_of(self.data)
-        unwrap_environment(env).closed = True  # else its finalizer may close what it shares with the original
+        env = self._make_copy()
         play = _Play()
-        with _keep_global_generators():
+        with keep_global_generators():
             if is_fresh:
                 env.reset(seed=0)
             self.space.seed(0)
             first = self._draw_actions(first_action)
             self.space.seed(0)
-            while play.steps < MAX_PROBED_STEPS and not play.ended.any():
+            while play.steps < most and not play.ended.any():
                 actions = stack_rows([self.space.sample()] * len(self.rows)) if play.steps else first
                 self._step(env, actions, play)
         return play
+
+    def reset_rows(self, mask: Array) -> list[bytes]:
+        """Return the observations of the other rows than ours, after a reset with this mask."""
+        with keep_global_generators():
+            obs, _ = self.tensors.to_arrays(self._make_copy().reset(options={"reset_mask": mask}))
+        return _read_bytes(obs, ~self.rows)
+
+    def _make_copy(self) -> Any:
+        env = copy_of(self.data)
+        unwrap_environment(env).closed = True  # else its finalizer may close what it shares with the original
+        return env
 
     def _draw_actions(self, number: int) -> Any:
         """The other rows always get the same action, and ours get the `number`th distinct one that is drawn."""
@@ -124,7 +240,7 @@ class _Probe:
             play.course.append(rewards.tobytes())
         else:
             play.first_rewards = rewards
-        map_leaves(lambda leaf: play.course.append(leaf.tobytes()), select_rows(obs, self.rows))
+        play.course += _read_bytes(obs, self.rows)
         play.ended = np.ravel(np.logical_or(terminated, truncated))[self.rows]
         play.steps += 1
 
@@ -162,7 +278,7 @@ def _count_steps_between(probe: _Probe, usual: _Play) -> int | None:
 
 
 @contextmanager
-def _keep_global_generators() -> Iterator[None]:
+def keep_global_generators() -> Iterator[None]:
     """Each play gets the same random numbers, and the environment's own episodes lose none."""
     with ExitStack() as stack:
         stack.callback(random.setstate, random.getstate())
