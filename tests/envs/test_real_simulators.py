@@ -99,10 +99,6 @@ class Integrating:
         return push(obs + 0.2 * self.total)
 
 
-class Batched(Integrating):
-    takes_batches = True
-
-
 def play_plainly(env: gym.Env, controller: Any, seed: int = 0) -> float:
     act = controller() if isinstance(controller, type) else controller
     obs, _ = env.reset(seed=seed)
@@ -133,8 +129,122 @@ def test_a_reset_mode_that_no_probe_shows_is_refused(make: Any) -> None:
         ss.evaluate(push, 24, env=make)
 
 
+class Mislabelled(Carts):
+    def __init__(self, mode: AutoresetMode, declared: AutoresetMode, is_sparse: bool) -> None:
+        super().__init__(mode, make=partial(Cart, is_sparse=is_sparse))
+        self.metadata = {"autoreset_mode": declared}
+
+
+class Unmasked(Carts):
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        return super().reset(seed=seed)
+
+
+@pytest.mark.parametrize(
+    ("make", "fault"),
+    [
+        *((partial(Mislabelled, SAME, NEXT, is_sparse), "shows SAME_STEP") for is_sparse in (False, True)),
+        *((partial(Mislabelled, NEXT, SAME, is_sparse), "shows NEXT_STEP") for is_sparse in (False, True)),
+        *((partial(Mislabelled, DISABLED, mode, False), "never begins another") for mode in (SAME, NEXT)),
+        (partial(Unmasked, DISABLED, True), "also changes the copies"),
+    ],
+)
+def test_a_declared_reset_mode_is_tested(make: Any, fault: str) -> None:
+    with pytest.raises(ss.ConfigError, match=fault):
+        ss.evaluate(push, 40, env=make)
+
+
+def test_a_simulator_that_cannot_be_copied_is_judged_by_its_own_steps() -> None:
+    def make(declared: AutoresetMode) -> Carts:
+        carts = make_locked_carts()
+        carts.metadata = {"autoreset_mode": declared}
+        return carts
+
+    ss.evaluate(push, 40, env=partial(make, SAME))
+    with pytest.raises(ss.ConfigError, match="is no reset"):
+        ss.evaluate(push, 40, env=partial(make, NEXT))
+
+
+class Peak(gym.RewardWrapper):
+    peak = 1e-8
+
+    def reward(self, reward: Any) -> Any:
+        self.peak = max(self.peak, abs(reward))
+        return reward / self.peak
+
+
+class BatchPeak(gym.vector.VectorRewardWrapper):
+    peak = 1e-8
+
+    def rewards(self, rewards: Any) -> Any:
+        self.peak = max(self.peak, np.abs(rewards).max())
+        return rewards / self.peak
+
+
+class Centred(gym.Wrapper):
+    """It begins after some episodes, and reads the simulator."""
+
+    def __init__(self, env: gym.Env) -> None:
+        super().__init__(env)
+        self.seen = [0.0]
+
+    def step(self, action: Any) -> Any:
+        obs, reward, *rest = self.env.step(action)
+        self.seen.append(reward - abs(self.unwrapped.x))
+        return obs, reward - np.mean(self.seen) * (len(self.seen) > 100), *rest
+
+
+PEAKS = {"reward": 1e-8}
+
+
+def divide_by_the_peak(reward: float) -> float:
+    PEAKS["reward"] = max(PEAKS["reward"], abs(reward))
+    return reward / PEAKS["reward"]
+
+
+class Shaped(gym.Wrapper):
+    """Its state is that of one episode, but for a reward that comes one step late."""
+
+    def __init__(self, env: gym.Env, log: Any = None) -> None:
+        super().__init__(env)
+        self.log = log
+        self.late = 0.0
+
+    def step(self, action: Any) -> Any:
+        obs, reward, *rest = self.env.step(action)
+        late, self.late = self.late, reward
+        if self.log is not None:
+            with open(self.log, "a") as file:
+                file.write(f"{reward}\n")
+        return obs, 3 * reward + 1e-9 * late - abs(action[0]), *rest
+
+
+@pytest.mark.parametrize("logs", [False, True])
+def test_a_fixed_shaping_is_the_users_own_reward(tmp_path: Any, logs: bool) -> None:
+    log = tmp_path / "log"
+    log.touch()
+    result = ss.evaluate(push, 4, env=lambda: Shaped(Idle(1.5), log if logs else None))
+    assert result.mean == pytest.approx(play_plainly(Shaped(Idle(1.5)), push))
+    assert len(set(log.read_text().split())) == 6 * logs  # no made-up reward
+
+
 def normalize_rewards() -> gym.Env:
-    return NormalizeReward(Cart())
+    return NormalizeReward(Cart(6.0))
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        normalize_rewards,
+        lambda: TransformReward(normalize_rewards(), lambda reward: np.clip(reward, -2, 2)),
+        lambda: SyncVectorEnv([normalize_rewards] * 2),
+        lambda: vector.NormalizeReward(SyncVectorEnv([partial(Cart, 6.0)] * 2)),
+        "Scaled-v0",
+    ],
+)
+def test_the_rewards_beneath_gymnasiums_normalizer_count(monkeypatch: pytest.MonkeyPatch, make: Any) -> None:
+    monkeypatch.setitem(gym.registry, "Scaled-v0", gym.envs.registration.EnvSpec("Scaled-v0", normalize_rewards))
+    assert ss.evaluate(push, 8, env=make).returns[:4] == pytest.approx([play_plainly(Cart(6.0), push)] * 4)
 
 
 def normalize_observations() -> gym.Env:
@@ -144,12 +254,16 @@ def normalize_observations() -> gym.Env:
 @pytest.mark.parametrize(
     ("make", "name"),
     [
-        (lambda: gym.wrappers.TimeLimit(normalize_rewards(), 9), "NormalizeReward"),
+        (lambda: TransformReward(normalize_rewards(), lambda reward: reward - 0.1), "NormalizeReward"),
+        (lambda: gym.wrappers.TimeLimit(Peak(Cart()), 9), "Peak"),
+        (lambda: Centred(Cart()), "Centred"),
+        (lambda: TransformReward(Cart(), divide_by_the_peak), "TransformReward"),
+        (lambda: SyncVectorEnv([Cart, lambda: Peak(Cart())]), "Peak"),
+        (lambda: AsyncVectorEnv([lambda: Peak(Cart())]), "Peak"),
+        (lambda: BatchPeak(SyncVectorEnv([Cart] * 2)), "BatchPeak"),
         (normalize_observations, "NormalizeObservation"),
-        (lambda: SyncVectorEnv([Cart, normalize_rewards]), "NormalizeReward"),
         (lambda: AsyncVectorEnv([normalize_rewards]), "NormalizeReward"),
         (lambda: AsyncVectorEnv([normalize_observations]), "NormalizeObservation"),
-        (lambda: vector.NormalizeReward(SyncVectorEnv([Cart] * 2)), "NormalizeReward"),
         (lambda: vector.NormalizeObservation(SyncVectorEnv([Cart] * 2)), "NormalizeObservation"),
     ],
 )
@@ -159,8 +273,8 @@ def test_a_wrapper_with_running_statistics_is_refused(make: Any, name: str) -> N
 
 
 def test_a_registered_id_with_such_a_wrapper_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(gym.registry, "Scaled-v0", gym.envs.registration.EnvSpec("Scaled-v0", normalize_rewards))
-    with pytest.raises(ss.ConfigError, match="NormalizeReward"):
+    monkeypatch.setitem(gym.registry, "Scaled-v0", gym.envs.registration.EnvSpec("Scaled-v0", normalize_observations))
+    with pytest.raises(ss.ConfigError, match="NormalizeObservation"):
         ss.evaluate(push, 4, env="Scaled-v0")
 
 
@@ -183,7 +297,7 @@ def test_a_script_for_stable_baselines_keeps_its_wrapper_and_reports_raw_returns
 def draw_case(seed: int, start: float | None = None) -> tuple[Any, Any, Any]:
     """Return a simulator, a controller, and what makes one of its copies."""
     rng = np.random.default_rng(seed)
-    controller = (push, push_unless_tripped, Integrating, Batched)[rng.integers(4)]
+    controller = (push, push_unless_tripped, Integrating)[rng.integers(3)]
     factor = (1, 10)[rng.integers(2)]
     is_sparse = bool(rng.integers(2))
 

@@ -21,7 +21,7 @@ from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.core.old_gym import convert_old_gym
 from slipstream.envs.core.open_envs import OPEN, ROW
 from slipstream.envs.families.jax_envs.functional import FunctionalEnv
-from slipstream.envs.running_statistics import refuse_running_statistics
+from slipstream.envs.running_statistics import remove_running_statistics
 from slipstream.envs.wrappers.final_observation import recover_final_observations
 from slipstream.errors import USER_ERRORS, ConfigError, convert_exit, nearest
 
@@ -72,8 +72,7 @@ class Distinct:
 
     def _construct(self, /, **kwargs: object) -> Any:
         made = recover_final_observations(convert_old_gym(adapt_batch(self.factory(**kwargs))))
-        refuse_running_statistics(made)
-        return made
+        return remove_running_statistics(made)
 
     def _copy(self, env: object) -> Any:
         try:

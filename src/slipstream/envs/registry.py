@@ -33,7 +33,6 @@ from slipstream.envs.families.turn_based import aec, spiel
 from slipstream.envs.families.turn_based.alternating import Alternating, DeclaredGame
 from slipstream.envs.families.turn_based.game import TurnGame
 from slipstream.envs.families.turn_based.rows import Turns
-from slipstream.envs.running_statistics import refuse_running_statistics
 from slipstream.envs.wrappers.padding import PaddedAgents, PaddedEnv
 from slipstream.envs.wrappers.scenarios import ScenarioEnv, Vary
 from slipstream.envs.wrappers.time_limit import Shortened
@@ -264,7 +263,6 @@ def _make_gymnasium(r: BatchRequest) -> Environment:
     if r.time_limit or r.max_rows or r.same_step or r.single or factories.takes_index(find_factory(r.env)):
         return make_single(r)
     made = gym.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart)
-    refuse_running_statistics(made.envs[0] if isinstance(made, Copies) else made.env)
     return _adapt_tuple_agents(r, made, find_factory(r.env))
 
 

@@ -27,6 +27,7 @@ from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies, explain_old_api
 from slipstream.envs.families import packages as families
 from slipstream.envs.model_files import explain_model_file
+from slipstream.envs.running_statistics import remove_running_statistics
 from slipstream.envs.wrappers import ant_falls, minigrid_views, pybullet_output, robot_joints
 from slipstream.errors import ConfigError, EnvArgumentError, abbreviate_value, nearest
 
@@ -144,10 +145,9 @@ def make(
     try:
         if native and "Jax" not in str(spec.vector_entry_point):
             _check_vector_arguments(spec, kwargs)
-            return Native(
-                lambda: gym.make_vec(spec, num_envs=copies, **copy_argument(kwargs)), copies, seeds, failures, parts
-            )
-        return Copies(partial(env if callable(env) else EnvFactory(env), **kwargs), copies, seeds, failures, parts)
+            return Native(partial(_make_vector, spec, copies, kwargs), copies, seeds, failures, parts)
+        build = partial(env, **kwargs) if callable(env) else partial(_make_one, EnvFactory(env), kwargs)
+        return Copies(build, copies, seeds, failures, parts)
     except gym.error.DependencyNotInstalled as e:
         raise ConfigError(
             f"env: {name} needs something that is not installed.{explain_missing_extra(str(e))}"
@@ -163,6 +163,14 @@ def make(
                 f'function such as `def make_env(): return {name}(pd.read_csv("data.csv"))`, and train file.py:make_env'
             ) from None
         raise explain_old_api(e) or e from None
+
+
+def _make_one(factory: EnvFactory, kwargs: dict[str, Any]) -> gym.Env[Any, Any]:
+    return remove_running_statistics(factory(**kwargs))
+
+
+def _make_vector(spec: Any, copies: int, kwargs: dict[str, Any]) -> gym.vector.VectorEnv[Any, Any, Any]:
+    return remove_running_statistics(gym.make_vec(spec, num_envs=copies, **copy_argument(kwargs)))
 
 
 def explain_missing_extra(reason: str) -> str:
