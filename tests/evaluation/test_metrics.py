@@ -215,3 +215,28 @@ def test_each_option_is_tried_however_slow_the_resets_are(monkeypatch: pytest.Mo
     weeks[5]["options"]["gale"] = 1
     with pytest.raises(ss.ConfigError, match="never reads the options 'gale',"):
         ss.evaluate(lambda obs: obs, env=Storms, scenarios=weeks)
+
+
+class KeptForLater(Shop):
+    """It reads `wind` by its name only in a rare step, and `valve_1` by a name that it computes."""
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        self.options = options
+        return super().reset(seed=seed)
+
+    def step(self, action: Any) -> Any:
+        wind = self.options["wind"] if self.np_random.random() < 1e-9 else 0
+        return np.float32([0]), wind + sum(self.options.get(f"valve_{i}", 0) for i in range(2)), True, False, {}
+
+
+class Merged(KeptForLater):
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        return super().reset(seed=seed, options={"valve_0": 0, **options})
+
+
+@pytest.mark.parametrize("env", [KeptForLater, Merged])
+def test_an_option_that_is_only_kept_is_not_read(env: type) -> None:
+    read = {"wind": 2, "valve_1": 3}
+    assert ss.evaluate(lambda obs: obs, env=env, scenarios=[{"options": read}]).mean == 3
+    with pytest.raises(ss.ConfigError, match="never reads the options 'gale',"):
+        ss.evaluate(lambda obs: obs, env=env, scenarios=[{"options": read | {"gale": 1}}])
