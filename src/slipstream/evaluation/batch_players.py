@@ -7,7 +7,7 @@ from collections.abc import Callable
 import numpy as np
 
 from slipstream.envs.controller_batches import ControlledBatch, has_plain_actions
-from slipstream.envs.controllers import ControlledEpisode, Controller, import_controller
+from slipstream.envs.controllers import ControlledEpisode
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.residual.batch import corrects_at_once
 from slipstream.envs.residual.forms import OutputForm
@@ -23,12 +23,6 @@ def control_batch(env: Environment, make_episode: Callable[[], ControlledEpisode
     if isinstance(env, Native) and has_plain_actions(env.decoder.space):
         return ControlledBatch(lambda _: make_episode(), env.copies)
     return None
-
-
-def takes_batches(controller: Controller, env: Native) -> bool:
-    """Tell whether one call of a controller serves all copies of a batch that has been reset."""
-    batch = control_batch(env, lambda: ControlledEpisode(import_controller(controller), env.decoder))
-    return batch is not None and not env.has_masks and batch.check_batches(env.obs)
 
 
 class CorrectedBatchPlayer(Player):

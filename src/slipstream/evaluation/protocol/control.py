@@ -61,7 +61,7 @@ class Control:
         objection: why no staging is fair.
         has_no_end: the episode has ended neither by itself nor at `evaluate_time_limit`.
         action_seconds: of each controller.
-        row_seconds: that its controller takes for each copy of a batched simulator; 0 if one call serves them all.
+        row_seconds: that its controller takes for each copy of a batched simulator.
         opening_seconds: until a worker with lent copies plays; `first_opening_seconds`: one without.
         renewal_seconds: that the staging adds to each episode.
         is_stopped: a deadline has ended the episode.

@@ -16,7 +16,6 @@ from slipstream.envs.core.native_vector import find_native
 from slipstream.envs.seeding import has_own_generators
 from slipstream.envs.wrappers.global_seeds import has_drawn_since_seed
 from slipstream.errors import RunFailed
-from slipstream.evaluation.batch_players import takes_batches
 from slipstream.evaluation.episodes import stop_at
 from slipstream.evaluation.players import ControllerPlayer
 from slipstream.evaluation.protocol.controller_check import (
@@ -146,9 +145,8 @@ class Experiments:
                 if recorder.reference.steps and not (found.is_vectorized or is_once):
                     self._replay_in_used_environment(env, recorder.reference, found)
                 found.checks = self._check_controllers(env, recorder, found, is_once)
-                if (native := find_native(env)) is not None:
-                    singles = (name for name in found.checks if not takes_batches(self.controllers[name], native))
-                    found.row_seconds = max((found.checks[name].action_seconds for name in singles), default=0.0)
+                if find_native(env) is not None:
+                    found.row_seconds = max((check.action_seconds for check in found.checks.values()), default=0.0)
         is_cheap = found.opening_seconds - get_loading_seconds() < self.probe_seconds
         if found.reference is not None and is_cheap and not (scheduler.run.keep_open or scheduler.run.waits):
             steps = int(np.clip(self.probe_seconds / max(found.step_seconds, 1e-9), MIN_REPLAYED_STEPS, PROBED_STEPS))
