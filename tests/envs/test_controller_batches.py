@@ -8,7 +8,6 @@ import gymnasium as gym
 import numpy as np
 import pytest
 
-import slipstream as ss
 from slipstream.envs.controller_batches import ControlledBatch
 from slipstream.envs.controllers import ControlledEpisode, Situation
 from slipstream.envs.core.spaces import make_action_decoder
@@ -58,7 +57,9 @@ class Matrix(Counted):
         return (-self.kp * obs).sum(-1, keepdims=True)
 
 
-def play(controller: Any, has_variants: bool = False, space: Any = FORCE) -> tuple[ControlledBatch, float]:
+def play(
+    controller: Any, has_variants: bool = False, space: Any = FORCE, is_audited: bool = False
+) -> tuple[ControlledBatch, float]:
     """Compare random episodes with single instances; return the batch, and its calls in a step."""
 
     def make(kp: Any) -> ControlledEpisode:
@@ -72,6 +73,9 @@ def play(controller: Any, has_variants: bool = False, space: Any = FORCE) -> tup
     for step in range(STEPS):
         obs = rng.standard_normal((COPIES, 2)).astype(np.float32)
         acting = rng.random(COPIES) < (0.9 if step and not has_variants else 1)
+        if not is_audited:
+            batch.extremes = np.full((2, 2), np.inf)
+            batch.unaudited_steps = 0
         CALLS.clear()
         actions = batch.ask(obs, acting)
         calls += len(CALLS) * (step > 0)
@@ -88,6 +92,11 @@ def test_episodes_that_begin_at_any_time_share_one_instance() -> None:
     batch, calls = play(Counted)
     assert len(batch.cohorts) == 1
     assert calls <= 3  # all rows, the new ones, and the one that is watched
+
+
+@pytest.mark.parametrize(("controller", "has_variants"), [(Counted, False), (Ramp, False), (Counted, True)])
+def test_an_audit_disturbs_no_state(controller: Any, has_variants: bool) -> None:
+    assert play(controller, has_variants, is_audited=True)[0].takes_batch
 
 
 def test_instances_with_their_own_count_of_steps_stay_apart() -> None:
@@ -134,25 +143,19 @@ def ask_with_a_spike(controller: Any, may_guess: bool) -> tuple[ControlledBatch,
     obs = np.full((COPIES, 2), 0.5, np.float32)
     obs[-1, 1] = -1
     batch.ask(obs, np.ones(COPIES, bool))
-    assert batch.takes_batch == (may_guess or controller is Declared)
+    assert batch.takes_batch == may_guess
     obs[0] = 200
     return batch, batch.ask(obs, np.ones(COPIES, bool))[:, 0].tolist()
 
 
-@pytest.mark.parametrize("controller", [Interlocked, spare_the_last_row, raise_at_a_spike])
-def test_a_test_gives_no_batch_to_a_controller_that_has_not_declared_it(controller: Any) -> None:
+@pytest.mark.parametrize("controller", [Interlocked, Declared, spare_the_last_row, raise_at_a_spike])
+def test_a_test_gives_no_batch_to_a_controller(controller: Any) -> None:
     _, actions = ask_with_a_spike(controller, may_guess=False)
     assert actions == [0] + [0.5] * (COPIES - 1)
 
 
-@pytest.mark.parametrize("controller", [Interlocked, raise_at_a_spike])
+@pytest.mark.parametrize("controller", [Interlocked, Declared, spare_the_last_row, raise_at_a_spike])
 def test_training_calls_each_row_from_the_first_difference_on(controller: Any) -> None:
     batch, actions = ask_with_a_spike(controller, may_guess=True)
     assert actions == [0] + [0.5] * (COPIES - 1)
     assert not batch.takes_batch
-
-
-@pytest.mark.parametrize("may_guess", [False, True])
-def test_the_first_difference_refutes_a_declaration(may_guess: bool) -> None:
-    with pytest.raises(ss.ConfigError, match="takes_batches = False"):
-        ask_with_a_spike(Declared, may_guess)

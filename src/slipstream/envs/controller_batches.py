@@ -13,6 +13,8 @@ from typing import Any, cast
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.envs.controller_calls import Call
+from slipstream.envs.controller_copies import copy_controller
 from slipstream.envs.controller_states import merge_rows
 from slipstream.envs.controllers import BOUND_TOLERANCE, ControlledEpisode, Situation, is_copyable, list_parameters
 from slipstream.envs.core.rows import map_leaves, select_rows
@@ -25,6 +27,7 @@ CHECKED_STEPS, CHECKED_ROWS = 6, 4
 ROUNDING = 1e-5  # of an action's size; a product of matrices adds in another order for a batch
 OPTION = "takes_batches"
 NOBODY = -1
+AUDIT_STEPS = 32  # between two audits, unless an observation is more extreme than all before
 
 
 def has_plain_actions(space: Space) -> bool:
@@ -33,7 +36,7 @@ def has_plain_actions(space: Space) -> bool:
 
 
 class _BatchDiffers(Exception):
-    """The controller has acted otherwise in a batch than on each row. The text says how."""
+    """The controller has acted otherwise in a batch than on each row."""
 
 
 @dataclass
@@ -50,10 +53,11 @@ class ControlledBatch:
     """Each episode has a state of its own, as if it had its own instance.
 
     Rows that begin together get a new instance. After its first call their state moves into an older one, if that can
-    be done. One row is always also computed alone, as the first check cannot reach every branch of a controller.
+    be done. The first check cannot reach every branch of a controller. So one row is always also computed alone, and
+    audits test for all rows that their actions do not depend on other rows.
 
-    No check shows that all rows are right. So a controller gets a batch only if it declares that it takes one, or if it
-    `may_guess`, as in training, where no result counts. A guess ends at the first difference.
+    Even that is no proof. So a controller gets a batch only if it `may_guess`, as in training, where no result counts.
+    A guess ends at the first difference.
 
     Attributes:
         takes_batch: None until the first observations have been seen.
@@ -63,7 +67,6 @@ class ControlledBatch:
 
     def __init__(self, make_episode: MakeEpisode, copies: int, may_fail: bool = False, may_guess: bool = False) -> None:
         self.may_guess = may_guess
-        self.is_declared = False
         self.make_episode = make_episode
         self.may_fail = may_fail
         self.example = make_episode(None)
@@ -83,6 +86,8 @@ class ControlledBatch:
         self.singles: dict[int, ControlledEpisode] = {}
         self.watched = NOBODY
         self.usual_size = 0.0  # of an action
+        self.extremes: Array | None = None  # of each feature, in the audited steps
+        self.unaudited_steps = 0
 
     def reset(self, rows: int | Array | slice) -> None:
         """Let these rows begin an episode when they act next."""
@@ -96,14 +101,14 @@ class ControlledBatch:
             ConfigError: the controller fails.
         """
         if self.takes_batch is None:
-            self.takes_batch = self.check_batches(obs)
+            self.takes_batch = self.may_guess and self._check_batches(obs)
         beginning = self.is_new & acting
         acting = acting & ~self.failed
         if self.takes_batch:
             try:
                 self._ask_cohorts(obs, beginning, acting)
-            except _BatchDiffers as difference:
-                self._end_batches(difference)
+            except _BatchDiffers:
+                self._end_batches()
         if not self.takes_batch:
             for row in np.flatnonzero(acting).tolist():
                 if beginning[row] or row not in self.singles:
@@ -112,13 +117,8 @@ class ControlledBatch:
         self.is_new &= ~beginning
         return self.actions.copy()
 
-    def _end_batches(self, difference: _BatchDiffers) -> None:
+    def _end_batches(self) -> None:
         """A shared state cannot be split, so the open episodes go on with new instances."""
-        if self.is_declared:
-            raise ConfigError(
-                f"controller: {self.example.name} has {OPTION} = True, but called with a batch of observations it "
-                f"{difference}; give it {OPTION} = False, so that it is called for each copy"
-            ) from difference.__cause__
         self.takes_batch = False
         self.cohorts = []
         self.singles = {}
@@ -137,17 +137,18 @@ class ControlledBatch:
         for cohort in self.cohorts:
             cohort.rows &= acting & ~self.is_new
         self.cohorts = [cohort for cohort in self.cohorts if cohort.rows.any()]
+        is_audited = self._needs_audit(obs)
         for cohort in self.cohorts:
-            self._ask_cohort(cohort, obs)
+            self._ask_cohort(cohort, obs, is_audited)
         rows_of: dict[Hashable, list[int]] = {}
         for row in np.flatnonzero(beginning).tolist():
             rows_of.setdefault(self.variants[row], []).append(row)
         masks = {variant: np.isin(np.arange(len(acting)), rows) for variant, rows in rows_of.items()}
         if len(masks) > 1 and self.takes_variants is None:
-            self.takes_variants = self.check_batches(obs, list(masks)[:CHECKED_ROWS])
+            self.takes_variants = self._check_batches(obs, list(masks)[:CHECKED_ROWS])
         joined = self._join_variants(masks, obs) if len(masks) > 1 and self.takes_variants else None
         for new in [joined] if joined else [Cohort(self.make_episode(each), each, masks[each]) for each in masks]:
-            self._ask_cohort(new, obs)
+            self._ask_cohort(new, obs, is_audited)
             older = next((cohort for cohort in self.cohorts if cohort.variant == new.variant), None)
             if older is not None and merge_rows(new.function, older.function, new.rows):
                 older.rows |= new.rows
@@ -169,18 +170,50 @@ class ControlledBatch:
             return joined
         return None
 
-    def _ask_cohort(self, cohort: Cohort, obs: Any) -> None:
+    def _needs_audit(self, obs: Any) -> bool:
+        """A branch for all rows, such as an interlock, is mostly taken at an extreme value in one of them."""
+        columns: list[Array] = []
+        map_leaves(lambda leaf: columns.append(np.asarray(leaf).reshape(len(leaf), -1).T), obs)
+        features = np.ascontiguousarray(np.concatenate(columns), np.float64)  # NumPy reduces long rows faster
+        extremes = np.stack([np.fmax.reduce(features, 1), -np.fmin.reduce(features, 1)])
+        is_new = self.extremes is None or bool((extremes > self.extremes).any())
+        self.extremes = extremes if self.extremes is None else np.fmax(extremes, self.extremes)
+        self.unaudited_steps = 0 if is_new else (self.unaudited_steps + 1) % AUDIT_STEPS
+        return self.unaudited_steps == 0
+
+    def _ask_halves(self, cohort: Cohort, obs: Any) -> Array:
+        """Return each row's action from a copy of the instance that has seen only that row's half of the batch."""
+        rows = np.arange(len(self.actions))
+        answers = []
+        for half in (rows[::2], rows[1::2]):
+            call = Call(copy_controller(cohort.function)[0], is_action=True)
+            answers.append(self._call(call, select_rows(obs, half[np.minimum(rows // 2, len(half) - 1)])))
+        even, odd = answers
+        even[1::2] = odd[1::2]
+        return even
+
+    def _ask_cohort(self, cohort: Cohort, obs: Any, is_audited: bool) -> None:
         try:
             if cohort.function is None:
                 cohort.function = cohort.episode.begin(Situation(select_rows(obs, int(cohort.rows.argmax()))))
-            actions = self._call(cohort.episode, obs)
+            apart = None
+            if is_audited:
+                with suppress(*USER_ERRORS):  # an instance may hold what cannot be copied
+                    apart = self._ask_halves(cohort, obs)
+            actions = self._call(cohort.episode.call, obs)
         except USER_ERRORS as error:
             if not self.may_fail:
-                raise _BatchDiffers(f"raised {type(error).__name__}: {error}") from error
+                raise _BatchDiffers from error
             self.failed |= cohort.rows
             return
         is_valid, clipped = self._conform(actions)
         rows = cohort.rows & is_valid
+        if (
+            apart is not None
+            and rows.any()
+            and not _agree(clipped[rows], self._conform(apart)[1][rows], self.usual_size)
+        ):
+            raise _BatchDiffers
         self.actions[rows] = clipped[rows]
         if not self.has_clipped:
             self.has_clipped = bool(
@@ -195,10 +228,10 @@ class ControlledBatch:
                     f"observation {own}"
                 )
 
-    def _call(self, episode: ControlledEpisode, obs: Any) -> Array:
-        assert episode.call is not None
+    def _call(self, call: Call | None, obs: Any) -> Array:
+        assert call is not None
         with np.errstate(all="ignore"):  # the rows of other cohorts may mean nothing to this one
-            answer = np.asarray(episode.call({"obs": map_leaves(np.array, obs)}))
+            answer = np.asarray(call({"obs": map_leaves(np.array, obs)}))
         if len(answer) != len(self.actions) or answer.dtype.kind not in "biuf":
             raise ValueError(f"its answer has the shape {answer.shape}")
         return answer.reshape(self.actions.shape).astype(np.float64)
@@ -221,10 +254,10 @@ class ControlledBatch:
         together = self.actions[row].copy()
         self._ask_alone(self.singles[row], obs, row)
         if not _agree(together, self.actions[row], self.usual_size):
-            raise _BatchDiffers(f"has given {together}, and {self.actions[row]} for the same observations alone")
+            raise _BatchDiffers
         self.actions[row] = together
 
-    def check_batches(self, first: Any, variants: Sequence[Hashable] = (None,)) -> bool:
+    def _check_batches(self, first: Any, variants: Sequence[Hashable] = (None,)) -> bool:
         """Compare a few steps on varied observations with those of single instances."""
         controller = self.example.controller
         copies = len(self.actions)
@@ -237,15 +270,11 @@ class ControlledBatch:
         with suppress(*USER_ERRORS), warnings.catch_warnings():
             warnings.simplefilter("ignore")
             joined = self._join_variants({variant: owners == i for i, variant in enumerate(variants)}, first)
-            if joined is None:
-                return False
-            declared = _read_declaration(controller, joined.function)
-            self.is_declared = bool(declared)
-            if not (self.may_guess if declared is None else declared):
+            if joined is None or _declines_batches(controller, joined.function):
                 return False
             for _ in range(CHECKED_STEPS):
                 obs = map_leaves(lambda leaf: _vary(np.asarray(leaf), rng), first)
-                _, actions = self._conform(self._call(joined.episode, obs))
+                _, actions = self._conform(self._call(joined.episode.call, obs))
                 self.usual_size = float(np.median(np.abs(actions).reshape(copies, -1).max(1)))
                 for row, own in singles.items():
                     if not _agree(actions[row], own.ask(Situation(select_rows(obs, row))), self.usual_size):
@@ -254,13 +283,11 @@ class ControlledBatch:
         return False
 
 
-def _read_declaration(controller: object, function: object) -> bool | None:
-    """Return None if the controller does not say whether it takes batches."""
+def _declines_batches(controller: object, function: object) -> bool:
     owners = [controller, function]
     owners += [owner.func for owner in owners if isinstance(owner, functools.partial)]
     owners += [owner.__self__ for owner in owners if inspect.ismethod(owner)]
-    declared = [getattr(owner, OPTION) for owner in owners if hasattr(owner, OPTION)]
-    return all(declared) if declared else None
+    return not all(getattr(owner, OPTION, True) for owner in owners)  # few controllers have it
 
 
 def _vary(leaf: Array, rng: np.random.Generator) -> Array:
