@@ -7,6 +7,7 @@ import sys
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 import gymnasium as gym
@@ -15,6 +16,7 @@ import pytest
 
 import slipstream as ss
 from slipstream.envs import registry
+from slipstream.envs.batches.puffer import PufferBatch
 from slipstream.envs.random_actions import sample_random_actions
 
 SEEDS = [3, 4, 5, 6]
@@ -246,3 +248,16 @@ def test_the_unmarked_time_limit_of_pufferlib_is_found() -> None:
 def test_the_cartpole_of_pufferlib_is_solved(tmp_path: Path) -> None:
     run = ss.train(partial(make_puffer_cartpole, 512), total_steps=1_000_000, run=tmp_path / "r", show="none")
     assert run.verdict.mean > 195
+
+
+def test_ends_that_only_a_late_log_of_pufferlib_shows_are_refused() -> None:
+    flags = np.zeros(2, bool)
+    logs = iter([[], [{"n": 2}]])
+    space = gym.spaces.Box(-1, 1, (1,))
+    env = SimpleNamespace(driver_env=None, async_reset=None, num_agents=2, emulated=False)
+    env.single_observation_space = env.single_action_space = space
+    env.step = lambda _: (np.zeros((2, 1)), np.zeros(2), flags, flags, next(logs))
+    batch = PufferBatch(env)
+    batch.step(None)
+    with pytest.raises(ss.ConfigError, match="log at every step"):
+        batch.step(None)

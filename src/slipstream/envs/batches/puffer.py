@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from typing import Any
 
 import numpy as np
@@ -15,8 +14,8 @@ from slipstream.rollout import Array
 EPISODES = "n"  # in a log: the number of episodes that it averages
 MAX_SEED = 2**31
 UNMARKED_ENDS = (
-    "the environment's log counts more episodes than its terminals and truncations mark, so some of its resets are "
-    "learned as transitions; set those flags at every end of an episode, or let it log at every step"
+    "env: its log counts more episodes than its terminals and truncations mark, so returns would span several "
+    "episodes; set those flags at every end of an episode, or let it log at every step (report_interval=1)"
 )
 
 
@@ -43,7 +42,6 @@ class PufferBatch(Adapter):
         self.ages = np.zeros(copies, np.int64)
         self.marked_ends = 0  # since the last log
         self.unlogged_steps = 0
-        self.has_warned = False
 
     def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> Reset:
         """Begin an episode in every copy. The C code multiplies the seed by the number of copies."""
@@ -78,7 +76,4 @@ class PufferBatch(Adapter):
         oldest = ~marked & (self.ages == self.ages.max())
         if is_of_one_step and np.count_nonzero(oldest) == missing:
             return np.asarray(oldest)
-        if not self.has_warned:
-            self.has_warned = True
-            warnings.warn(UNMARKED_ENDS, stacklevel=1)
-        return none
+        raise ConfigError(UNMARKED_ENDS)
