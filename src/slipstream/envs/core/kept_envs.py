@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import warnings
 import weakref
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -13,6 +12,7 @@ from typing import Any, TypeVar
 from slipstream.config.argument_values import are_same, copy_argument
 from slipstream.envs.core.instances import is_instance, unwrap_environment
 from slipstream.errors import USER_ERRORS, convert_exit
+from slipstream.warning import warn
 
 Made = TypeVar("Made")
 
@@ -100,7 +100,7 @@ class KeptEnvironments:
             if hasattr(kept.env, "close"):
                 kept.env.close()
         except USER_ERRORS as error:
-            warnings.warn(f"closing the environment: {convert_exit(error)}", stacklevel=1)
+            warn("option", f"closing the environment: {convert_exit(error)}")
         _free_environment(kept)
 
 
