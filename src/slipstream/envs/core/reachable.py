@@ -86,14 +86,22 @@ class Reachable:
         is_small |= kind in (list, deque, dict, set) and len(value) <= MAX_MEMBERS
         self.places[path] = _Place(value, write, copy.copy(value) if is_small else value)
         if not issubclass(kind, LEAVES):
-            self._waiting.append((path, value))
+            self._queue(path, value)
+
+    def _queue(self, path: Path, thing: object) -> None:
+        """Code comes first, as the data of a large simulator would use up all places."""
+        if callable(thing):
+            self._waiting.appendleft((path, thing))
+        else:
+            self._waiting.append((path, thing))
 
     def _add_items(self, path: Path, holder: Any, keys: Iterable[Hashable]) -> None:
         for key in list(keys):
             self._add((*path, key), holder[key], functools.partial(operator.setitem, holder, key))
 
     def _follow(self, path: Path, *things: object) -> None:
-        self._waiting += [((*path, index), thing) for index, thing in enumerate(things)]
+        for index, thing in enumerate(things):
+            self._queue((*path, index), thing)
 
     def _is_followed(self, module: str) -> bool:
         is_followed = _name_package(module) in self._own_packages or _is_of_user(module)
