@@ -154,6 +154,23 @@ def test_a_declared_reset_mode_is_tested(make: Any, fault: str) -> None:
         ss.evaluate(push, 40, env=make)
 
 
+class Waiting(Cart):
+    """In some episodes, or in all, the first action does nothing."""
+
+    def __init__(self, starts: tuple[float, ...]) -> None:
+        super().__init__(is_sparse=True)
+        self.starts = starts
+
+    def step(self, action: Any) -> Any:
+        return super().step([0.0] if self.x in self.starts else action)
+
+
+@pytest.mark.parametrize("mode", [SAME, NEXT])
+@pytest.mark.parametrize("starts", [STARTS, STARTS[:2]])
+def test_a_true_declaration_survives_a_first_step_that_counts_for_nothing(mode: AutoresetMode, starts: Any) -> None:
+    assert ss.evaluate(push, 40, env=partial(Carts, mode, True, partial(Waiting, starts))).mean < 0
+
+
 def test_a_simulator_that_cannot_be_copied_is_judged_by_its_own_steps() -> None:
     def make(declared: AutoresetMode) -> Carts:
         carts = make_locked_carts()

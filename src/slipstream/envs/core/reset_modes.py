@@ -31,6 +31,8 @@ REMEDY = (
 MAX_PROBED_STEPS = 2_000  # of one play
 OTHER_ACTIONS = 4  # that are tried in the step after an end
 OBEYED_STEPS = 20  # within which such an action must show
+CONFIRMING_STARTS = 4
+CONFIRMING_ENDS = 8
 TRUSTED_PACKAGES = ("gymnasium", "ale_py", "slipstream")  # their classes do as they declare
 # A copy of a simulator that uses any other package may share its state, as through the handle of a C library.
 PURE_PACKAGES = {
@@ -133,11 +135,12 @@ class _Declaration:
 
     def _probe_fault(self, probe: _Probe) -> str:
         plays = [probe.play(number, most=OBEYED_STEPS) for number in range(1 + OTHER_ACTIONS)]
-        if all(play.steps == 1 and play.ended.all() for play in plays) and probe.play(0, True, 2).steps > 1:
+        if all(play.steps == 1 and play.ended.all() for play in plays) and probe.play(seed=0, most=2).steps > 1:
             return "a copy whose episode has ended never begins another"
-        found = _read_mode(probe)
-        if found is not None and found != self.mode:
-            return f"a probe shows {found.name}"
+        if self.mode == AutoresetMode.SAME_STEP:
+            return "a probe shows NEXT_STEP" if _always_skips_a_step(probe) else ""
+        if _read_mode(probe) == AutoresetMode.SAME_STEP:
+            return "a probe shows SAME_STEP"
         obeys = any(play.course != plays[0].course for play in plays)
         return GOES_ON if self.pays_for_resets and obeys else ""
 
@@ -157,6 +160,23 @@ class _Declaration:
     def _refuse(self, fault: str) -> None:
         if fault:
             raise ConfigError(f"env: metadata['autoreset_mode'] is {self.mode.name}, but {fault}; {REMEDY}")
+
+
+def _always_skips_a_step(probe: _Probe) -> bool:
+    """An episode's first step may count for nothing by chance, so this takes several ends and several fresh starts."""
+    if probe.counts_first_step():
+        return False
+    if not all(map(probe.counts_first_step, range(CONFIRMING_STARTS))):
+        return _count_steps_between(probe, probe.play()) == 1 and _has_one_length(probe)
+    for _ in range(CONFIRMING_ENDS):
+        probe = probe.move_to_next_end()
+        if probe.counts_first_step():
+            return False
+    return True
+
+
+def _has_one_length(probe: _Probe) -> bool:
+    return len({probe.play(seed=seed).steps for seed in range(CONFIRMING_STARTS)}) == 1
 
 
 def _read_bytes(obs: Any, rows: Array) -> list[bytes]:
@@ -186,6 +206,7 @@ class _Play:
         ended: the rows that have ended in the last step.
     """
 
+    env: Any
     first_rewards: Array = field(default_factory=lambda: np.zeros(0))
     course: list[bytes] = field(default_factory=list)
     steps: int = 0
@@ -201,13 +222,16 @@ class _Probe:
         self.rows = rows
         self.space = copy.deepcopy(env.single_action_space)
 
-    def play(self, first_action: int = 0, is_fresh: bool = False, most: int = MAX_PROBED_STEPS) -> _Play:
-        """Play random actions, of which only the first depends on the number `first_action`."""
+    def play(self, first_action: int = 0, seed: int | None = None, most: int = MAX_PROBED_STEPS) -> _Play:
+        """Play random actions, of which only the first depends on the number `first_action`.
+
+        With a `seed` the copy is reset first.
+        """
         env = self._make_copy()
-        play = _Play()
+        play = _Play(env)
         with keep_global_generators():
-            if is_fresh:
-                env.reset(seed=0)
+            if seed is not None:
+                env.reset(seed=seed)
             self.space.seed(0)
             first = self._draw_actions(first_action)
             self.space.seed(0)
@@ -215,6 +239,21 @@ class _Probe:
                 actions = stack_rows([self.space.sample()] * len(self.rows)) if play.steps else first
                 self._step(env, actions, play)
         return play
+
+    def counts_first_step(self, seed: int | None = None) -> bool:
+        """Tell whether the first step has a reward, or its action an effect."""
+        usual = self.play(seed=seed, most=OBEYED_STEPS)
+        others = (self.play(number, seed, OBEYED_STEPS) for number in range(1, 1 + OTHER_ACTIONS))
+        return bool(usual.first_rewards.any()) or any(play.course != usual.course for play in others)
+
+    def move_to_next_end(self) -> _Probe:
+        """Return a probe of those of our rows that end first; raises ValueError if none does."""
+        play = self.play()
+        if not play.ended.any():
+            raise ValueError
+        rows = self.rows.copy()
+        rows[self.rows] = play.ended
+        return _Probe(play.env, self.tensors, rows)
 
     def reset_rows(self, mask: Array) -> list[bytes]:
         """Return the observations of the other rows than ours, after a reset with this mask."""
@@ -273,7 +312,7 @@ def _count_steps_between(probe: _Probe, usual: _Play) -> int | None:
     """Count the steps between two episodes; None unless all copies have episodes of one length."""
     if len(probe.rows) == 1 or not (probe.rows.all() and usual.ended.all()):
         return None
-    fresh = probe.play(is_fresh=True)
+    fresh = probe.play(seed=0)
     return usual.steps - fresh.steps if fresh.ended.all() else None
 
 
