@@ -41,15 +41,12 @@ def test_other_keys_and_bounds_are_named(tmp_path: Path, capsys: pytest.CaptureF
         ss.resume(run, env_kwargs=moved, total_steps=2_000, show="none")
     ss.evaluate(run, 1, env=Arm)
     assert "space" not in capsys.readouterr().err
-    renamed = {"keys": ["angle", "velocity"]}
-    with pytest.raises(ss.ConfigError, match="give them the same names"):
-        ss.evaluate(run, 1, env_kwargs=renamed)
-    ss.evaluate(run, 1, env_kwargs={"torque": 10})
-    assert "the action space is Box(-10.0, 10.0" in capsys.readouterr().err
-    ss.train(Arm, env_kwargs=renamed | {"torque": 10}, init=run.directory, run=tmp_path / "c", **SMALL)
-    said = (tmp_path / "c" / "log.jsonl").read_text()
+    ss.evaluate(run, 1, env_kwargs={"keys": ["angle", "velocity"], "torque": 10})
+    said = capsys.readouterr().err
     assert "matched by their order" in said
     assert "the action space is Box(-10.0, 10.0" in said
+    ss.train(Arm, env_kwargs={"torque": 10}, init=run.directory, run=tmp_path / "c", **SMALL)
+    assert "the action space is Box(-10.0, 10.0" in (tmp_path / "c" / "log.jsonl").read_text()
 
 
 def kept(place: Path, acted: Any, observed: Any = None, **arrays: Any) -> dict[str, np.ndarray]:

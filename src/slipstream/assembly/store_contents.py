@@ -112,7 +112,7 @@ def _take_source_policy(run: Run, setup: Setup, flat: FlatNetwork) -> None:
     with explain_read_errors(f"init: {run.init} has no valid spaces"):
         before = description.read_description({"environment": trained.description})
     if before is not None and not (run.net.has_tables and differs_in_rows(before, described)):
-        setup.warnings += list_space_changes(before, described, may_rename=True)
+        setup.warnings += list_space_changes(before, described)
     if setup.directory is not None and not (setup.directory / source.FILE).exists():
         trained.write(setup.directory / source.FILE)
 

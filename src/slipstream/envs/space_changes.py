@@ -12,17 +12,16 @@ from slipstream.envs.description import Description
 from slipstream.errors import ConfigError, format_one_line
 
 
-def list_space_changes(trained: Description, env: Description, may_rename: bool = False) -> list[str]:
-    """Describe each consequence of giving another environment: other kinds of space, or other action bounds.
+def list_space_changes(trained: Description, env: Description) -> list[str]:
+    """A warning for each change that may be intended: renamed entries, other kinds of space, other action bounds.
 
     Raises:
-        ConfigError: the policy would take one entry of a Dict for another, or they have other names than it knows.
-            A new run that only begins with its weights `may_rename` them.
+        ConfigError: the policy would take one entry of a Dict for another.
     """
     warnings: list[str] = []
     for before, now in zip(_list_spaces(trained), _list_spaces(env), strict=False):
         for what, old, new in zip(("observation", "action"), before, now, strict=True):
-            warnings += _compare_spaces(what, old, new, may_rename)
+            warnings += _compare_spaces(what, old, new)
     return list(dict.fromkeys(warnings))[:5]
 
 
@@ -48,15 +47,13 @@ def _locate_entries(space: Space) -> dict[str, tuple[int, Space]]:
     return entries
 
 
-def _compare_spaces(what: str, old: Space, new: Space, may_rename: bool) -> Iterator[str]:
+def _compare_spaces(what: str, old: Space, new: Space) -> Iterator[str]:
     before, now = _locate_entries(old), _locate_entries(new)
     old_names, new_names = (format_one_line(", ".join(entries)) or "one array" for entries in (before, now))
     entries = f"the {what} space has {new_names}, but the policy was trained with {old_names}"
     if moved := [name for name in now if name in before and now[name][0] != before[name][0]]:
         raise ConfigError(f"env: {entries}; {moved[0]} is at another position, where the policy expects another entry")
     if list(before) != list(now):
-        if isinstance(old, spaces.Dict) and isinstance(new, spaces.Dict) and not may_rename:
-            raise ConfigError(f"env: {entries}; give them the same names, or begin a new run with init")
         yield f"{entries}; they are matched by their order"
     for (_, was), (name, (_, leaf)) in zip(before.values(), now.items(), strict=False):
         if not _has_same_meaning(was, leaf, bounds=what == "action"):

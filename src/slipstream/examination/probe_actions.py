@@ -21,5 +21,5 @@ def make_act(run: Run, objects: UserObjects, env: Environment) -> Act:
     from slipstream.policies.loading import load
 
     policy = load(run.init, torso=objects.torso)
-    list_space_changes(policy.adapt_to_spaces(describe(env)), describe(env), may_rename=True)
+    list_space_changes(policy.adapt_to_spaces(describe(env)), describe(env))
     return lambda obs, mask, rng: policy.choose(obs, True, mask)
