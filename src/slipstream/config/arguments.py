@@ -20,7 +20,6 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.config.archives import open_zip, read_arrays
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.rollout import Array
@@ -316,6 +315,8 @@ def pack_value(value: object) -> bytes:
 
 def unpack_value(source: Path | bytes) -> Any:
     """Read the result of `pack_value`, whoever has written it; raises what `explain_read_errors` explains."""
+    from slipstream.config.archives import open_zip, read_arrays  # a loop of one's own loads few modules
+
     with open_zip(source, ratio=1) as archive:
         arrays = read_arrays(archive)
     return decode(json.loads(arrays["value"].tobytes()), arrays)
