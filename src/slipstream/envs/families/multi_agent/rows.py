@@ -318,6 +318,11 @@ class Agents:
         late, self.late = self.late, np.zeros_like(self.late)
         return late.reshape(-1)
 
+    def find_departed(self) -> Array:
+        """Return bool `[B]`: the agents that have acted in an open episode and left it, and so may get late rewards."""
+        departed: Array = (self.ages > 0) & ~(self.present | self.waits | self.ended[:, None])
+        return departed.reshape(-1)
+
     def _is_over(self, c: int) -> bool:
         """Whether the episode of a copy has ended."""
         return not (self.present[c] | self.waits[c]).any()
