@@ -118,9 +118,34 @@ def test_a_late_reward_counts_for_the_last_action() -> None:
     assert rollout.last_infos == {0: {"base": {"time": 3}}}
 
 
-def test_a_reward_too_late_for_its_rollout_is_reported_once() -> None:
-    short, warnings = team(2), []
-    short.warn = warnings.append
-    for _ in range(6):
-        short.collect(0, never)
-    assert ["'scout'" in text for text in warnings] == [True]
+class Scouts(Team):
+    """The scout leaves at once, and at the end gets 1 more than its action. Its observation counts the episodes."""
+
+    episodes = 0
+
+    def action_space(self, agent: str) -> Any:
+        return gym.spaces.Discrete(3)
+
+    def reset(self, seed: Any = None, options: Any = None) -> Any:
+        self.episodes += 1
+        return super().reset()[0] | {"scout": ONE * self.episodes}, {}
+
+    def step(self, actions: Any) -> Any:
+        if "scout" in actions:
+            self.due = 1 + actions["scout"]
+        obs, _, *others = super().step(actions)
+        return obs, {"scout": self.due * (self.time == 3)}, *others
+
+
+@pytest.mark.parametrize("steps", [1, 2, 3, 5, 7])
+def test_a_late_reward_reaches_its_action_in_a_later_rollout(steps: int) -> None:
+    short = collector(registry.make(registry.BatchRequest(Scouts, 1, np.random.SeedSequence(0))), steps)
+    learned = []
+    for _ in range(40):
+        rollout = short.collect(0, never)
+        for t in np.flatnonzero(rollout.valid[:, 0]):
+            assert rollout.terminated[t, 0]
+            learned.append((rollout.obs[t, 0, 0], rollout.reward[t, 0] - rollout.action[t, 0].item()))
+    if learned[0][0] == learned[1][0]:  # before the first late reward, nothing is held back
+        del learned[0]
+    assert learned[:9] == [(learned[0][0] + episode, 1) for episode in range(9)]

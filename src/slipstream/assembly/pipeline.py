@@ -184,7 +184,6 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         forgets=run.forgets,
         spans=context.spans,
         numbers=context.numbers,
-        warn=lambda text: context.log("warning", text),
         log_prob=network.distribution.log_prob if isinstance(network, Compiled) else None,
     )
     if policy.lagrangian is not None:

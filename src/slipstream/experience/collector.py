@@ -14,6 +14,8 @@ import numpy as np
 from slipstream.config.values import Json
 from slipstream.envs.core.sync_vector import BegunStep
 from slipstream.envs.description import Description, describe
+from slipstream.envs.families.multi_agent.rows import Agents
+from slipstream.experience.late_rewards import LateRewards
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.exploration.interface import ActionSelector
 from slipstream.nets import distributions
@@ -87,7 +89,6 @@ class Collector:
         spans: Timer | None = None,
         numbers: MetricSink | None = None,
         log_prob: Callable[[Array, Array, Array | None], Array] | None = None,
-        warn: Callable[[str], None] = lambda text: None,
     ) -> None:
         """By default it samples from the policy, normalizes nothing, and reports to nobody.
 
@@ -105,9 +106,6 @@ class Collector:
         self.counters = np.zeros(ROW) if row is None else row
         self.spans: Timer = spans or Discard()
         self.numbers: MetricSink = numbers or Discard()
-        self.warn = warn
-        self.agent_ids = described.team.ids if described.team is not None else ()
-        self.has_lost_reward = False
         self.last_infos: dict[tuple[int, int], Json] = {}  # by timestep and environment
         self.raw_returns: dict[tuple[int, int], float] = {}  # likewise
         T, B, shape = steps, env.copies * env.agents, env.shape
@@ -142,6 +140,9 @@ class Collector:
         self.starts = np.ones(B, bool)
         self.returns, self.lengths = np.zeros(B), np.zeros(B, np.int64)
         self.discounted = np.zeros(B)
+        self.late = LateRewards(B) if isinstance(env, Agents) and env.counts_late else None
+        # before each step, of which one may be learned from in a later rollout
+        self.states = np.zeros((T, B, state_size), np.float32) if self.late is not None and state_size else None
         self.compiled: Accelerator | None = None
         self.objective: Objective | None = None
         self.obs, self.mask = env.reset()
@@ -181,6 +182,8 @@ class Collector:
                     continue
                 action = r.action[t]
             else:
+                if self.states is not None:
+                    self.states[t] = state
                 action, state = self._choose_actions(t, obs, obs_out, state)
             if overlap:
                 extended.send(action)
@@ -200,6 +203,8 @@ class Collector:
             if not step.uneventful:
                 self._store_events(t, step, state)
             t += 1
+        if self.late is not None:
+            self._move_last_steps(self.late, extended.find_departed())
         self.obs, self.starts, r.mask_after = obs.copy(), r.starts[-1].copy(), self.mask
         self.state = np.array(state)
         if self.raw is not None:
@@ -246,8 +251,8 @@ class Collector:
             self._compute_final_values(t, step, state)
         if step.failures:
             r.failures += step.failures
-        if step.late_reward is not None:
-            self._credit(t, step.late_reward)
+        if step.late_reward is not None and self.late is not None:
+            self.late.credit(self._name_rows(), t, step.late_reward)
         if step.raw_returns:
             self.raw_returns |= {(t, b): total for b, total in step.raw_returns.items()}
         if step.over:
@@ -264,18 +269,23 @@ class Collector:
             self.rollout.last_infos[len(self.rollout.episodes)] = info
         self.rollout.episodes.append(episode)
 
-    def _credit(self, t: int, late_reward: Array) -> None:
-        """Add the rewards of agents that have left to those of their last actions."""
-        for b in np.flatnonzero(late_reward).tolist():
-            if len(acted := np.flatnonzero(self.rollout.valid[:t, b])):
-                self.raw_reward[acted[-1], b] += late_reward[b]
-            elif not self.has_lost_reward:
-                self.has_lost_reward = True
-                self.warn(
-                    f"agent {self.agent_ids[b % len(self.agent_ids)]!r} got a reward after it had left the episode. "
-                    "Such a reward counts for the agent's last action only if that is in the same rollout, and this "
-                    "one was not. Raise algo.rollout_steps, or keep the agent until the episode ends"
-                )
+    def _name_rows(self) -> dict[str, Array]:
+        """Return the arrays of the rollout, as `LateRewards` takes them."""
+        r = self.rollout
+        rows = {name: vars(r)[name] for name in ("action", "mask", "kept_info", "valid", "terminated", "truncated")}
+        rows |= {"obs": r.obs if self.raw is None else self.raw, "starts": r.starts, "reward": self.raw_reward}
+        rows |= {"params": self.params, "state": self.states}
+        return {name: array for name, array in rows.items() if array is not None}
+
+    def _move_last_steps(self, late: LateRewards, has_left: Array) -> None:
+        """Move the last steps of agents that have left into the rollout in which their episode ends."""
+        r = self.rollout
+        for t in late.revise_rollout(self._name_rows(), has_left):
+            if self.raw is not None:
+                self.normalizer.observations(self.raw[t], out=r.obs[t])
+                self.normalizer.observations(self.raw[t + 1], out=r.obs[t + 1])
+            if self.states is not None:
+                r.state[:] = self.states[0]
 
     def _unstack_frames(self, obs: Array) -> Array:
         """Observations `[B, stack * channels, ...]` as `[B, stack, channels, ...]`."""
@@ -394,6 +404,8 @@ class Collector:
         if self.mask is not None:
             arrays["mask"] = self.mask
         arrays |= self.selector.save()
+        if self.late is not None:
+            arrays |= self.late.save()
         env = self.env.save()
         if env is None:
             return None, arrays
@@ -415,6 +427,8 @@ class Collector:
         self.lengths, self.discounted = arrays["lengths"].copy(), arrays["discounted"].copy()
         self.mask = arrays["mask"].astype(bool) if "mask" in arrays else None
         self.selector.restore(arrays)
+        if self.late is not None:
+            self.late.restore(arrays)
 
     def invalidate_rollout(self) -> None:
         """Mark a rollout with non-finite values as entirely invalid."""
