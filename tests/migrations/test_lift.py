@@ -125,3 +125,14 @@ def test_a_stored_configuration_reads_what_pyyaml_has_written(tmp_path: Path) ->
     file = tmp_path / "config.yaml"
     file.write_text(yaml.safe_dump({"format": 4, "env_kwargs": arguments}, sort_keys=False))
     assert read_config(file, "options")["env_kwargs"] == arguments
+
+
+def test_the_buffer_of_a_game_in_turns_keeps_its_size() -> None:
+    stored = read_state("runs-0.9/duel-teams")
+    parts = stored.values["parts"]
+    capacity = stored.values["config"]["replay"]["capacity"]
+    parts["memory"] = {"stack": 1}
+    assert lift("checkpoint", stored, "run").values["config"]["replay"]["capacity"] == capacity
+    parts["environment"]["team"]["turns"] = True
+    lifted = lift("checkpoint", stored, "run").values["config"]["replay"]["capacity"]
+    assert lifted == capacity // len(parts["agents"]) < capacity

@@ -10,6 +10,7 @@ from slipstream.assembly.pipeline import (
 )
 from slipstream.assembly.run_parts import RunParts
 from slipstream.config.run import Run
+from slipstream.envs.description import describe as describe_environment
 from slipstream.errors import ConfigError
 from slipstream.experience.replay_buffer.buffer import count_buffer_bytes, describe
 from slipstream.rollout import Environment
@@ -18,9 +19,10 @@ from slipstream.store.layout import Layout
 
 def add_replay_buffer(layout: Layout, run: Run, env: Environment, network: AnyNetwork, parts: RunParts) -> Layout:
     """Add each actor's timesteps, and describe their arrays in `parts`; raises ConfigError if they are too few."""
-    rows = run.replay_rows // env.agents
+    movers = 1 if describe_environment(env).turns else env.agents  # the cells of waiting players hold no transitions
+    rows = run.replay_rows // movers
     if rows < run.least_rows:
-        least = run.least_rows * env.agents * run.worker_count * run.copies
+        least = run.least_rows * movers * run.worker_count * run.copies
         raise ConfigError(
             f"replay.capacity: {run.replay.capacity} is too small for {env.agents} agents in each of {run.copies} "
             f"copies of {run.worker_count} actors: the minimum is {least}"

@@ -55,6 +55,15 @@ def lift_options(stored: Stored) -> None:
 def lift_config(stored: Stored) -> None:
     """Lift the config.yaml of a run."""
     lift_run(stored.values, get_shape(stored))
+    lift_capacity(stored.values, get_parts(stored))
+
+
+def lift_capacity(config: Json, parts: Json) -> None:
+    """The capacity of a replay buffer counted the waiting players of a game in turns too."""
+    team = (parts.get("environment") or {}).get("team") or {}
+    replay = config.get("replay") or {}
+    if team.get("turns") and parts.get("memory") and "capacity" in replay:
+        replay["capacity"] = max(replay["capacity"] // len(parts["agents"]), replay["start"])
 
 
 def get_parts(stored: Stored) -> Json:

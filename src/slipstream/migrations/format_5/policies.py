@@ -24,6 +24,7 @@ def lift_checkpoint(stored: Stored) -> None:
         stored.arrays["moments"] = stored.arrays["moments"][:-RND_MEANS]  # they are of errors on another scale
         state["lacks_last_moments"] = True
     options.lift_run(config, options.get_shape(stored))
+    options.lift_capacity(config, options.get_parts(stored))
 
 
 def lift_segment(stored: Stored) -> None:
@@ -36,6 +37,7 @@ def lift_segment(stored: Stored) -> None:
     segment.setdefault("given", {name: {"import": None, "defined": "a callable"} for name in segment["callables"]})
     options.restore_keys(segment["config"], stored.related)
     options.lift_run(segment["config"], options.get_shape(stored))
+    options.lift_capacity(segment["config"], options.get_parts(stored))
 
 
 def lift_policy_file(stored: Stored) -> None:
