@@ -70,7 +70,13 @@ def read_part(path: Path) -> tuple[Json, Arrays]:
 
 
 def save_checkpoint(
-    directory: Path, slot: Slot, state: Json, workers: list[Path], keep: int, lasting: Collection[str] = ()
+    directory: Path,
+    slot: Slot,
+    state: Json,
+    workers: list[Path],
+    keep: int,
+    lasting: Collection[str] = (),
+    carried: Path | None = None,
 ) -> Path:
     """Write `checkpoints/<steps>/` (`<steps>.1` if that exists) from a slot that no process changes meanwhile.
 
@@ -81,6 +87,7 @@ def save_checkpoint(
         workers: files that workers wrote of themselves; they are moved in.
         keep: checkpoints to keep, this one included.
         lasting: the names of those of the files that also stay for the next checkpoint.
+        carried: a large file of an earlier checkpoint, which this one takes over without a copy.
 
     Raises:
         OSError: such as a full disk; earlier checkpoints are untouched.
@@ -111,6 +118,8 @@ def save_checkpoint(
     except OSError:
         shutil.rmtree(temporary, ignore_errors=True)
         raise
+    if carried is not None:
+        _take_over_file(carried, final)
     for file in workers:
         if file.name not in lasting:
             remove_file(file)
@@ -119,6 +128,14 @@ def save_checkpoint(
         if old.name not in needed:
             shutil.rmtree(old, ignore_errors=True)
     return final
+
+
+def _take_over_file(file: Path, path: Path) -> None:
+    try:
+        os.link(file, path / file.name)
+    except OSError:  # the file system has no links, or the user has deleted the file
+        with suppress(OSError):
+            replace_path(file, path / file.name)
 
 
 def _write_state(path: Path, state: Json) -> None:
