@@ -387,20 +387,22 @@ class ReplayBatches:
         self.sampler.update(cells[there], error[there])
 
     def save(self) -> Saved:
-        """The state for a resume; without the replay buffer if that exceeds `replay.save_mib`."""
+        """The state for a resume. The parent saves the rows of a buffer that exceeds `replay.save_mib`."""
         if not self.counts:  # the first has it
             return {"memory": False}, {}
         arrays = {f"sampler.{k}": v for k, v in self.sampler.save().items()}
-        arrays |= {f"memory.{k}": v for k, v in self.memory.save(self.heads).items()}
+        arrays["memory.heads"] = self.heads
         if self.used < len(self.places[0]):
             rest = slice(self.used, None)
             arrays |= {f"drawn.{k}": v for k, v in vars(self.drawn.cut(rest)).items() if isinstance(v, np.ndarray)}
             arrays |= {f"places.{i}": a[rest] for i, a in enumerate(self.places)}
         if self.td_errors:
             arrays |= {f"judged.{i}": np.concatenate(a) for i, a in enumerate(zip(*self.td_errors, strict=True))}
-        if sum(a.nbytes for a in arrays.values()) > self.run.replay.save_mib * 2**20:
-            return {"memory": False}, {}
-        return {"memory": True, "rows": self.memory.rows}, arrays
+        whole = arrays | {f"memory.{k}": v for k, v in self.memory.save(self.heads).items()}
+        for state in (whole, arrays):
+            if sum(a.nbytes for a in state.values()) <= self.run.replay.save_mib * 2**20:
+                return {"memory": True, "rows": self.memory.rows}, state
+        return {"memory": False}, {}
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from `save`, once the parent has refilled the replay buffer.

@@ -26,6 +26,7 @@ from slipstream.store.parameters import Store
 
 MAX_JOURNAL_ROLLOUTS = 4096  # rollouts of an actor that the learner may be behind,
 MAX_JOURNAL_BYTES = 2**25  # and bytes that they may take where statistics are large
+SAVED_FLAGS = "memory.flags"  # among the arrays of a learner's state, if that holds the buffer
 TURNS = 3  # in an actor's counters: whether any agent has waited for its turn
 HEAD, STEPS, MOMENTS = 4, 5, 6  # in the journal, after the four numbers of a `Source`; the last as float64
 
@@ -306,11 +307,12 @@ class ReplayBuffer:
         actors, filled = arrays["flags"].shape[:2]
         turned = int(arrays["heads"].max(initial=0)) >= filled  # round the ring: its rows lie as in one of that length
         if actors != self.actors or filled > self.rows or (turned and filled != self.rows):
-            arrays = redistribute(arrays, self.actors, self.rows, self.stack)
-            filled = arrays["flags"].shape[1]
-        for name, a in self.fields.items():
-            a[:, :filled] = arrays[name]
-        self.numbers[:, 0] = self.numbers[:, 1] = arrays["heads"]
+            heads = redistribute(arrays, self.fields, self.stack)
+        else:
+            heads = arrays["heads"]
+            for name, a in self.fields.items():
+                a[:, :filled] = arrays[name]
+        self.numbers[:, 0] = self.numbers[:, 1] = heads
         self.numbers[:, TURNS] = bool((arrays["flags"] & WAITS).any())
         return True
 
@@ -327,7 +329,7 @@ def make_separate_buffer(store: Store, described: Json) -> Store:
 def refill(store: Store, described: Json, saved: dict[str, Array]) -> bool:
     """Load the result of `ReplayBatches.save` into a buffer of the form `described`; tell whether it fits."""
     arrays = {k[7:]: v for k, v in saved.items() if k.startswith("memory.")}
-    return bool(arrays) and open_replay(store, described).fill(arrays)
+    return SAVED_FLAGS in saved and open_replay(store, described).fill(arrays)
 
 
 def open_replay(store: Store, described: Json) -> ReplayBuffer:

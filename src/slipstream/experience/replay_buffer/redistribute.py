@@ -9,13 +9,16 @@ import numpy as np
 from slipstream.experience.replay_buffer.flags import VALID
 from slipstream.rollout import Array
 
+CHUNK_BYTES = 2**24  # that are copied at once, as the buffer may not fit into memory twice
 
-def redistribute(saved: dict[str, Array], actors: int, rows: int, stack: int) -> dict[str, Array]:
-    """Split the result of `ReplayBuffer.save` evenly among `actors` with `rows` rows each.
+
+def redistribute(saved: dict[str, Array], fields: dict[str, Array], stack: int) -> Array:
+    """Split the result of `ReplayBuffer.save` evenly among the actors of an empty buffer, and return their heads.
 
     With less capacity, each drops its oldest rows. Where an actor's data is split, the next row is in both parts, as a
     transition needs its next observation. Rows whose earlier frames (`stack`) lie in another part become invalid.
     """
+    actors, rows = fields["flags"].shape[:2]
     room = saved["flags"].shape[1]
     heads = [int(h) for h in saved["heads"]]
     most = min(room, actors * rows // max(1, sum(head > 0 for head in heads)))
@@ -29,15 +32,16 @@ def redistribute(saved: dict[str, Array], actors: int, rows: int, stack: int) ->
     for begin, end in pairwise(bounds):
         part = np.arange(begin, end if begin == end or newest[end - 1] else end + 1)
         parts.append(part[-rows:])
-    filled = max(map(len, parts))
-    made = {n: np.zeros((actors, filled, *a.shape[2:]), a.dtype) for n, a in saved.items() if n != "heads"}
+    chunk_rows = max(1, CHUNK_BYTES // fields["obs"][0, 0].nbytes)
     for i, part in enumerate(parts):
-        for name, a in made.items():
-            a[i, : len(part)] = saved[name][actor[part], row[part] % room]
-        flags = made["flags"][i, : len(part)]
+        for start in range(0, len(part), chunk_rows):
+            chunk = part[start : start + chunk_rows]
+            for name, a in fields.items():
+                a[i, start : start + len(chunk)] = saved[name][actor[chunk], row[chunk] % room]
+        flags = fields["flags"][i, : len(part)]
         flags[newest[part]] = 0
         flags[-1:] = 0
         begins = np.flatnonzero(np.r_[True, newest[part[:-1]]][: len(part)])
         for at in begins[row[part[begins]] > 0]:
             flags[at : at + stack - 1] &= ~np.uint8(VALID)
-    return {"heads": np.array([max(0, len(p) - 1) for p in parts]), **made}
+    return np.array([max(0, len(p) - 1) for p in parts])
