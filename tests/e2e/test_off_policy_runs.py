@@ -6,17 +6,21 @@ import gc
 import os
 import signal
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
+from games import Race
 from harness import Live, resume, train, until
 from test_worker_faults import BAD
 
 import slipstream as ss
 from slipstream.errors import ConfigError
+from slipstream.experience.replay_buffer import buffer_file
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter
+from slipstream.watch.reader import read_metrics
 
 pytestmark = pytest.mark.trains
 
@@ -147,7 +151,7 @@ def test_several_learners_share_the_updates(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_replay_buffer_too_large_to_save_starts_empty_with_a_warning(tmp_path: Path) -> None:
+def test_a_replay_buffer_that_is_never_saved_starts_empty_with_a_warning(tmp_path: Path) -> None:
     options = {**SMALL, "replay": {**SMALL["replay"], "save_mib": 0}}
     train(tmp_path / "r", **options, total_steps=500)
     run = resume(tmp_path / "r", total_steps=1_500)
@@ -173,3 +177,30 @@ def test_a_run_that_learns_quantiles(tmp_path: Path) -> None:
     other = resume(run.directory, total_steps=2_000, algo={"quantiles": 8})
     assert "algo.quantiles: the run's state belongs to 4" in str(other.error)
     assert resume(run.directory, total_steps=1_500).error is None
+
+
+def test_a_large_replay_buffer_survives_resumptions_and_is_replayed(tmp_path: Path) -> None:
+    """The priorities alone exceed the limit here."""
+    replay = SMALL["replay"] | {"capacity": 200_000, "kind": "prioritized", "save_mib": 1}
+    train(tmp_path / "r", **SMALL | {"backend": "thread", "replay": replay}, total_steps=400)
+    first = checkpoint.load_newest(tmp_path / "r").path / buffer_file.FILE
+    before = buffer_file.map_buffer_file(first)
+    assert before["heads"].sum() * SMALL["copies"] >= 400
+    again = resume(tmp_path / "r", total_steps=700)
+    assert again.error is None
+    after = buffer_file.map_buffer_file(checkpoint.load_newest(tmp_path / "r").path / buffer_file.FILE)
+    assert after["heads"].sum() * SMALL["copies"] >= 700
+    for actor, head in enumerate(before["heads"]):
+        assert after["obs"][actor, :head].tobytes() == before["obs"][actor, :head].tobytes()
+    assert ss.replay(tmp_path / "r").identical
+    first.unlink()
+    with pytest.raises(ConfigError, match="removed to free the disk"):
+        ss.replay(tmp_path / "r")
+
+
+def test_the_capacity_of_a_game_in_turns_counts_its_moves(tmp_path: Path) -> None:
+    options = {"workers": 1, "copies": 2, "backend": "thread", "verdict": False, "show": "none"}
+    replay = {"capacity": 1_000, "start": 900, "samples_per_insert": 1.0}
+    run = ss.train(partial(Race, 3), algorithm="dqn", replay=replay, total_steps=1_500, run=tmp_path / "r", **options)
+    sizes = [line.get("replay_size", 0) for line in read_metrics(run.directory)]
+    assert 700 < max(sizes) <= 1_000  # every fifth row resets a game

@@ -469,4 +469,5 @@ class Replay:
     learners: int = option(1, NOT_NEGATIVE, fixed=False)
     """Number of learner processes; 0: two if there are two cores."""
     save_mib: int = option(1024, NOT_NEGATIVE, fixed=False)
-    """Largest replay buffer, in MiB, that is saved in checkpoints; a larger one starts empty after a resume."""
+    """Largest replay buffer, in MiB, that every checkpoint saves. A larger one is saved when training ends or is
+    interrupted, and otherwise in 2 % of the time. 0: never saved, so it starts empty after a resume."""

@@ -26,7 +26,8 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, quote_shell_word
-from slipstream.experience.replay_buffer.buffer import make_separate_buffer, refill
+from slipstream.experience.replay_buffer.buffer import make_separate_buffer, open_replay, refill
+from slipstream.experience.replay_buffer.buffer_file import map_buffer_file
 from slipstream.learners.gradients import one_update
 from slipstream.learners.gradients.replayed_workers import Workers
 from slipstream.rollout import Source
@@ -202,7 +203,9 @@ class _Replayer:
                     "has "
                     f"{run.replay.learners}; begin at the beginning"
                 )
-            if run.has_replay and run.worker_count in states:
+            if resumed and "buffer_file" in self.parts[part]:
+                self._fill_buffers(loaded.path / self.parts[part]["buffer_file"], described.memory)
+            elif run.has_replay and run.worker_count in states:
                 saved = checkpoint.read_part(states[run.worker_count])[1]
                 whole = False not in [refill(store, described.memory, saved) for store in self.stores]
                 if not whole and not resumed:  # a resumed run began so, too
@@ -211,6 +214,15 @@ class _Replayer:
                         "replay.save_mib; begin at the beginning"
                     )
         self._use(run, states)
+
+    def _fill_buffers(self, file: Path, described: Json) -> None:
+        if not file.exists():
+            raise ConfigError(
+                f"the run was resumed from {file}, which was removed to free the disk; replay up to there"
+            )
+        arrays = map_buffer_file(file)
+        for store in self.stores:
+            open_replay(store, described).fill(arrays)
 
     def _close(self) -> None:
         if self.workers is not None:

@@ -14,6 +14,7 @@ from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word, compute_checksum
 from slipstream.training.session.context import Context
+from slipstream.training.session.large_buffer import LargeBuffer
 
 FIRST_CHECKPOINT_SECONDS = 5.0  # seconds after which a killed run can be resumed
 CLOSING_TIME_FACTOR = 3  # times `limits.stop_seconds` for a worker that is closing its environments
@@ -26,6 +27,7 @@ class Checkpointing:
     def __init__(self, context: Context) -> None:
         self.context, self.store, self.supervisor = context, context.store, context.supervisor
         self.requests = 0
+        self.large_buffer = LargeBuffer(context)
         self.begun = self.saved = time.monotonic()
 
     def is_due(self) -> bool:
@@ -159,9 +161,16 @@ class Checkpointing:
             while True:
                 try:
                     path = checkpoint.save_checkpoint(
-                        context.directory, slot, state, states, context.run.watch.keep_checkpoints or 1, lasting
+                        context.directory,
+                        slot,
+                        state,
+                        states,
+                        context.run.watch.keep_checkpoints or 1,
+                        lasting,
+                        context.buffer_file,
                     )
                     context.log("info", f"checkpoint {path.name}", version=version)
+                    self.large_buffer.add_to_checkpoint(path, are_actors_paused=not self._list_unpaused())
                     return path
                 except OSError as e:
                     context.say(f"checkpoint not written ({e.strerror}); the previous one is kept", "error")

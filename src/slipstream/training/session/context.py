@@ -91,6 +91,7 @@ class Context:
         deadline: the time of `read_clock` at which training ends.
         parts: the description of environment and network that is stored in parts.json.
         local_actor: takes the place of the actor, in a thread of this process.
+        buffer_file: the newest copy of a replay buffer that is too large for the learner's state.
     """
 
     run: Run
@@ -116,6 +117,7 @@ class Context:
     best_evaluation: Json | None = None
     services: list[Service] = field(default_factory=list)
     local_actor: Callable[[Job], None] | None = None
+    buffer_file: Path | None = None
     log: Log = field(init=False)
     warnings: Warnings = field(init=False)
     view: View = field(init=False)

@@ -17,7 +17,8 @@ from slipstream.envs.core import fingerprint
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ConfigError
 from slipstream.evaluation.earlier_decision import suspend_outdated_proof
-from slipstream.experience.replay_buffer.buffer import refill
+from slipstream.experience.replay_buffer.buffer import SAVED_FLAGS, open_replay, refill
+from slipstream.experience.replay_buffer.buffer_file import FILE, map_buffer_file
 from slipstream.migrations.backup import describe_migration
 from slipstream.store import checkpoint, step_size
 from slipstream.store.checkpoint import Loaded
@@ -25,6 +26,7 @@ from slipstream.store.segments_file import read_segments
 from slipstream.system.files import replace_path
 from slipstream.training.session.context import Context
 from slipstream.training.session.start import Start, begin_recording
+from slipstream.warning import warn
 
 
 class Resumption(Start):
@@ -94,6 +96,8 @@ class Resumption(Start):
         if self.context.run.recorded and self._needs_checkpoint():
             values["checkpoint"] = self.loaded.path.name
             values["states"] = {index: file.name for index, file in self.states.items()}
+            if self.context.buffer_file is not None:
+                values["buffer_file"] = FILE
         return values
 
     def _needs_checkpoint(self) -> bool:
@@ -156,13 +160,22 @@ def refill_buffer(context: Context, states: dict[int, Path]) -> None:
         return
     file = states.get(context.run.worker_count)
     saved = checkpoint.read_part(file)[1] if file else {}
-    if not refill(context.store, context.parts.memory, saved):
-        why = "it was too large for the checkpoint (replay.save_mib)"
+    if context.loaded is not None and (large := context.loaded.path / FILE).exists():
+        if open_replay(context.store, context.parts.memory).fill(map_buffer_file(large)):
+            context.buffer_file = large
+        else:
+            warn(
+                "learning",
+                "the replay buffer starts empty: the saved one has another number of environments",
+                context.log,
+            )
+    elif not refill(context.store, context.parts.memory, saved):
+        why = "the checkpoint lacks it, as with replay.save_mib 0 or a full disk"
         if file is None:
             why = "the checkpoint has no state of the learner"
-        elif "memory.flags" in saved:
+        elif SAVED_FLAGS in saved:
             why = "the saved one has another number of environments"
-        context.log("warning", f"the replay buffer starts empty: {why}")
+        warn("learning", f"the replay buffer starts empty: {why}", context.log)
 
 
 def continue_from(context: Context, loaded: Loaded, quiet: bool) -> None:
