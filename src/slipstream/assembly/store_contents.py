@@ -5,7 +5,7 @@ The environment and network are created once for this, which also rejects option
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from zlib import crc32
@@ -19,6 +19,7 @@ from slipstream.assembly.builder import make_builder, make_policy_kind
 from slipstream.assembly.environment import make_environment
 from slipstream.assembly.features import Setup, list_features
 from slipstream.assembly.fine_tuning import source, transfer
+from slipstream.assembly.fine_tuning.statistics import Adaptation
 from slipstream.assembly.flat_network import AnyNetwork, FlatNetwork, Traits
 from slipstream.assembly.forgetting import plan_forgetting
 from slipstream.assembly.hidden_matrices import warn_of_muon
@@ -38,11 +39,12 @@ from slipstream.envs.families.board_games import rows as boards
 from slipstream.envs.families.multi_agent import rows as agents
 from slipstream.envs.families.turn_based.rows import Turns
 from slipstream.envs.space_changes import differs_in_rows, list_space_changes
-from slipstream.errors import ConfigError, explain_read_errors
+from slipstream.errors import USER_ERRORS, ConfigError, explain_read_errors
 from slipstream.experience.logs.observation_check import check_observations
 from slipstream.experience.logs.steps import collect_guesses
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.nets.kernels.library import Library
+from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.unused_options import Built, list_unused_options
 from slipstream.rollout import Environment
 from slipstream.store.layout import Layout
@@ -70,6 +72,7 @@ def plan_store(
         setup = Setup(objects, directory, env, flat.pieces, flat.weights, has_state=flat.network.state_size > 0)
         if isinstance(env, agents.Agents):
             setup.warnings += env.warnings
+        is_new = directory is not None and not (directory / source.FILE).exists()
         if run.init:
             _take_source_policy(run, setup, flat)
         for feature in list_features(run):
@@ -80,6 +83,8 @@ def plan_store(
         parts = _describe_parts(run, setup, flat.network, traits)
         layout = builder.plan_layout(env, flat, traits, parts)
         parts.warnings += warn_of_muon(run, objects, description.describe(env), layout.matrices)
+        if run.init and is_new:
+            _adapt_source_statistics(run, setup, flat, parts)
         return replace(layout, forgetting=forgetting), flat.weights, parts
 
 
@@ -115,6 +120,23 @@ def _take_source_policy(run: Run, setup: Setup, flat: FlatNetwork) -> None:
         setup.warnings += list_space_changes(before, described)
     if setup.directory is not None and not (setup.directory / source.FILE).exists():
         trained.write(setup.directory / source.FILE)
+
+
+def _adapt_source_statistics(run: Run, setup: Setup, flat: FlatNetwork, parts: RunParts) -> None:
+    """Adapt them in the run's copy of its source, so that a replay begins with the same ones."""
+    may_play = not run.exclusive and setup.objects.stand_in is None and find_learner(run.algorithm).has_rollouts
+    if setup.directory is None or not may_play:
+        return
+    moments = make_initial_moments(run, parts, setup.directory)
+    adapted: list[str] = []
+    with suppress(*USER_ERRORS):  # training reports a failing environment, or restarts it
+        moments, adapted = Adaptation(run, setup.env, flat, moments).adapt_statistics()
+    if adapted:
+        trained = source.read(run.init, setup.directory)
+        taken = transfer.count_taken_moments(trained, run, list(parts.moment_sizes), max(1, len(parts.networks)))
+        trained.moments = np.concatenate([moments[:taken], trained.moments[taken:]])
+        trained.write(setup.directory / source.FILE)
+        parts.init += f"; the {' and '.join(adapted)} are of another level here, so their statistics are adapted"
 
 
 def _keep_demonstrations(run: Run, setup: Setup) -> None:

@@ -146,8 +146,14 @@ def _choose_statistics(source: PolicyFile, run: Run) -> tuple[bool, bool]:
     return run.normalize_observations, run.normalize_rewards and bool(source.options.get("normalize_rewards")) and alike
 
 
+def count_taken_moments(source: PolicyFile, run: Run, sizes: list[int], networks: int) -> int:
+    """Count the first numbers of the source's statistics, which the run takes. See `transfer_moments`."""
+    return sum(sizes[: networks * sum(_choose_statistics(source, run))])
+
+
 def transfer_moments(source: PolicyFile, run: Run, sizes: list[int], networks: int) -> Array:
     """The statistics that the run begins with. `sizes`: of each network's observations, then of their rewards."""
-    made, end = np.zeros(sum(sizes)), sum(sizes[: networks * sum(_choose_statistics(source, run))])
+    made = np.zeros(sum(sizes))
+    end = count_taken_moments(source, run, sizes, networks)
     made[:end] = source.moments[:end]
     return made
