@@ -158,7 +158,10 @@ def test_an_argument_without_an_equivalent_raises(name: str, arguments: dict[str
         small(name, **arguments)
 
 
-def test_a_file_restores_numeric_options_and_names_the_others() -> None:
-    small("PPO", options={"algo": {"epsilon": 1e-3, "optimizer": "rmsprop"}}).save("model")
-    with pytest.warns(UserWarning, match=r"give algo\.optimizer again"):
-        assert sb3.PPO.load("model").options["algo.epsilon"] == 1e-3
+def test_a_file_restores_harmless_options_and_learn_asks_for_the_others() -> None:
+    small("PPO", options={"algo": {"epsilon": 1e-3, "optimizer": "rmsprop"}, "explore": "counts"}).save("model")
+    with pytest.raises(ss.ConfigError, match=r"options=\{'explore'"):
+        sb3.PPO.load("model", "CartPole-v1").learn(0)
+    options = sb3.PPO.load("model", "CartPole-v1", options={"explore": "counts"}).learn(0).options
+    assert options["algo.optimizer"] == "rmsprop"
+    assert options["algo.epsilon"] == 1e-3

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import sys
 import tempfile
-import warnings
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -29,6 +28,7 @@ from slipstream.training.opening import Pending, finalize_plan, open_plan
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import summarize
 from slipstream.training.train import finish
+from slipstream.warning import warn
 
 MAY_CHANGE = (
     "algo.",
@@ -78,7 +78,7 @@ class Learning:
             raise ArgumentError(f"options: {forced[0]} needs workers, which run no step callback or VecEnv wrapper")
         self.here = needed or not (forced or can_copy_to_workers(self.env))
         if self.here and self.workers > 1 and self.env.parallel:
-            warnings.warn(SLOWER, stacklevel=4)
+            warn("speed", SLOWER)
         self.thread = CallingThread()
         called = Callbacks(own, [] if self.here else [Polled(callback, model) for callback in callbacks])
         self.segments = Segments(show, None, called, self.thread.make_local_actor if self.here else None)
@@ -108,7 +108,7 @@ class Learning:
         model = self.model
         frozen = tuple(sorted(model._frozen.names))
         if model._list_frozen() != frozen:
-            warnings.warn("requires_grad takes effect at the next call of learn, not during this one", stacklevel=5)
+            warn("option", "requires_grad takes effect at the next call of learn, not during this one")
         model._policy = None
         if not self.here:
             model.num_timesteps, self.env.copied = model.result.steps + model._offset, True
@@ -152,7 +152,7 @@ class Learning:
         changed = [key for key in fixed | model._fixed if fixed.get(key) != model._fixed.get(key)]
         if model.result is not None and (changed or model._was_edited()):
             what = ", ".join(changed) or "the weights"
-            warnings.warn(f"{what} changed, so learn has a fresh optimizer and replay buffer", stacklevel=5)
+            warn("option", f"{what} changed, so learn has a fresh optimizer and replay buffer")
             model._detach()
             settings, torso = self._build_settings(steps)
         model._fixed, ours = fixed, isinstance(self.env, DummyVecEnv)
@@ -166,7 +166,7 @@ class Learning:
             name = request.env
         if model.result is not None:
             if model.tensorboard_log and self.name and model.result.directory.name.rpartition("_")[0] != self.name:
-                warnings.warn(f"tb_log_name: this call continues the run {model.result.directory}", stacklevel=5)
+                warn("option", f"tb_log_name: this call continues the run {model.result.directory}")
             changes = {key: value for key, value in settings.items() if key not in fixed}
             objects.arguments.update(model.result.given.arguments)
             return Pending(self.segments.resume(model.result.directory, objects, changes))

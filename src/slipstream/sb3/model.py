@@ -8,7 +8,6 @@ import io
 import random
 import sys
 import tempfile
-import warnings
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -43,6 +42,7 @@ from slipstream.sb3.vec_env import DummyVecEnv, to_vec_env
 from slipstream.schedule import POINTS, sample_schedule
 from slipstream.training.callbacks import Progress
 from slipstream.training.session.result import Result
+from slipstream.warning import warn
 
 Schedule = float | Callable[[float], float]
 NEVER_CALLED = {"train", "collect_rollouts", "_setup_model", "_store_transition", "_sample_action", "_on_step"}
@@ -62,7 +62,7 @@ def _choose_device(name: str) -> Device:
     """Return the device of a script. As in Stable-Baselines3, the CPU takes CUDA's place on a machine without it."""
     name = name.lower()
     if name.startswith("cuda") and not any(gpu.startswith("cuda") for gpu in list_working_gpus()):
-        warnings.warn(f"device={name!r}: CUDA is not available, so the model uses the CPU", stacklevel=4)
+        warn("speed", f"device={name!r}: CUDA is not available, so the model uses the CPU")
         return Device("cpu")
     return Device("cpu" if name == "auto" else name)
 
@@ -117,6 +117,7 @@ class Model:
         self._last_obs: Any = None
         self._spaces: Any = None  # of a loaded model without an environment
         self._caveat = ""  # for the next `learn`
+        self._unread: set[str] = set()  # arguments and options of a loaded model that its file could not give
         if self.env is not None:
             self.set_random_seed(self.seed)
             self._make_config()  # an argument without an equivalent raises here
@@ -132,7 +133,9 @@ class Model:
             if "result" in vars(self) and value is not self.env:
                 self._detach()
         if vars(self).get("_progress") is not None and name in self._list_arguments():
-            warnings.warn(f"{name} takes effect at the next call of learn, not during this one", stacklevel=2)
+            warn("option", f"{name} takes effect at the next call of learn, not during this one")
+        if name in vars(self).get("_unread", ()):
+            self._unread = self._unread - {name}
         super().__setattr__(name, value)
 
     def __getattr__(self, name: str) -> Any:
@@ -343,8 +346,9 @@ class Model:
             raise ArgumentError("learn: the model has no environment; give env= to load, or call set_env")
         if (steps := int(total_timesteps)) < 0:
             raise ArgumentError(f"total_timesteps: {total_timesteps} is negative")
+        self._check_nothing_is_unread()
         if self._caveat:
-            warnings.warn(self._caveat, stacklevel=3)
+            warn("learning", self._caveat)
         if reset_num_timesteps:
             self.num_timesteps, self._episode_num, self._last_obs = 0, 0, None
             self.ep_info_buffer.clear()
@@ -358,6 +362,20 @@ class Model:
             )
             each_step.on_training_end()
         return self
+
+    def _check_nothing_is_unread(self) -> None:
+        """A default must not take the place of a loaded model's own value."""
+        lost = sorted(self._unread - self._get_user_options().keys())
+        if not lost:
+            return
+        name = lost[0]
+        example = f"custom_objects={{{name!r}: {False if name == 'use_sde' else '...'}}}"
+        if name not in self._list_arguments():
+            example = f"options={{{name!r}: ...}}"
+        raise ArgumentError(
+            f"learn: the loaded file's {', '.join(lost)} cannot be read without running code, or has no equivalent; "
+            f"give it to load, as in {example}"
+        )
 
     def snapshot(self, policy: Policy) -> Self:
         """The model with the policy of a moment of its training."""
@@ -432,6 +450,7 @@ class Model:
             for name in sorted(self._list_arguments() - {"env", "device"})
         }
         notes = {"model": type(self).__name__, "arguments": arguments, "num_timesteps": self.num_timesteps}
+        notes["unread"] = sorted(self._unread - self._get_user_options().keys())
         saving.write(self.trained, notes | {"_total_timesteps": self._total_timesteps}, path)
 
     @classmethod
@@ -461,7 +480,8 @@ class Model:
             raise ArgumentError(f"{file} holds a policy of {saved.options['algorithm']}, not of {cls.__name__}")
         given = {name: value for name, value in (custom_objects or {}).items() if name in names} | kwargs
         with explain_read_errors(f"{file}: not a valid model"):
-            arguments, stored = saving.read_arguments(saved, names, given), saving.read_spaces(saved)
+            arguments, unread = saving.read_arguments(saved, names, given)
+            stored = saving.read_spaces(saved)
         made = cls(**arguments | {"env": None, "device": device})
         counts = saved.notes.get(saving.NOTE) or saved.notes.get(sb3_zip.NOTE, {})
         made.num_timesteps, made._total_timesteps = (
@@ -469,6 +489,7 @@ class Model:
             counts.get("_total_timesteps", 0),
         )
         made._spaces, made._pretrained = stored, True
+        made._unread = unread
         if env is not None:
             made.set_env(env)
         made.set_random_seed(given.get("seed"))

@@ -72,13 +72,17 @@ class PolicyView(str):
         import torch
 
         from slipstream.nets.torch_defaults import use_float32
+        from slipstream.sb3.masked_policy import MaskedPolicy
 
         run, env = policy.run, policy.description
         if self._mirror is None:
             package = importlib.import_module(PACKAGES.get(run.algorithm, f"{original.PACKAGE}.{run.algorithm}"))
-            if type(self.model)._masks and is_installed("sb3_contrib"):
+            has_masks = type(self.model)._masks
+            if has_masks and is_installed("sb3_contrib"):
                 package = importlib.import_module("sb3_contrib.ppo_mask")
             kind = package.MultiInputPolicy if hasattr(env.observation_space, "spaces") else package.MlpPolicy
+            if has_masks and not is_installed("sb3_contrib"):
+                kind = type(kind.__name__, (MaskedPolicy, kind), {})
             widths = {"pi": list(run.net.hidden)} | {key: list(run.net.critic_widths) for key in ("vf", "qf")}
             activation = next(name for name, ours in sb3_zip.ACTIVATIONS.items() if ours == run.net.activation)
             kwargs = {

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import warnings
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +11,7 @@ import numpy as np
 from slipstream.assembly.fine_tuning import sb3_zip
 from slipstream.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.config.files import write_file
-from slipstream.config.values import Json, flatten_options
+from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.envs.description import Description, space_from_dict
 from slipstream.envs.external import StandIn
 from slipstream.nets import policy_file
@@ -20,11 +19,14 @@ from slipstream.nets.policy_file import SUFFIX, PolicyFile
 from slipstream.nets.policy_limits import BASE_ALLOWANCE, LAYER_OVERHEAD, MAX_RATIO
 from slipstream.policies.policy import Policy
 from slipstream.schedule import sample_schedule, scheduled
+from slipstream.warning import warn
 
 NOTE = "slipstream.sb3"
 OF_NETWORK = ("net.", "normalize_", "observation_", "unit_", "algo.critics", "algo.quantiles", "algo.dueling")
 UNSAVED = "<not saved>"
-SDE = {"use_sde": False, "sde_sample_freq": -1, "use_sde_at_warmup": False}
+SDE = ("use_sde", "sde_sample_freq", "use_sde_at_warmup")
+OPTIMIZER_OPTIONS = {"optimizer_class": "algo.optimizer", "optimizer_kwargs": "algo.epsilon"}  # the nearest ones
+OF_MACHINE = ("backend", "device", "cluster", "watch.")  # options that do not change what is learned
 SCALE = 10**6  # of progress, as steps
 
 
@@ -74,7 +76,7 @@ def write(policy: Policy, notes: Json, path: str | os.PathLike[str]) -> None:
     """Write the policy file, and a copy under the name that the script expects, unless a foreign file has that name."""
     file, given = policy.save(get_policy_path(path), {NOTE: notes}), _get_zip_path(path)
     if given.exists() and given.stat().st_size and not policy_file.is_marked(given):
-        warnings.warn(f"save: {given} is not Slipstream's, and is kept; load takes the newer {file}", stacklevel=3)
+        warn("option", f"save: {given} is not Slipstream's, and is kept; load takes the newer {file}")
     elif given != file:
         write_file(given, file.read_bytes())
 
@@ -97,38 +99,37 @@ def read(file: Path) -> PolicyFile:
     return saved
 
 
-def read_arguments(saved: PolicyFile, names: set[str], given: Json) -> Json:
-    """The constructor's arguments `names`, as far as the file has them, under the `given` ones."""
+def read_arguments(saved: PolicyFile, names: set[str], given: Json) -> tuple[Json, set[str]]:
+    """Return the constructor's arguments `names`, as far as the file has them, under the `given` ones.
+
+    Also return the arguments and the options that training would need, but neither has.
+    """
     if notes := saved.notes.get(NOTE):
-        arguments = notes["arguments"] | {
-            "options": _select_numeric_options(
-                flatten_options(notes["arguments"].get("options") or {}), _select_network_options(saved)
-            )
-        }
+        stored = flatten_options(notes["arguments"].get("options") or {})
+        options = _select_harmless_options(stored) | _select_network_options(saved)
+        arguments = notes["arguments"] | {"options": options}
         unread = [name for name, value in arguments.items() if value == UNSAVED]
+        unread += [name for name in stored if name not in options and not name.startswith(OF_MACHINE)]
+        unread += notes.get("unread", ())
+        if given.get("options"):
+            given = given | {"options": options | flatten_options(nest_options(given["options"]))}
     elif sb3_zip.NOTE in saved.notes:
         arguments = saved.notes[sb3_zip.NOTE] | {"options": None, "optimize_memory_usage": False}
         if str(arguments.get("ent_coef")).startswith("auto"):  # the file has its current value
             arguments["ent_coef"] = "auto"
-        unread = [
-            *saved.notes.get("unread", ()),
-            *(name for name, plain in SDE.items() if arguments.get(name, plain) != plain),
-        ]
+        unread = [name for name in saved.notes.get("unread", ()) if name in names | OPTIMIZER_OPTIONS.keys()]
+        unread = [OPTIMIZER_OPTIONS.get(name, name) for name in unread]
+        if arguments.get("use_sde"):
+            unread.append("use_sde")
     else:
         arguments, unread = {"policy": "CnnPolicy" if saved.options["net"]["torso"] == "nature" else None}, []
         arguments["options"] = _select_network_options(saved)
-    if lost := [name for name in unread if name not in given]:
-        warnings.warn(
-            f"load: {', '.join(lost)} of the file cannot be read without running its code, or has no equivalent; "
-            "further training uses the default, unless custom_objects gives a value",
-            stacklevel=3,
-        )
-    kept = names - {*unread, "tensorboard_log"}
+    kept = names - {*unread, *SDE, "tensorboard_log"}
     arguments = {name: _restore_value(value) for name, value in arguments.items() if name in kept}
     _check_widths(arguments.get("policy_kwargs"), saved)
     if "policy_kwargs" in given and sb3_zip.AS_ORIGINAL in (arguments.get("policy_kwargs") or {}):
         given = given | {"policy_kwargs": arguments["policy_kwargs"] | given["policy_kwargs"]}
-    return arguments | given
+    return arguments | given, set(map(str, unread)) - given.keys()
 
 
 def _check_widths(value: object, saved: PolicyFile) -> None:
@@ -145,12 +146,13 @@ def _check_widths(value: object, saved: PolicyFile) -> None:
         raise ValueError("its policy_kwargs state a larger network than its weights")
 
 
-def _select_numeric_options(options: Json, network: Json) -> Json:
-    """The network's options and those that are numbers; a text might name code, a file or an address."""
-    kept = {name: value for name, value in options.items() if isinstance(value, int | float)} | network
-    if dropped := sorted(set(options) - set(kept)):
-        warnings.warn(f"load: give {', '.join(dropped)} again in options=; a file sets only numbers", stacklevel=4)
-    return kept
+def _select_harmless_options(options: Json) -> Json:
+    """Select the numbers, and the algorithm's choices; another text might name code, a file or an address."""
+    return {
+        name: value
+        for name, value in options.items()
+        if isinstance(value, int | float | None) or (name.startswith("algo.") and str(value).isidentifier())
+    }
 
 
 def _select_network_options(found: PolicyFile) -> Json:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import pickle
 import time
-import warnings
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
@@ -26,6 +25,7 @@ from slipstream.envs.families.gym import EnvFactory
 from slipstream.envs.running_statistics import OBSERVATION_STATISTICS, REWARD_STATISTICS
 from slipstream.errors import ArgumentError
 from slipstream.sb3 import original
+from slipstream.warning import warn
 
 Factory = Callable[[], gym.Env[Any, Any]]
 Indices = int | Iterable[int] | None
@@ -80,7 +80,7 @@ class DummyVecEnv:
 
     def _expose(self) -> None:
         if self.private and self.copied:
-            warnings.warn("the last learn stepped copies of these environments; later calls step them", stacklevel=4)
+            warn("option", "the last learn stepped copies of these environments; later calls step them")
         self.private = False
 
     @cached_property

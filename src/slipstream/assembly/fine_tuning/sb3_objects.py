@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 import numpy as np
@@ -72,6 +73,17 @@ def _read_leaf_space(call: Call) -> Space:
     if call.name == "Discrete":
         return spaces.Discrete(int(counts))
     return spaces.MultiDiscrete(counts) if call.name == "MultiDiscrete" else spaces.MultiBinary(counts.tolist())
+
+
+def is_last_observation_outside(data: Json) -> bool:
+    """Tell whether a model's last observation is outside its Box, though the environment's own one is inside."""
+    with suppress(*UNREADABLE):
+        space = read_space(data["observation_space"])
+        if isinstance(space, spaces.Box):
+            both = (_read_array(_parse_entry(data[name])) for name in ("_last_obs", "_last_original_obs"))
+            seen, original = (((obs >= space.low) & (obs <= space.high)).all() for obs in both)
+            return bool(original and not seen)
+    return False
 
 
 def read_hyperparameters(data: Json) -> Iterator[tuple[str, Any]]:

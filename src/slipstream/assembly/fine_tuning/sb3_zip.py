@@ -23,6 +23,7 @@ from slipstream.store.checkpoint import Arrays
 
 NOTE = "stable_baselines3"  # the key of its plain hyperparameters among a policy's notes
 MAX_EXPANSION = 20  # by which a zip may expand; weights hardly compress
+PICKLE_HEAD_BYTES = 200  # in which a pickle names its class
 ALGORITHMS = {  # by an attribute that only this one saves
     "top_quantiles_to_drop_per_net": "tqc",
     "policy_delay": "td3",
@@ -65,6 +66,15 @@ def read(path: Path) -> PolicyFile:
             both = (sb3_objects.read_space(data[name]) for name in ("observation_space", "action_space"))
             notes["spaces"] = [space_to_dict(space) for space in both]
         return _convert_model(data, theirs, variables, notes)
+
+
+def find_normalization_file(path: Path) -> Path | None:
+    """Find a pickle of `VecNormalize` beside a zip, or in the folder below in which the RL Zoo keeps it."""
+    for file in (*path.parent.glob("*.pkl"), *(path.parent / path.stem).glob("*.pkl")):
+        with suppress(OSError), file.open("rb") as stream:
+            if b"vec_env.vec_normalize" in stream.read(PICKLE_HEAD_BYTES):
+                return file
+    return None
 
 
 def _parse_class_name(text: object) -> str:
@@ -137,9 +147,10 @@ def _convert_model(data: Json, theirs: Arrays, variables: Arrays, notes: Json) -
         else False,
         "images in a Dict, or in an MLP": (extractor or images) and not cnn,
     }
+    # An off-policy model has that attribute in any case.
+    is_normalized = data.get("_last_original_obs") if on_policy else sb3_objects.is_last_observation_outside(data)
     lacking = other_network | {
-        # an off-policy model has this attribute in any case
-        "VecNormalize, whose statistics are in a pickle beside it": on_policy and data.get("_last_original_obs"),
+        "VecNormalize, whose statistics are in a pickle beside it": is_normalized,
         "state-dependent exploration (use_sde)": data.get("use_sde"),
     }
     if on_policy and given.get("squash_output"):

@@ -33,6 +33,11 @@ def read(name: str, directory: Path | None = None) -> PolicyFile:
     if path.is_file() and path.suffix == ".zip" and not policy_file.is_marked(path):
         if what := (file := sb3_zip.read(path)).notes["lacking"]:
             raise ConfigError(f"init: {path} cannot be imported, as it has {what}; `load` of slipstream.sb3 takes it")
+        if file.options["algorithm"] not in ("ppo", "a3c") and (pickle := sb3_zip.find_normalization_file(path)):
+            raise ConfigError(
+                f"init: {path} may need the statistics of VecNormalize in {pickle}; `load` of slipstream.sb3 takes "
+                "such a model. If it was trained without them, move the zip to another folder"
+            )
         return file
     try:
         file = policy_file.read(path) if policy_file.is_policy_file(path) else _read_run_policy(path)
