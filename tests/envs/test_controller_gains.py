@@ -62,7 +62,7 @@ def find(controller: Any, env: object = None, actions: spaces.Space | None = Non
     errors = np.random.default_rng(0).normal(size=(200, 2)).astype(np.float32)
     decoder = make_action_decoder(actions or spaces.Box(-50, 50, (1,)))
     episodes = [[Situation(obs, env=env) for obs in episode] for episode in np.split(errors, 4)]
-    return {each.name: each for each in find_gains(controller, decoder, episodes, 1e-5)}
+    return {each.name: each for each in find_gains(controller, decoder, episodes, 1e-5).kept}
 
 
 class Autopilot:
@@ -191,3 +191,21 @@ def test_of_many_gains_the_strongest_are_kept() -> None:
             return sum(self.gains.values()) * float(obs[0])
 
     assert list(find(Many)) == [f"gains.loop_{number}" for number in range(61 - MAX_GAINS, 61)]
+    episodes = [[Situation(obs) for obs in np.random.default_rng(0).normal(size=(20, 1))]]
+    gains = find_gains(Many, make_action_decoder(spaces.Box(-50, 50, (1,))), episodes, 1e-5)
+    assert gains.left_out == [f"gains.loop_{number}" for number in range(1, 61 - MAX_GAINS)]
+    assert "at most 40 numbers" in gains.describe_limit()
+
+
+@pytest.mark.parametrize("member", [float, lambda number: SimpleNamespace(value=number)])
+def test_gains_are_found_after_many_other_members(member: Any) -> None:
+    class Large:
+        def __init__(self) -> None:
+            vars(self).update({f"a_{number}": member(number) for number in range(300)})
+            self.kp = 0.3
+            self.inner = {f"a_{number}": 1.0 for number in range(300)} | {"kd": 0.1}
+
+        def __call__(self, obs: np.ndarray) -> float:
+            return self.kp * float(obs[0]) + self.inner["kd"] * float(obs[1])
+
+    assert list(find(Large)) == ["kp", "inner.kd"]

@@ -19,7 +19,8 @@ from slipstream.envs.episode_context import EpisodeEnvironment
 from slipstream.errors import ConfigError, format_one_line
 
 MAX_LISTED_DEPTH, MAX_LISTED_MEMBERS = 4, 100
-MAX_SEARCHED_OBJECTS = 200
+MAX_STORED_MEMBERS = 5_000  # of one object or container; more are data
+MAX_SEARCHED_MEMBERS = 20_000  # of a whole controller
 USUAL_SETTINGS = ("dt", "sample_time", "time_step", "setpoint", "seed")  # numbers that nobody would tune
 SEQUENCES = list, tuple, np.ndarray
 MISSING = object()
@@ -225,12 +226,15 @@ def list_stored_numbers(instance: object) -> dict[str, Any]:
     numbers = {}
     waiting = collections.deque[tuple[object, tuple[str, ...]]]((root, ()) for root in _list_roots(instance))
     seen: set[int] = set()
-    while waiting and len(seen) < MAX_SEARCHED_OBJECTS:
+    searched = 0
+    while waiting and searched < MAX_SEARCHED_MEMBERS:
         holder, path = waiting.popleft()
         if id(holder) in seen:
             continue
         seen.add(id(holder))
-        for name in _list_stored_names(holder)[:MAX_LISTED_MEMBERS]:
+        names = _list_stored_names(holder)[:MAX_STORED_MEMBERS]
+        searched += len(names)
+        for name in names:
             member = _read_member(holder, name)
             if is_numeric(member):
                 numbers[".".join((*path, name))] = member
@@ -255,7 +259,11 @@ def _walk_members(holder: object, depth: int, hidden_prefix: str) -> Iterator[tu
     names = dir(holder)
     if isinstance(holder, dict | list | tuple):
         names = list(map(str, holder if isinstance(holder, dict) else range(len(holder))))
-    for name in [name for name in names if not name.startswith(hidden_prefix)][:MAX_LISTED_MEMBERS]:
+    stored = holder if isinstance(holder, dict) else getattr(holder, "__dict__", {})
+    visible = [name for name in names if not name.startswith(hidden_prefix)][:MAX_STORED_MEMBERS]
+    for index, name in enumerate(visible):
+        if index >= MAX_LISTED_MEMBERS and name not in stored:  # the properties of a large object may never end
+            continue
         member = _read_member(holder, name)
         if is_numeric(member):
             yield name, member

@@ -27,6 +27,7 @@ from slipstream.rollout import Array
 from slipstream.training.features.residual.tuning import make_parameter
 
 MAX_GAINS = 40  # numbers in all; a search for more would not get anywhere in its part of a budget
+MAX_NAMED = 5  # in a message
 MIN_STEPS, MAX_STEPS = 4, 300  # of one replay of the episodes
 REPLAYS_SECONDS = 2.0  # of all replays, as far as the least steps allow
 LARGE_CHANGE, SMALL_CHANGE = 1.35, 1.002  # factors of a value, for the size of its effect and for its form
@@ -34,6 +35,24 @@ HUGE_CHANGES, MOSTLY = (1e3, 1e5), 0.9
 EQUAL_CHANGES, MAX_OTHER_CHANGES = 0.02, 0.02  # the tolerance of a limit's effect, and the fraction that may differ
 STEP_FACTORS = 0.2, 2.0
 ROUND_DIGITS = 2  # a value with no more may equal one of the simulator's by chance
+
+
+@dataclasses.dataclass(frozen=True)
+class Gains:
+    """The gains to tune, and the names of those that `MAX_GAINS` leaves out."""
+
+    kept: list[Parameter]
+    left_out: list[str]
+
+    def describe_limit(self) -> str:
+        """Say which gains are left out, and how to tune them."""
+        names = ", ".join(self.left_out[:MAX_NAMED])
+        if len(self.left_out) > MAX_NAMED:
+            names += f" and {len(self.left_out) - MAX_NAMED} more"
+        return (
+            f"tune: without names, at most {MAX_GAINS} numbers are tuned, those that move the actions most. That "
+            f"leaves out {names}; to tune others, name them in tune"
+        )
 
 
 class _Replays:
@@ -56,7 +75,7 @@ class _Replays:
 
 def find_gains(
     controller: Any, decoder: Actions, episodes: Sequence[Sequence[Situation]], action_seconds: float
-) -> list[Parameter]:
+) -> Gains:
     """Return the gains that move the actions in the recorded `episodes`.
 
     The search gets smaller steps in the more sensitive ones.
@@ -64,28 +83,34 @@ def find_gains(
     Raises:
         ConfigError: the controller fails with its own values.
     """
-    candidates = _list_candidates(controller, decoder, episodes[0][0])
+    candidates, too_large = _list_candidates(controller, decoder, episodes[0][0])
     if not candidates:
-        return []
+        return Gains([], too_large)
     affordable = REPLAYS_SECONDS / max(action_seconds, 1e-9) / (2 + sum(map(_count_replays, candidates)))
     replays = _Replays(controller, decoder, episodes, int(np.clip(affordable, MIN_STEPS, MAX_STEPS)))
     usual = replays.replay()
     final = list_stored_numbers(replays.each[0].function)
     if not np.array_equal(usual, replays.replay()):  # any number would seem to have an effect
-        return []
+        return Gains([], [])
     effects = {}
     for each in candidates:
         is_state = each.name in final and not np.allclose(np.ravel(final[each.name]), each.start, 1e-6, 0)
         with suppress(ConfigError):  # it cannot be set, or the controller refuses another value
             effects[each.name] = 0.0 if is_state else _measure_effect(replays, usual, each)
-    gains = _keep_strongest([each for each in candidates if effects.get(each.name)], effects)
+    effective = [each for each in candidates if effects.get(each.name)]
+    gains = _keep_strongest(effective, effects)
+    weaker = [each.name for each in effective if each not in gains]
     typical = np.median([effects[each.name] for each in gains] or 1.0)
     factors = (np.clip(np.sqrt(typical / effects[each.name]), *STEP_FACTORS) for each in gains)
-    return [replace(each, step_factor=float(f"{factor:.1g}")) for each, factor in zip(gains, factors, strict=True)]
+    kept = [replace(each, step_factor=float(f"{factor:.1g}")) for each, factor in zip(gains, factors, strict=True)]
+    return Gains(kept, too_large + weaker)
 
 
-def _list_candidates(controller: Any, decoder: Actions, situation: Situation) -> list[Parameter]:
-    """List those whose names are of gains, and whose tuned values would act alike once they are typed in."""
+def _list_candidates(controller: Any, decoder: Actions, situation: Situation) -> tuple[list[Parameter], list[str]]:
+    """List those whose names are of gains, and whose tuned values would act alike once they are typed in.
+
+    Also name the arrays of gains that alone exceed the limit.
+    """
 
     def make(values: Mapping[str, object], constants: Collection[str] = ()) -> object:
         return ControlledEpisode(controller, decoder, parameters=values, constants=constants).begin(situation)
@@ -95,10 +120,13 @@ def _list_candidates(controller: Any, decoder: Actions, situation: Situation) ->
     values = attributes | arguments
     of_simulator = _list_simulator_numbers(situation.env)
     candidates = []
+    too_large = []
     derived: set[str] = set()  # the attributes that follow from a tuned argument
     for name in sorted(select_gain_names(values), key=lambda name: name not in arguments):
-        is_usable = name not in derived and 0 < np.count_nonzero(values[name]) <= MAX_GAINS
-        if not is_usable or _is_of_simulator(name, values[name], of_simulator):
+        if name in derived or not np.any(values[name]) or _is_of_simulator(name, values[name], of_simulator):
+            continue
+        if np.count_nonzero(values[name]) > MAX_GAINS:
+            too_large.append(name)
             continue
         parameter = make_parameter(name, Found(values[name], is_float=True), None)
         probe = _scale_value(parameter, SMALL_CHANGE)
@@ -114,7 +142,7 @@ def _list_candidates(controller: Any, decoder: Actions, situation: Situation) ->
                 setting = choose_setting(make, name, probe, is_factory(controller))
             if setting is not Setting.IMPOSSIBLE:
                 candidates.append(replace(parameter, is_class_constant=setting is Setting.AS_CLASS_CONSTANT))
-    return candidates
+    return candidates, too_large
 
 
 def _list_simulator_numbers(env: object) -> list[tuple[str, Any]]:
