@@ -40,7 +40,7 @@ from slipstream.planning.timeline import allot_preparations
 from slipstream.policies.corrected import find_base
 from slipstream.rollout import Array, Environment
 from slipstream.training.features.residual.errors import describe_error_features, find_error_features
-from slipstream.training.features.residual.gains import find_gains
+from slipstream.training.features.residual.gains import Gains, find_gains
 from slipstream.training.features.residual.own_steps import OwnSteps
 from slipstream.training.features.residual.tuning import examine_parameters
 from slipstream.verdict.episode import PlayedEpisode, list_returns
@@ -184,7 +184,8 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
     first_episode = own[0].length if own else len(steps_played)
     sample = take_sample(controller, described.decoder, steps_played, first_episode, facts.action_seconds)
     if run.finds_gains and not (run.tune or run.exclusive):
-        parameters = _list_gains(run, controller, described.decoder, recording.list_episodes(), facts)
+        parameters, of_limit = _list_gains(run, controller, described.decoder, recording.list_episodes(), facts)
+        warnings += of_limit
     lengths = [episode.length for episode in own if not (episode.error or episode.cut)]
     lockstep = max(lengths, default=len(recording.actions)) if len(set(lengths)) < 2 else 0
     base = replace(base, returns=tuple(list_returns(own)), sample=astuple(sample), parameters=parameters)
@@ -199,23 +200,28 @@ def calibrate(run: Run, objects: UserObjects, env: Environment, facts: Facts) ->
 
 def _list_gains(
     run: Run, controller: Controller, decoder: Actions, episodes: list[list[Situation]], facts: Facts
-) -> tuple[str, ...]:
-    """Return `Residual.parameters`. A whole configuration keeps its own, and a search that nobody asked for may fail.
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return `Residual.parameters`, and a warning if gains are left out.
+
+    A whole configuration keeps its own, and a search that nobody asked for may fail.
 
     Raises:
         ConfigError: the user has asked for gains, and there are none.
     """
     if run.residual.parameters:
-        return run.residual.parameters
-    gains = []
+        return run.residual.parameters, ()
+    gains = Gains([], [])
     with suppress(*USER_ERRORS):
         gains = find_gains(controller, decoder, episodes, facts.action_seconds)
-    if not (gains or run.residual.races_gains):
+    if not (gains.kept or run.residual.races_gains):
+        if gains.left_out:
+            raise ConfigError(gains.describe_limit())
         raise ConfigError(
             f"tune: no number of {name_controller(controller)} is clearly a gain that changes its actions; name the "
             "numbers to tune, as in --tune kp=0.1:20 ki"
         )
-    return tuple(each.to_text() for each in gains)
+    warnings = (gains.describe_limit(),) if gains.left_out else ()
+    return tuple(each.to_text() for each in gains.kept), warnings
 
 
 def _play_seed(
