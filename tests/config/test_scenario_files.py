@@ -221,8 +221,7 @@ def test_every_form_of_a_table_gives_the_same_scenarios_or_names_the_cell(tmp_pa
         ("name,hours\na,1\n# 2,4\n# a note\n", [1], r"line 3 .* as a comment"),
         ("name,hours\na,1\nname,hours\nb,4\n", [1, 4], "^$"),
         ("name,hours\na,1\n,\nb,4\n,\n", [1, 4], "^$"),
-        ("b,4\nname,hours\na,1\n", [1], "line 1 .* the header is line 2"),
-        (",hours\nnorth,1\n", [1], "'north' in line 2 reaches no scenario"),
+        (",hours\n7,1\n2,4\n", [1, 4], "7 in line 2 reaches no scenario"),
         (",hours\n0,1\n1,4\n", [1, 4], "^$"),
         ("name;hours\na;1,250\nb;0,5\n", [1.25, 0.5], "^$"),
         ('"name","hours"\n"a","12"\n', [12], "^$"),
@@ -234,6 +233,28 @@ def test_no_row_or_cell_of_a_file_is_lost_in_silence(text: str, options: list, m
     found, said = read_with_messages(tmp_path / "table.csv")
     assert [each["options"] for each in found["train"]] == describe_types([{"hours": each} for each in options])
     assert re.search(message, said), said
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("b,4\nname,hours\na,1\n", "line 1 .* above the header in line 2"),
+        (",hours\nnorth,1\n", "'north' in line 2 reaches no scenario"),
+        ("name,hours,\na,1,5\nb,2,7\n", "5 in line 2 reaches no scenario"),
+        ("name,hours\na,1\nb,2\nSource: meters,\n", "line 4 .* may be a note"),
+    ],
+)
+def test_a_row_or_a_cell_in_doubt_is_refused(text: str, message: str, tmp_path: Path) -> None:
+    (tmp_path / "table.csv").write_text(text)
+    with pytest.raises(ss.ConfigError, match=message):
+        normalize_scenarios(tmp_path / "table.csv")
+
+
+def test_a_decimal_number_as_a_text_is_refused_unless_it_is_a_category() -> None:
+    frame = pytest.importorskip("pandas").DataFrame({"load": ["0,5", "1,5"]})
+    with pytest.raises(ss.ConfigError, match="row 0: '0,5' in load is a text"):
+        normalize_scenarios(frame)
+    assert read_with_messages(frame.astype("category"))[0] is not None
 
 
 def test_the_index_and_the_dtypes_of_a_data_frame() -> None:
@@ -254,9 +275,9 @@ def test_the_index_and_the_dtypes_of_a_data_frame() -> None:
     assert "several levels" in read_with_messages(frame.groupby("week").agg(["min", "max"]))[1]
 
 
-def test_a_misspelt_group_gets_a_warning(tmp_path: Path) -> None:
+def test_a_misspelt_group_is_refused(tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("name,env_kwarg.size\na,1\nb,7\n")
-    with pytest.warns(UserWarning, match="Did you mean env_kwargs.size"):
+    with pytest.raises(ss.ConfigError, match=r"Did you mean env_kwargs\.size"):
         normalize_scenarios(tmp_path / "a.csv")
 
 

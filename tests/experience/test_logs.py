@@ -132,6 +132,7 @@ def test_the_rows_that_are_left_out_are_named(tmp_path: Path) -> None:
     with pytest.warns(UserWarning, match=r"2 rows are left out.*line 3 \('offline'\)"):
         steps = read(tmp_path, f"{HEADER}\n1,2,0,0\noffline\n3,4,0,0\nTotal,6,0,0".encode())
     assert steps.obs[:, 1].tolist() == [2, 4]
+    assert steps.ends.tolist() == [True, True]
 
 
 def test_a_log_may_have_spaces_between_its_cells(tmp_path: Path) -> None:

@@ -66,6 +66,12 @@ def _select_rows(table: Table, file: CsvFile) -> list[Record]:
         else:
             rows.append((line, [cell.strip() for cell in file.fit_row(line, cells)]))
     for line, cells in left_out:
+        is_title = line < file.header_line and not cells[0].startswith("# ")
+        if is_title and len(list_filled(cells)) >= len(file.header):
+            raise ConfigError(
+                f"line {line} ({abbreviate_value(', '.join(cells))}) may be the header or a scenario, as well as a "
+                f"title above the header in line {file.header_line}; delete it, or begin it with '# '"
+            )
         if len(list_filled(cells)) >= min(2, len(file.header)):
             kind = "a comment" if line > file.header_line else f"a title, since the header is line {file.header_line}"
             table.note_doubt(kind, f"line {line} ({abbreviate_value(', '.join(cells))}) is left out as {kind}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import re
 from typing import Any
 
 import numpy as np
@@ -11,6 +12,7 @@ from slipstream.config.scenario_csv import spells_value
 from slipstream.config.scenario_tables import TEXT_COLUMNS, UNNAMED, Row, Table
 
 MAX_EXACT_INTEGER = 2**53  # of a float
+DECIMAL = re.compile(r"[-+]?\d+[.,]\d+")
 REMEDY = "name an index with rename_axis('week'), or drop it with reset_index(drop=True)"
 
 
@@ -43,7 +45,8 @@ def _list_index_levels(frame: Any) -> list[Any]:
 def _read_column(table: Table, index: int, column: Any) -> list[object]:
     import pandas
 
-    if isinstance(column.dtype, pandas.CategoricalDtype):
+    is_categorical = isinstance(column.dtype, pandas.CategoricalDtype)
+    if is_categorical:
         column = column.astype(object).where(column.notna(), None)
     missing = column.isna().tolist()
     is_text = table.columns[index].lower() in TEXT_COLUMNS
@@ -58,6 +61,11 @@ def _read_column(table: Table, index: int, column: Any) -> list[object]:
     texts = [(number, value) for number, value in enumerate(values) if isinstance(value, str)]
     table.marked_texts.update((index, text) for _, text in texts)
     for number, text in texts:
+        if DECIMAL.fullmatch(text) and not is_categorical:
+            raise table.make_error(
+                f"row {number}: {text!r} in {table.columns[index]} is a text; convert its column, as with "
+                "pandas.to_numeric or read_csv(decimal=','), or mark it as labels with astype('category')"
+            )
         if spells_value(text.replace(",", ".")):
             table.note_doubt(
                 ("text", index),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import sys
-import warnings
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -13,6 +12,7 @@ import numpy as np
 from slipstream.config.summary_rows import SUMMARIES, find_last_word, find_total_rows
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, abbreviate_value, nearest
+from slipstream.warning import warn
 
 OWN_COLUMNS = ("name", "seed", "split")
 GROUPS = ("options", "env_kwargs")
@@ -61,16 +61,16 @@ def convert_table(table: Table) -> object:
     places = _assign_columns(table, rows)
     for index in places:
         _refuse_text_among_numbers(table, rows, index)
-    _note_footer(table, rows)
     by_split: dict[str, list[Json]] = {}
     for row in rows:
         scenario = _convert_row(table, row, places)
         by_split.setdefault(str(scenario.pop("split", "")).strip().lower(), []).append(scenario)
     if "" in by_split and len(by_split) > 1:
         raise table.make_error(f"the row {by_split[''][0]} has no split, though others have one")
+    _refuse_footer(table, rows)
     for first, *others in table.doubts.values():
         more = f" (and {len(others):,} more like it)" if others else ""
-        warnings.warn(f"scenarios: {table.source}: {first}{more}", stacklevel=1)
+        warn("option", f"scenarios: {table.source}: {first}{more}")
     return by_split.get("", by_split or [])
 
 
@@ -92,11 +92,11 @@ def _select_scenario_rows(table: Table) -> list[Row]:
     return [row for index, row in enumerate(rows) if index not in totals]
 
 
-def _note_footer(table: Table, rows: Sequence[Row]) -> None:
+def _refuse_footer(table: Table, rows: Sequence[Row]) -> None:
     filled = [[cell for cell in row.cells if cell is not None] for row in rows]
     if len(rows) > 1 and len(filled[-1]) == 1 < min(map(len, filled[:-1])) and isinstance(filled[-1][0], str):
         label = f"{rows[-1].place} ({abbreviate_value(filled[-1][0])})"
-        table.note_doubt("footer", f"{label} is played with the environment's defaults; delete it if it is a note")
+        raise table.make_error(f"{label} may be a note; delete it, or move it up if it is a scenario")
 
 
 def _find_label(table: Table, row: Row) -> str:
@@ -114,7 +114,7 @@ def _assign_columns(table: Table, rows: Sequence[Row]) -> dict[int, tuple[str, s
     indices: dict[tuple[str, str], int] = {}
     for index, column in enumerate(table.columns):
         if UNNAMED.fullmatch(column):
-            _note_unnamed_column(table, rows, index)
+            _check_unnamed_column(table, rows, index)
             continue
         group, dot, key = column.partition(".")
         if not dot and group.lower() in OWN_COLUMNS:
@@ -125,20 +125,28 @@ def _assign_columns(table: Table, rows: Sequence[Row]) -> dict[int, tuple[str, s
             place = "options", column
             similar = nearest(group, GROUPS, 1, GROUP_SIMILARITY)
             if dot and similar:
-                table.note_doubt(index, f"the column {column} is an option of reset. Did you mean {similar[0]}.{key}?")
+                raise table.make_error(
+                    f"the column {column} has an unknown prefix. Did you mean {similar[0]}.{key}? "
+                    f"An option of reset with that name is options.{column}"
+                )
         if place in indices:
             raise table.make_error(f"the columns {table.columns[indices[place]]!r} and {column!r} mean the same")
         indices[place] = index
     return {index: place for place, index in indices.items()}
 
 
-def _note_unnamed_column(table: Table, rows: Sequence[Row], index: int) -> None:
+def _check_unnamed_column(table: Table, rows: Sequence[Row], index: int) -> None:
     filled = [row for row in rows if row.cells[index] is not None]
     values = [row.cells[index] for row in filled]
     counts_rows = any(list(map(str, values)) == list(map(str, range(first, first + len(rows)))) for first in (0, 1))
-    if filled and not counts_rows:
-        example = f"{abbreviate_value(values[0])} in {filled[0].place}"
-        table.note_doubt(index, f"{example} reaches no scenario, as its column has no name; {table.remedy}")
+    if not filled or counts_rows:
+        return
+    example = f"{abbreviate_value(values[0])} in {filled[0].place}"
+    message = f"{example} reaches no scenario, as its column has no name; {table.remedy}"
+    is_index = index == 0 and len(filled) == len(rows) and all(str(value).isdecimal() for value in values)
+    if not is_index:  # pandas keeps the numbers of the rows that it selects or shuffles
+        raise table.make_error(message)
+    table.note_doubt(index, message)
 
 
 def _refuse_text_among_numbers(table: Table, rows: Sequence[Row], index: int) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -17,14 +16,12 @@ from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.experience.logs.column_names import ExpectedColumns
 from slipstream.experience.logs.row_selection import WORDS, RowSelection
 from slipstream.rollout import Array
+from slipstream.warning import warn
 
 MAX_BYTES = 512 * 2**20
 CHUNK_ROWS = 200  # more rows at once keep the garbage collector busy
 MIN_ROWS_OF_CLEAR_SUM = 10  # in a shorter log, the last step may be the sum of the others by chance
-
-
-class LeftOutWarning(UserWarning):
-    """Rows of a log are no steps."""
+LEFT_OUT = "left out as a note or a total"
 
 
 def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array], Array]:
@@ -52,6 +49,9 @@ def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array
     numbers = np.stack([columns[name] for name in needed], -1)
     totals = find_total_rows(numbers, labelled, lambda row: f"line {lines[row]:,}")
     _warn_of_left_out(file, selection.left_out | {lines[row]: labelled[row] for row in totals})
+    if selection.left_out and "step" not in columns:  # a note such as "offline" may stand for steps that are missing
+        before = lines.searchsorted(list(selection.left_out)) - 1
+        columns.setdefault("truncated", np.zeros(len(lines)))[before] = 1
     return {name: np.delete(column, totals) for name, column in columns.items()}, np.delete(lines, totals)
 
 
@@ -71,8 +71,8 @@ def _warn_of_left_out(file: Path, left_out: dict[int, str]) -> None:
     if left_out:
         line, cell = min(left_out.items())
         count = "1 row is" if len(left_out) == 1 else f"{len(left_out):,} rows are"
-        message = f"{count} left out as a note or a total, beginning with line {line:,} ({abbreviate_value(cell)})"
-        warnings.warn(f"{file}: {message}", LeftOutWarning, stacklevel=1)
+        message = f"{count} {LEFT_OUT}, beginning with line {line:,} ({abbreviate_value(cell)})"
+        warn("option", f"{file}: {message}")
 
 
 def _parse_texts(name: str, column: str, lines: Array) -> Array:

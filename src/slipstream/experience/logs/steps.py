@@ -54,9 +54,9 @@ def is_table(name: str) -> bool:
 def collect_guesses(messages: list[str]) -> Iterator[None]:
     """Add what the readers of logs warn of to `messages`, since Python's warnings in a worker reach no terminal."""
     with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", csv_file.LeftOutWarning)
+        warnings.simplefilter("always", UserWarning)
         yield
-    messages += [str(each.message) for each in caught if each.category is csv_file.LeftOutWarning]
+    messages += [str(each.message) for each in caught if csv_file.LEFT_OUT in str(each.message)]
 
 
 def read_steps(file: Path, encoder: Observations, decoder: Actions, option: str, rewards: bool) -> LoggedSteps:
