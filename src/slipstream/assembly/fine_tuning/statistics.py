@@ -146,7 +146,7 @@ class Adaptation:
         def sample(params: Array, rng: np.random.Generator, mask: Array | None) -> Array:
             return sample_random_actions(self.env.head, len(params), rng, mask)
 
-        if self.run.waits or self.run.max_envs:  # it may be a machine
+        if self.run.waits or self.run.max_envs or self.run.base:  # it may be a machine, or have limits on its noise
             return Play(np.zeros(sum(self.sizes)))
         return self._play(self.old, sample)
 
