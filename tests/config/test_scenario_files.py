@@ -221,7 +221,7 @@ def test_every_form_of_a_table_gives_the_same_scenarios_or_names_the_cell(tmp_pa
         ("name,hours\na,1\n# 2,4\n# a note\n", [1], r"line 3 .* as a comment"),
         ("name,hours\na,1\nname,hours\nb,4\n", [1, 4], "^$"),
         ("name,hours\na,1\n,\nb,4\n,\n", [1, 4], "^$"),
-        (",hours\n7,1\n2,4\n", [1, 4], "7 in line 2 reaches no scenario"),
+        (",hours\n7,1\n2,4\n", [1, 4], "'7' in line 2 reaches no scenario"),
         (",hours\n0,1\n1,4\n", [1, 4], "^$"),
         ("name;hours\na;1,250\nb;0,5\n", [1.25, 0.5], "^$"),
         ('"name","hours"\n"a","12"\n', [12], "^$"),
@@ -240,7 +240,7 @@ def test_no_row_or_cell_of_a_file_is_lost_in_silence(text: str, options: list, m
     [
         ("b,4\nname,hours\na,1\n", "line 1 .* above the header in line 2"),
         (",hours\nnorth,1\n", "'north' in line 2 reaches no scenario"),
-        ("name,hours,\na,1,5\nb,2,7\n", "5 in line 2 reaches no scenario"),
+        ("name,hours,\na,1,5\nb,2,7\n", "'5' in line 2 reaches no scenario"),
         ("name,hours\na,1\nb,2\nSource: meters,\n", "line 4 .* may be a note"),
     ],
 )
