@@ -36,6 +36,7 @@ from stored_pairs import (
 )
 
 import slipstream as ss
+from slipstream.config.private_values import hide_arguments
 
 pytestmark = pytest.mark.guarantee
 COUNTS = [15, 9, 8, 3, 3, 2, 1, 3, 8, 14]  # of each release
@@ -140,7 +141,9 @@ def test_a_stored_policy_file_is_read_whole_and_saved_again(name: str, tmp_path:
     for policy in (stored, ss.load(stored.save(tmp_path / "again.safetensors"))):
         assert policy.weights.tobytes() == run.weights.tobytes()
         assert (policy.steps, policy.version, policy.deterministic) == (run.steps, run.version, run.deterministic)
-        assert (policy.file.env, policy.file.env_kwargs) == (stored.file.env, stored.file.env_kwargs)
+        assert policy.file.env == stored.file.env
+        kwargs = stored.file.env_kwargs
+        assert policy.file.env_kwargs == (kwargs if policy is stored else kwargs and hide_arguments(kwargs))
         then = read_pairs(DATA / name)[Path(name).name]
         assert_close(act_again(policy, then)["outputs"], then["outputs"], name)
 

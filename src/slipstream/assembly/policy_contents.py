@@ -13,6 +13,7 @@ from slipstream.assembly.network_source import IN_PYTHON, NetworkSource
 from slipstream.assembly.user_objects import locate_callables, resolve_environment
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict, run_to_dict
+from slipstream.config.private_values import ask_for_hidden_arguments
 from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
@@ -90,6 +91,9 @@ def restore_run(file: PolicyFile, path: Path, env: object, torso: Callable[..., 
         run = run_from_dict(options | ({"env_kwargs": file.env_kwargs} if by_name else {}))
     except ConfigError as e:
         raise ConfigError(f"{path}: {e}") from None
+    if any(isinstance(value, arguments.External) for value in run.env_kwargs.values()):
+        raise ConfigError(f"{path}: not a valid policy file (env_kwargs name other files)")
+    run = replace(run, env_kwargs=ask_for_hidden_arguments(run.env_kwargs))
     if isinstance(torso, NetworkSource):
         run = replace(run, network=torso.name)
     given = registry.find(env) if isinstance(env, str) else resolve_environment(env, borrow=bool(run.exclusive))

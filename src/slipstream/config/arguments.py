@@ -26,6 +26,7 @@ from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.rollout import Array
 
 TYPE = "$type"
+PRIVATE = "<private>"  # in what is shared, in the place of a value that may be a secret
 FOLDER = "arguments"  # in a run's directory
 MAX_INLINE_CHARACTERS = 2_000  # characters of JSON up to which an argument stays in the configuration
 INLINE_ELEMENTS = 200
@@ -295,6 +296,11 @@ def join_arguments(kwargs: dict[str, Any], outside: dict[str, Any]) -> Json:
             option = "env_kwargs" if value.stored else value.key.partition(".")[0]
             lacking = [key for key, each in kwargs.items() if isinstance(each, External) and each.key not in outside]
             example = ", ".join(f"{key!r}: ..." for key in lacking)
+            if value.kind == PRIVATE:
+                raise ConfigError(
+                    f"env_kwargs.{name}: may be a secret, so it was not shared with the policy; give it as "
+                    f"env_kwargs={{{example}}}, or with --env-kwargs"
+                )
             raise ConfigError(
                 f"{option}.{name}: the run was trained with a {value.kind}, and {why}; give it again in Python: "
                 f"{option}={{{example}}}"

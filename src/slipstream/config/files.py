@@ -14,6 +14,7 @@ from typing import Any
 
 from slipstream.config import arguments, hints, source_files
 from slipstream.config.argument_values import are_same
+from slipstream.config.private_values import hide_options
 from slipstream.config.registry import expand_a2c, get_hyperparameter_class, make_name_absolute
 from slipstream.config.run import Run
 from slipstream.config.values import (
@@ -22,6 +23,7 @@ from slipstream.config.values import (
     UnknownOption,
     coerce,
     flatten_options,
+    nest_options,
     overlay_options,
     replace_aliases,
 )
@@ -29,8 +31,9 @@ from slipstream.config.yaml_files import read_yaml, to_yaml
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.migrations import FORMAT, Kind, Stored, check_format, lift, siblings
 from slipstream.schedule import sample_schedule
-from slipstream.system.files import replace_path
+from slipstream.system.files import open_privately, replace_path
 
+PRIVATE_OPTIONS = "private_options"  # in a shared configuration: the `names` of those that are in another `file`
 SCHEDULES = {"learning_rate": "learning_rate_schedule", "clip_range": "clip_schedule", "entropy": "entropy_schedule"}
 
 
@@ -94,15 +97,17 @@ def run_to_dict(run: Run) -> Json:
     return {**options, **{name: arguments.to_stored_form(getattr(run, name), name) for name in KWARGS}}
 
 
-def write_file(path: Path, data: bytes, durable: bool = True) -> None:
+def write_file(path: Path, data: bytes, durable: bool = True, shared: bool = False) -> None:
     """Write a file so that a crash leaves the old one or the new one; `durable`: even a crash of the system.
+
+    Only its owner may read it, unless it is made to be `shared`.
 
     Raises:
         OSError: such as a full disk; nothing is left behind then.
     """
     temporary = path.with_name(f".{path.name}.{os.getpid()}.tmp")
     try:
-        with temporary.open("wb", buffering=0) as file:
+        with open(temporary, "wb", buffering=0, opener=None if shared else open_privately) as file:
             view = memoryview(data)
             while view:
                 view = view[os.write(file.fileno(), view) :]
@@ -144,11 +149,28 @@ def read_config(path: str | Path, kind: Kind = "config") -> Json:
     with explain_read_errors(f"{path}: holds no valid options"):
         values = lift(kind, Stored(values, related=siblings.read_related(path.parent, values)), path).values
     del values["format"]
+    if PRIVATE_OPTIONS in values:
+        values = _add_private_options(values, path)
     return source_files.relocate_sources(replace_aliases(values), path.parent)
+
+
+def _add_private_options(values: Json, path: Path) -> Json:
+    """Complete a shared configuration from the private file that it names."""
+    reference = values.pop(PRIVATE_OPTIONS)
+    with explain_read_errors(f"{path}: {PRIVATE_OPTIONS} is not valid"):
+        file, names = path.resolve().parent / reference["file"], reference["names"]
+        if not os.access(file, os.R_OK):
+            raise ConfigError(
+                f"{path}: takes {', '.join(names)} from {file}, which cannot be read; write your own values in the "
+                f"place of {PRIVATE_OPTIONS}"
+            )
+        private = flatten_options(read_yaml(file))
+        return nest_options({name: private[name] for name in names} | flatten_options(values))
 
 
 def list_differences(old: Run, new: Run) -> list[str]:
     """Every option that differs, as `name: old -> new`."""
     a, b = flatten_options(run_to_dict(old)), flatten_options(run_to_dict(new))
     changed = (k for k in b if not are_same(a.get(k), b[k]))
-    return [f"{k}: {a.get(k)} -> {b[k]}" for k in changed]
+    before, now = hide_options(a), hide_options(b)
+    return [f"{k}: {before.get(k)} -> {now[k]}" for k in changed]

@@ -10,7 +10,7 @@ from pathlib import Path
 from slipstream.errors import ConfigError
 from slipstream.migrations import FORMAT
 from slipstream.migrations.yaml_text import find_format
-from slipstream.system.files import replace_path, sync_directory
+from slipstream.system.files import replace_path, restrict_tree, sync_directory
 
 FOLDER = f"before-format-{FORMAT}"
 NOT_COPIED = (".*", "before-format-*", "exports", "outputs", "tensorboard", "videos")  # temporary, or only added to
@@ -28,7 +28,10 @@ def back_up_run(directory: Path) -> None:
     temporary = directory / f".{FOLDER}.tmp"
     shutil.rmtree(temporary, ignore_errors=True)  # of a command that was killed
     try:
-        shutil.copytree(directory, temporary, True, shutil.ignore_patterns(*NOT_COPIED), _copy_durably)
+        temporary.mkdir(0o700)
+        ignore = shutil.ignore_patterns(*NOT_COPIED)
+        shutil.copytree(directory, temporary, True, ignore, _copy_durably, dirs_exist_ok=True)
+        restrict_tree(temporary if Path.cwd().is_relative_to(directory.resolve()) else directory)
         for place, _, _ in os.walk(temporary):
             sync_directory(Path(place))
         replace_path(temporary, directory / FOLDER)

@@ -6,6 +6,7 @@ an environment that is Python code is only a text.
 
 from __future__ import annotations
 
+import base64
 import json
 from dataclasses import dataclass, field
 from hashlib import blake2b
@@ -13,7 +14,9 @@ from pathlib import Path
 
 import numpy as np
 
+from slipstream.config.arguments import unpack_value
 from slipstream.config.declarations import list_settings, read_declarations
+from slipstream.config.private_values import hide_arguments, is_private
 from slipstream.config.registry import list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.values import Json
@@ -74,7 +77,7 @@ class PolicyFile:
         moments: the normalization statistics.
         description: the environment's spaces; None if the source did not have them.
         env: the name of the environment that it was trained on.
-        env_kwargs: its arguments; None if they cannot be stored.
+        env_kwargs: its arguments; None if they cannot be stored. The file has a placeholder for each private one.
         custom_torso: the name of the user's torso, if it has one.
         notes: plain values of the program that saved it.
         base_sample: the fields of the `ControllerSample` of a policy with `base`.
@@ -109,13 +112,25 @@ class PolicyFile:
             raise ConfigError(f"{path} exists and is no policy file, so it is not overwritten")
         values = {name: value for name, value in vars(self).items() if name not in ("weights", "moments", "design")}
         values = {MARKER: FORMAT, **values, "usage": vars(self.usage), "order": list(self.weights)}
+        values["env_kwargs"] = self.env_kwargs and hide_arguments(self.env_kwargs)
+        values["base_sample"] = self.base_sample and _drop_private_steps(self.base_sample)
         arrays = {PREFIX + name: array for name, array in self.weights.items()} | {"moments": self.moments}
         arrays |= {DESIGN_PREFIX + name: array for name, array in self.design.items()}
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
-            checkpoint.write_part(path, values | {"checksum": _compute_checksum(values, arrays)}, arrays)
+            checkpoint.write_part(path, values | {"checksum": _compute_checksum(values, arrays)}, arrays, shared=True)
         except OSError as e:
             raise ConfigError(f"{path}: cannot be written: {e.strerror}") from None
+
+
+def _drop_private_steps(sample: Json) -> Json:
+    """The steps have the `info` that the controller was given. Without them its fingerprint identifies it."""
+    if not sample.get("steps"):
+        return sample
+    with explain_read_errors("base: the stored sample of its actions is damaged"):
+        situations, _ = unpack_value(base64.b64decode(sample["steps"]))
+        infos = [info for _, _, info in situations]
+    return sample | {"steps": ""} if is_private(infos) else sample
 
 
 def _compute_checksum(values: Json, arrays: Arrays) -> str:

@@ -16,7 +16,6 @@ from slipstream.assembly.environment import find_spare_index
 from slipstream.assembly.network_source import choose_own_code
 from slipstream.assembly.policy_contents import restore_run
 from slipstream.assembly.user_objects import drop_foreign_arguments, load_user_objects, override_env_kwargs
-from slipstream.config.arguments import External
 from slipstream.config.env_indices import assign_env_indices
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
@@ -112,8 +111,6 @@ def _load_policy(
 def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kwargs: dict[str, Any] | None) -> Policy:
     file = policy_file.read(path)
     run, objects = restore_run(file, path, env, torso)
-    if any(isinstance(value, External) for value in run.env_kwargs.values()):
-        raise ConfigError(f"{path}: not a valid policy file (env_kwargs name other files)")
     run = override_env_kwargs(run, objects, path, env_kwargs)
     if not file.usage.waits:
         objects = replace(objects, spare_index=file.usage.environments)

@@ -47,11 +47,11 @@ NAMING_CODE = ("env", "algorithm", "network", "net.torso", "update", "compress",
 WISH = ".save"  # this file's presence requests a checkpoint
 
 
-def write_part(path: Path, values: Json, arrays: Arrays) -> None:
+def write_part(path: Path, values: Json, arrays: Arrays, shared: bool = False) -> None:
     """Write JSON values and arrays as one safetensors file, atomically."""
     whole: Arrays = {k: np.ascontiguousarray(v).reshape(np.shape(v)) for k, v in arrays.items()}
     whole["_"] = np.zeros(1, np.uint8)  # a file of no tensors cannot carry values
-    write_file(path, save(whole, metadata={"json": json.dumps(values)}))
+    write_file(path, save(whole, metadata={"json": json.dumps(values)}), shared=shared)
 
 
 def read_part(path: Path) -> tuple[Json, Arrays]:

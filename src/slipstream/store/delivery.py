@@ -214,7 +214,7 @@ def _is_suspended(proven: SavedPolicy) -> bool:
 def keep_proof(directory: Path, policy: Loaded | SavedPolicy, verdict: Verdict, proof: Proof | None) -> None:
     """Make this the run's proof. The policy that it replaces stays beside it; raises OSError."""
     path = directory / PROOF
-    path.parent.mkdir(exist_ok=True)
+    path.parent.mkdir(0o700, exist_ok=True)
     before = read_proof(directory)
     if before is not None and identify_policy(before) != identify_policy(policy):
         write_file(_name_former_proof(before), path.read_bytes())

@@ -12,12 +12,13 @@ from pathlib import Path
 
 from slipstream.errors import ConfigError
 from slipstream.migrations.backup import back_up_run
-from slipstream.system.files import open_descriptor, write_at
+from slipstream.system.files import open_descriptor, restrict_private_directory, write_at
 from slipstream.system.locks import holds_lock, lock_file, unlock_file
 from slipstream.system.signals import has_handler
 
 HANDLER = "handles SIGTERM"  # after the process id, for systems without /proc
 QUIET_SECONDS = 60  # after which a run on a file system without locks counts as dead
+_claimed: dict[int, Path] = {}  # by the descriptors of their locks
 
 
 def _has_recent_writes(directory: Path) -> bool:
@@ -27,6 +28,8 @@ def _has_recent_writes(directory: Path) -> bool:
 
 def release(fd: int) -> None:
     """End a claim."""
+    if directory := _claimed.pop(fd, None):
+        restrict_private_directory(directory)
     try:
         unlock_file(fd)
     except OSError:  # without locks, the owner's pid is the claim
@@ -63,6 +66,7 @@ def claim(directory: Path) -> int:
     except BaseException:
         release(fd)
         raise
+    _claimed[fd] = directory.absolute()
     return fd
 
 

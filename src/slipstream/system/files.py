@@ -1,10 +1,11 @@
-"""Files that several processes use at once: descriptors, writes by position, and atomic replacement."""
+"""Files that several processes of one user share: descriptors, modes, writes by position, and atomic replacement."""
 
 from __future__ import annotations
 
 import os
 import select
 import shutil
+import stat
 import sys
 import time
 from collections.abc import Callable
@@ -17,13 +18,52 @@ if sys.platform == "win32":
     from slipstream.system import windows
 
 MAX_RETRY_SECONDS = 3.0
+OF_OTHERS = stat.S_IRWXG | stat.S_IRWXO
+
+
+def open_privately(path: str | Path, flags: int) -> int:
+    """Open a file that, if it is new, only its owner may read; an `opener` for `open`."""
+    return os.open(path, flags, 0o600)
+
+
+def make_private_directory(path: Path, exist_ok: bool = True) -> None:
+    """Make a directory that only its owner may enter. One that is in use for other things keeps its mode."""
+    try:
+        path.mkdir(0o700, parents=True)
+    except FileExistsError:
+        if not (exist_ok and path.is_dir()):
+            raise
+        if not (any(path.iterdir()) or path.samefile(Path.cwd())):
+            _restrict_entry(path)
+
+
+def restrict_tree(directory: Path) -> None:
+    """Take all rights to a directory and its contents from other users."""
+    _restrict_entry(directory)
+    for place, folders, files in os.walk(directory):
+        for name in folders + files:
+            _restrict_entry(Path(place, name))
+
+
+def restrict_private_directory(directory: Path) -> None:
+    """Give all that libraries and simulators have written into a private directory its mode, which copies keep."""
+    with suppress(OSError):
+        if not directory.stat().st_mode & OF_OTHERS and not Path.cwd().is_relative_to(directory.resolve()):
+            restrict_tree(directory)
+
+
+def _restrict_entry(path: Path) -> None:
+    with suppress(OSError):  # it has vanished, or a network share has no modes
+        mode = path.lstat().st_mode
+        if mode & OF_OTHERS and not stat.S_ISLNK(mode):
+            path.chmod(stat.S_IMODE(mode) & ~OF_OTHERS)
 
 
 def open_descriptor(path: str | Path, *, create: bool = True, append: bool = False) -> int:
     """Open a binary file to read and write, or to append whole records beside other processes."""
     if sys.platform == "win32":
         return windows.open_shared(os.fspath(path), create, append)
-    return os.open(path, (os.O_WRONLY | os.O_APPEND if append else os.O_RDWR) | (os.O_CREAT if create else 0), 0o644)
+    return open_privately(path, (os.O_WRONLY | os.O_APPEND if append else os.O_RDWR) | (os.O_CREAT if create else 0))
 
 
 def get_native_handle(fd: int) -> int:
@@ -99,7 +139,7 @@ def copy_tree(
     if not source.is_dir():
         copy_file(source, target)
         return
-    target.mkdir(parents=True, exist_ok=True)
+    target.mkdir(0o700, parents=True, exist_ok=True)
     for path in source.iterdir():
         if not any(map(path.match, ignored)):
             copy_tree(path, target / path.name, copy_file, ignored)

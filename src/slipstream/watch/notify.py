@@ -7,7 +7,9 @@ import subprocess
 import sys
 import urllib.error
 import urllib.request
+from pathlib import Path
 
+from slipstream.config.private_messages import MessageFilter
 from slipstream.config.values import Json
 
 TIMEOUT_SECONDS = 20.0  # for either to take it
@@ -18,7 +20,9 @@ def notify(whom: str, text: str, summary: Json) -> None:
 
     `text` and `content` say it in a sentence, as Slack, Mattermost and Discord show it.
     """
-    message = json.dumps({"text": text, "content": text, **summary}).encode()
+    messages = MessageFilter.of_run(Path(summary["run"]))
+    text = messages.hide(text)
+    message = json.dumps({"text": text, "content": text, **messages.hide_in_record(summary)}).encode()
     try:
         if whom.startswith(("http://", "https://")):
             headers = {"Content-Type": "application/json", "User-Agent": "slipstream"}
@@ -26,4 +30,4 @@ def notify(whom: str, text: str, summary: Json) -> None:
         else:
             subprocess.run(whom, shell=True, input=message, timeout=TIMEOUT_SECONDS, check=True, stdout=sys.stderr)
     except (urllib.error.URLError, OSError, ValueError, subprocess.SubprocessError) as e:
-        print(f"slipstream: notify: {e}", file=sys.stderr)
+        print(f"slipstream: notify: {messages.hide(str(e))}", file=sys.stderr)

@@ -22,10 +22,12 @@ from typing import IO, Any, Literal, cast
 from slipstream.config import telemetry
 from slipstream.config.files import load_config, run_to_dict
 from slipstream.config.options import Watch
+from slipstream.config.private_values import hide_options
 from slipstream.config.run import Run
 from slipstream.config.values import Json, flatten_options
 from slipstream.system.files import replace_path, wait_for_pipe
 from slipstream.system.processes import OWN_GROUP_FLAGS, exit_when, kill_session
+from slipstream.warning import warn
 from slipstream.watch.log import Log
 from slipstream.watch.reader import parse_line
 from slipstream.watch.tensorboard import select_scalars
@@ -71,9 +73,10 @@ class Trackers:
             try:
                 code = process.wait(max(0.0, deadline - time.monotonic()))
                 if code:
-                    self.log("warning", f"{name}: its process ended with code {code}; see trackers/{name}.txt")
+                    warn("option", f"{name}: its process ended with code {code}; see trackers/{name}.txt", self.log)
             except subprocess.TimeoutExpired:
-                self.log("warning", f"{name} had not taken everything {patience:g} s after the end; a resume sends it")
+                text = f"{name} had not taken everything {patience:g} s after the end; a resume sends it"
+                warn("option", text, self.log)
             kill_session(process)
             process.wait()
         self.processes.clear()
@@ -91,7 +94,7 @@ class Wandb:
             id=self.key,
             resume="allow",
             name=directory.name,
-            config=run_to_dict(run),
+            config=hide_options(run_to_dict(run)),
             dir=directory / "trackers",
             settings=wandb.Settings(console="off"),
         )
@@ -134,7 +137,7 @@ class Mlflow:
             known = self.client.get_experiment_by_name(run.watch.mlflow)
             place = known.experiment_id if known else self.client.create_experiment(run.watch.mlflow)
             key = self.client.create_run(place, run_name=directory.name).info.run_id
-            values = flatten_options(run_to_dict(run)).items()
+            values = flatten_options(hide_options(run_to_dict(run))).items()
             self.client.log_batch(key, params=[Param(k, str(v)[:MAX_NAME_LENGTH]) for k, v in values])
         else:
             self.client.update_run(key, status="RUNNING")
@@ -191,7 +194,7 @@ class Sender:
             self.next = time.monotonic() + RETRY_SECONDS
             if not self.told:
                 reason = " ".join(str(e).split())[:300] or type(e).__name__
-                self.log("warning", f"{self.name} takes no metrics, training continues: {reason}")
+                warn("option", f"{self.name} takes no metrics, training continues: {reason}", self.log)
             self.told = True
 
     def _read(self) -> None:

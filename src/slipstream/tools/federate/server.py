@@ -12,6 +12,7 @@ import numpy as np
 
 from slipstream.assembly.user_objects import EnvFactory, collect_user_objects, write_user_objects
 from slipstream.config.files import run_to_dict, save_config
+from slipstream.config.private_values import hide_arguments
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.digits import format_figure
@@ -95,7 +96,7 @@ class FederatedRounds:
             strategy = FedProx(**options, proximal_mu=f.proximal) if f.proximal else FedAvg(**options)
             told = {
                 "run": serialize_config(self.run),
-                "client-env-kwargs": json.dumps(f.client_env_kwargs),
+                "client-env-kwargs": json.dumps(list(map(hide_arguments, f.client_env_kwargs))),
                 "local-steps": f.local_steps,
                 "episodes": f.evaluate,
             }

@@ -9,6 +9,7 @@ from typing import Any
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.names import normalize_options
 from slipstream.config.presets import find_preset_for_options
+from slipstream.config.private_values import hide_options, list_private_options
 from slipstream.config.registry import expand_a2c
 from slipstream.config.run import Run
 from slipstream.config.values import Json
@@ -90,8 +91,18 @@ def parse_yaml_value(name: str, text: object, kind: type) -> Any:
 
 
 def serialize_config(run: Run) -> str:
-    """Serialize a configuration for the devices."""
-    return json.dumps(run_to_dict(run))
+    """Serialize a configuration for the devices, without what is private.
+
+    Raises:
+        ConfigError: they would need a private value that they cannot give themselves.
+    """
+    options = run_to_dict(run)
+    if needed := {"scenarios", "robust", "algo"} & set(list_private_options(options)):
+        raise ConfigError(
+            f"{min(needed)}: holds a text that may be a secret, which is not sent to devices; give each device such "
+            "values as env-kwargs in its --node-config"
+        )
+    return json.dumps(hide_options(options))
 
 
 def parse_config(text: str) -> Run:

@@ -127,12 +127,13 @@ def federate(
         except SlipstreamError as e:
             outcome["error"] = e
 
+    kwargs = [made.env_kwargs | own for own in asked.client_env_kwargs or [{}]]
     cores = count_usable_cores()
     say(f"run {directory}")
     logging.getLogger("flwr").setLevel(logging.ERROR)
     with run_local_ray(cores):
         backend = {"client_resources": {"num_cpus": 1, "num_gpus": 0.0}}
-        run_simulation(server, make_client_app(objects), clients, backend_config=backend)
+        run_simulation(server, make_client_app(objects, kwargs=kwargs), clients, backend_config=backend)
     if "error" in outcome:
         raise outcome["error"]
     if not outcome:

@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from slipstream.config.private_messages import MessageFilter
 from slipstream.config.values import Json
 from slipstream.display import align_columns
 from slipstream.evaluation.ending import MAX_COLUMNS, summarize_verdict
@@ -26,15 +27,22 @@ def summarize_value(value: Result | Verdict | Evaluation | EnvCheck | Export) ->
     if isinstance(value, EnvCheck):
         return str(replace(value, reasons=value.reasons[:1], sources={}))
     if isinstance(value, Evaluation):
+        value = replace(value, warning=MessageFilter({}).hide(value.warning))
         return "\n".join(filter(None, [format_evaluation(value, with_info=False), value.warning]))
     if isinstance(value, Verdict):
-        return summarize_verdict(value, "", MAX_COLUMNS)
+        return _summarize_verdict(value, "")
     if not isinstance(value, Result):
         return f"{value.describe_file()}\n{value.deployment}".strip()
     effort = f"{value.directory}: {value.steps:,} steps in {value.seconds:.0f} s"
     if value.verdict is None:
         return effort
-    return f"{effort}\n{summarize_verdict(value.verdict, value.summary.get('policy') or '', MAX_COLUMNS)}"
+    return f"{effort}\n{_summarize_verdict(value.verdict, value.summary.get('policy') or '')}"
+
+
+def _summarize_verdict(verdict: Verdict, policy: str) -> str:
+    """A notebook keeps its outputs, and the simulator's error may quote a secret."""
+    shown = replace(verdict, first_error=MessageFilter({}).hide(verdict.first_error))
+    return summarize_verdict(shown, policy, MAX_COLUMNS)
 
 
 class Trials(list[Json]):

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from slipstream.config.source_files import hide_folders
 from slipstream.config.values import Json
 from slipstream.tools.report import charts
 from slipstream.tools.report.answer import describe_scores, list_scores, render_answer, render_verdicts
@@ -476,7 +475,7 @@ def _format_log_row(line: Json) -> list[str]:
     when = line.get("time")
     clock = time.strftime("%H:%M:%S", time.localtime(when)) if isinstance(when, int | float) else ""
     who = "parent" if line.get("worker") is None else f"worker {line['worker']}"
-    return [clock, who, str(line.get("level", "")), hide_folders(line["message"][-2000:])]
+    return [clock, who, str(line.get("level", "")), line["message"][-2000:]]
 
 
 def _render_command(line: str) -> str:

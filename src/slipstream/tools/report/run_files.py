@@ -6,7 +6,7 @@ import json
 import math
 import os
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -16,6 +16,8 @@ from slipstream.assembly.policy_kind import PolicyTraits
 from slipstream.config import registry
 from slipstream.config.files import read_config, run_from_dict, run_to_dict
 from slipstream.config.presets import find_preset, find_preset_for_options, has_preset, list_deciding_options
+from slipstream.config.private_messages import MessageFilter
+from slipstream.config.private_values import hide_options, list_private_options
 from slipstream.config.registry import list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.source_files import hide_folder
@@ -48,12 +50,13 @@ class RunFiles:
     """The contents of one run directory.
 
     Attributes:
-        options: every option, as config.yaml has them.
+        options: every option, as config.yaml has them. Like all else here, they hold nothing private.
         standard: what they would have been by the preset, and by the defaults; empty where this version does not know.
         callables: options whose place a Python callable took (`env`, `torso`).
         log: the end of the log, oldest first.
         state: running, finished, interrupted or failed; `why` says more where there is more to say.
         evaluation: what `slipstream eval` found last.
+        private_options: those of which a part is hidden.
     """
 
     directory: Path
@@ -66,6 +69,7 @@ class RunFiles:
     state: str
     why: str
     evaluation: Json
+    private_options: list[str] = field(default_factory=list)
 
     @property
     def name(self) -> str:
@@ -76,7 +80,8 @@ class RunFiles:
     def budget(self) -> Json:
         """The ledger of a time budget; empty for any other run."""
         with suppress(ValueError, ConfigError):  # there is none, or it is damaged
-            return lift_values("ledger", read_json(self.directory / "budget.json"), self.directory)
+            ledger = lift_values("ledger", read_json(self.directory / "budget.json"), self.directory)
+            return dict(MessageFilter.of_run(self.directory).hide_in_record(ledger))
         return {}
 
     @cached_property
@@ -169,10 +174,12 @@ def read_run(directory: Path, metrics: Metrics | None = None) -> RunFiles:
     if not is_run(directory):
         raise ConfigError(f"{directory}: no run there{suggest_run(directory)}")
     try:
-        options = flatten_options(read_config(directory / "config.yaml"))
-        options = {name: hide_folder(value) if isinstance(value, str) else value for name, value in options.items()}
+        stored = flatten_options(read_config(directory / "config.yaml"))
     except ConfigError:  # being written, or damaged
-        options = {}
+        stored = {}
+    options = hide_options(stored, tell_apart=True)
+    options = {name: hide_folder(value) if isinstance(value, str) else value for name, value in options.items()}
+    messages = MessageFilter(stored, [directory, directory.absolute()])
     if metrics is None:
         metrics = Metrics(directory / "metrics.jsonl")
     else:
@@ -185,11 +192,12 @@ def read_run(directory: Path, metrics: Metrics | None = None) -> RunFiles:
         standard=get_default_options(options),
         callables=_list_callables(directory),
         metrics=metrics,
-        summary=summary,
-        log=log,
+        summary=messages.hide_in_record(summary),
+        log=messages.hide_in_record(log),
         state=state,
         why=why,
-        evaluation=read_json(directory / "evaluation.json"),
+        evaluation=messages.hide_in_record(read_json(directory / "evaluation.json")),
+        private_options=list_private_options(stored),
     )
 
 
@@ -256,13 +264,14 @@ def read_state(directory: Path, log: list[Json], summary: Json, steps: float | N
         return "running", f"process {pid}"
     budget = read_json(directory / "budget.json")
     if budget.get("interruption"):
-        return "interrupted", str(budget["interruption"])
+        return "interrupted", MessageFilter.of_run(directory).hide(str(budget["interruption"]))
     for line in reversed([line for line in log if line.get("worker") is None]):  # those of the parent
         text = line["message"]
         if text.startswith("stopped by "):
             return "interrupted", text
         if line.get("level") == "error" and "kind" in line:
-            return ("interrupted" if line["kind"] == "KeyboardInterrupt" else "failed"), text
+            state = "interrupted" if line["kind"] == "KeyboardInterrupt" else "failed"
+            return state, MessageFilter.of_run(directory).hide(text)
         if text.startswith("resuming at step"):
             break
     done = summary.get("steps")
@@ -281,7 +290,7 @@ def list_commands(left: RunFiles) -> list[tuple[str, str]]:
     lacking = _list_lacking_objects(left)
     if not (left.callables or lacking):  # a command line cannot hold Python objects
         preset = left.standard[0] and has_preset(left.format_option("env"), left.format_option("algorithm"))
-        if preset and not left.options.get("unit_invariant"):
+        if preset and not (left.options.get("unit_invariant") or left.private_options):
             again.append(("Train the same again", build_train_command(left)))  # a derived one depends on the machine
         again.append(("The same from its file", join_command(["slipstream", "train", "--config", f"{d}/config.yaml"])))
     if (left.directory / "schedule.bin").exists() and left.summary.get("can_replay", True):

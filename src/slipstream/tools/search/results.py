@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import json
+import os
 import statistics
 import warnings
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from slipstream.config.files import run_from_dict, run_to_dict
+from slipstream.config.files import PRIVATE_OPTIONS, run_from_dict, run_to_dict
+from slipstream.config.private_values import list_private_options
 from slipstream.config.run import Run
 from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.config.yaml_files import SEARCH_HEADING, to_yaml
@@ -97,8 +99,11 @@ def check_overwrite(file: Path) -> None:
         raise ConfigError(f"save: there is no directory {file.parent}")
 
 
-def write_preset(file: Path, template: Run, best: Checked, metric: Metric) -> None:
-    """The options that differ from the defaults, for `slipstream train --config`."""
+def write_preset(file: Path, template: Run, best: Checked, metric: Metric, private: Path | None = None) -> None:
+    """Write the options that differ from the defaults, for `slipstream train --config`.
+
+    A file for sharing takes the options that may hold a secret from the `private` one.
+    """
     run = run_from_dict(nest_options(best.chosen), template)
     plain = flatten_options(run_to_dict(run_from_dict({"algorithm": run.algorithm})))
     values = {
@@ -106,10 +111,13 @@ def write_preset(file: Path, template: Run, best: Checked, metric: Metric) -> No
         for n, v in flatten_options(run_to_dict(run)).items()
         if v != plain[n] or n in ("env", "algorithm", *best.chosen)
     }
+    if private is not None and (names := list_private_options(values)):
+        values = {name: value for name, value in values.items() if name not in names}
+        values[PRIVATE_OPTIONS] = {"file": os.path.relpath(private.resolve(), file.resolve().parent), "names": names}
     again = f", on fresh seeds {', '.join(f'{format_figure(v)}' for v in best.again)}" if best.again else ""
     head = f"{SEARCH_HEADING} {template.env}`: {metric.unit} {format_figure(best.value)}{again}.\n"
     try:
-        write_file(file, (head + to_yaml({"format": FORMAT, **nest_options(values)})).encode())
+        write_file(file, (head + to_yaml({"format": FORMAT, **nest_options(values)})).encode(), shared=bool(private))
     except OSError as e:
         raise RunFailed(f"{file}: {e.strerror}") from None
 

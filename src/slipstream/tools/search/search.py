@@ -18,6 +18,7 @@ from slipstream.errors import ConfigError, Interrupted, quote_shell_word
 from slipstream.evaluation.matches.games import is_competitive
 from slipstream.planning.completion import complete_run
 from slipstream.planning.search_ranges import get_search_space
+from slipstream.system.files import restrict_private_directory
 from slipstream.tools.search import results
 from slipstream.tools.search.metrics import parse_metric
 from slipstream.tools.search.study import Study, open_study
@@ -159,10 +160,13 @@ def search(
                 results.check_again(candidates, template, metric, options.check_seeds, directory, tell, runner)
     except (KeyboardInterrupt, Interrupted) as e:
         raise Interrupted.by(e, f"; {again}") from None
-    for file in {save, directory / "best.yaml"}:
-        results.write_preset(file, provided, candidates[0], metric)
+    own = directory / "best.yaml"
+    results.write_preset(own, provided, candidates[0], metric)
+    if save.resolve() != own.resolve():
+        results.write_preset(save, provided, candidates[0], metric, private=own)
     shares = results.compute_importances(study)
     results.draw(directory / "options.png", study, ranges, metric, shares)
+    restrict_private_directory(directory)
     for line in ["", *results.format_table(candidates, shares, metric)]:
         tell(line)
     tell(f"\nbest settings: {save}\npicture: {directory / 'options.png'}")

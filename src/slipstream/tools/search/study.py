@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import math
+import os
 import time
 import warnings
 from collections.abc import Callable
@@ -19,6 +20,7 @@ from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.digits import format_figure
 from slipstream.errors import ConfigError, SlipstreamError
 from slipstream.planning.search_ranges import Choice, SearchRange
+from slipstream.system.files import make_private_directory, open_descriptor
 from slipstream.tools.search.claims import Claims
 from slipstream.tools.search.metrics import Metric
 from slipstream.training.trials.runner import TrialRunner
@@ -57,7 +59,9 @@ def open_study(directory: Path, same: Json, metric: Metric) -> optuna.Study:
     # An early return says little about the final one, so only the worst quarter is pruned, in the second half.
     pruner = optuna.pruners.PercentilePruner(75.0, n_startup_trials=4, n_warmup_steps=REPORTS_PER_TRIAL // 2)
     try:
-        directory.mkdir(parents=True, exist_ok=True)
+        for folder in (directory, directory / "trials", directory / "checks"):  # the first may hold other things
+            make_private_directory(folder)
+        os.close(open_descriptor(file))  # Optuna would make it readable for all
         study = optuna.create_study(
             study_name="slipstream",
             storage=JournalStorage(JournalFileBackend(str(file))),

@@ -16,6 +16,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
 from slipstream.errors import ConfigError, quote_shell_word
 from slipstream.store import delivery
+from slipstream.system.files import make_private_directory
 from slipstream.training.session.lasting_directory import make_lasting
 
 OURS = (
@@ -53,7 +54,7 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
         path = make_lasting(stem if n == 1 else stem.with_name(f"{stem.name}-{n}"))
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
-            path.mkdir()
+            make_private_directory(path, exist_ok=False)
             return path
         except FileExistsError:
             if wanted and not path.is_dir():
@@ -63,6 +64,7 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
                     f"run: {path} is not empty; `slipstream resume {quote_shell_word(path)}` continues it"
                 ) from None
             if wanted:
+                make_private_directory(path)
                 return path
         except OSError as e:
             raise ConfigError(f"run: cannot make {path}: {e.strerror}") from None
@@ -71,6 +73,6 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
 
 def store_inputs(directory: Path, run: Run, objects: UserObjects) -> None:
     """Write what a run is resumed from besides its checkpoints: its options, and the user's objects."""
-    directory.mkdir(parents=True, exist_ok=True)
+    make_private_directory(directory)
     save_config(run, directory / "config.yaml")
     write_user_objects(directory, objects, run)
