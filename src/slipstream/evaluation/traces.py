@@ -64,7 +64,8 @@ def save_episodes(file: Path, episodes: Sequence[PlayedEpisode], env: Descriptio
     table.writeheader()
     table.writerows({name: _format_cell(cell) for name, cell in row.items()} for row in rows)
     try:  # spreadsheets need the byte order mark to recognize UTF-8
-        write_file(file, text.getvalue().encode("ascii" if text.getvalue().isascii() else "utf-8-sig", "replace"))
+        data = text.getvalue().encode("ascii" if text.getvalue().isascii() else "utf-8-sig", "replace")
+        write_file(file, data, shared=True)
     except OSError as error:
         raise ConfigError(f"save: cannot write {file}: {error.strerror}") from None
 

@@ -32,6 +32,6 @@ def write_values(policy: Policy, format: str, file: Path) -> None:
         if file.is_dir() or (file.exists() and file.read_bytes() not in (b"", text.encode())):
             raise ConfigError(f"out: {file} exists and has other contents, so it is not overwritten")
         file.parent.mkdir(parents=True, exist_ok=True)
-        write_file(file, text.encode())
+        write_file(file, text.encode(), shared=True)
     except OSError as error:
         raise ConfigError(f"out: {file} cannot be written: {error.strerror}") from None

@@ -23,6 +23,7 @@ import gymnasium as gym
 from gymnasium.envs.registration import EnvSpec
 
 from slipstream.config import arguments
+from slipstream.config.files import write_file
 from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.values import Json
 from slipstream.envs.core import registries
@@ -102,7 +103,7 @@ def write(directory: Path, registered: dict[str, Entries]) -> None:
         except (arguments.Unstorable, RecursionError):
             entries[name] = {"spec": None, "defined": told.get("defined", "a program that is not running")}
     if entries:
-        (directory / FILE).write_text(json.dumps(entries, indent=1), encoding="utf-8")
+        write_file(directory / FILE, json.dumps(entries, indent=1).encode())
 
 
 def _spec_to_dict(values: Json) -> Json:

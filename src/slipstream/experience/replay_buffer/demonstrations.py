@@ -64,7 +64,7 @@ class DemonstrationEpisodes:
         memory, arrays = io.BytesIO(), {name: np.concatenate(parts) for name, parts in self.done.items()}
         np.savez_compressed(memory, **arrays)  # type: ignore[arg-type]
         try:
-            write_file(file, memory.getvalue())
+            write_file(file, memory.getvalue(), shared=True)
         except OSError as e:
             raise ConfigError(f"save: cannot write {file}: {e.strerror}") from None
 

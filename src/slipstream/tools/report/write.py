@@ -27,7 +27,7 @@ def report(runs: Sequence[str | os.PathLike[str]], out: str | os.PathLike[str] |
     page = render_document(render_content([read_run(Path(run)) for run in dict.fromkeys(map(str, runs))]))
     file = Path(out) if out else Path(runs[0]) / "report.html"
     try:
-        write_file(file, page.encode(errors="replace"))
+        write_file(file, page.encode(errors="replace"), shared=bool(out))
     except OSError as e:
         raise ConfigError(f"out: cannot write {file}: {e.strerror}") from None
     return file
