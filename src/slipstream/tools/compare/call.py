@@ -15,6 +15,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
+from slipstream.config.private_values import hide_options
 from slipstream.config.values import Json, fold_case
 from slipstream.errors import ConfigError, Interrupted, RunFailed, abbreviate_value, unknown
 from slipstream.tools.compare.checks import check_same_test, plan_configuration
@@ -101,11 +102,12 @@ def compare(
         execution.announce()
         try:
             runs = [execution.finish_run(job, train_job) for job in jobs]
+            shown = {each.name: describe_keywords(hide_options(each.keywords, tell_apart=True)) for each in listed}
             for index, run in enumerate(runs):
                 cautions = [SAME_WEIGHTS] if _has_own_weights(keywords[run.cell].get("network")) else []
-                runs[index] = replace(run, warnings=run.warnings + cautions, given=described[run.cell])
+                runs[index] = replace(run, warnings=run.warnings + cautions, given=shown[run.cell])
             command = f"ss.compare({call['env']}, seeds={chosen_seeds}, ...)"
-            result = publish_result(execution.conclude(runs, command, _describe_configurations(described)))
+            result = publish_result(execution.conclude(runs, command, _describe_configurations(shown)))
         except (KeyboardInterrupt, Interrupted) as error:
             raise Interrupted.by(error, f"; the same call with out={str(directory)!r} resumes the comparison") from None
     say(f"\n{result!r}" if is_in_notebook() else f"\n{result}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable
 
+from slipstream.config.private_messages import MessageFilter
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, Interrupted, quote_shell_word
@@ -77,7 +78,8 @@ def compare_grid(options: CompareOptions, say: Callable[[str], None], parse: Par
         try:
             with runner:
                 runs = runner.map(lambda job: execution.finish_run(job, train), jobs)
-            return publish_result(execution.conclude(runs, format_command(options), grid))
+            messages = MessageFilter.of_run(jobs[0].directory, [dataclasses.replace(options, train="")])
+            return publish_result(execution.conclude(runs, messages.hide(format_command(options)), grid))
         except (KeyboardInterrupt, Interrupted) as e:
             advice = f"; `slipstream compare --out {quote_shell_word(out)}` resumes the comparison"
             raise Interrupted.by(e, advice) from None

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeVar
 
+from slipstream.config.private_messages import MessageFilter
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, format_count
 from slipstream.tools.compare.checks import Planned
@@ -110,9 +111,10 @@ class Execution:
         if run.failure is not None:
             return run
         test = take_final_test(Path(run.directory), self.planned[run.cell], self.episodes)
+        messages = MessageFilter.of_run(Path(run.directory))
         if isinstance(test, str):
-            return replace(run, warnings=[*run.warnings, f"its final test has failed: {test}"])
-        return replace(run, test=test)
+            return replace(run, warnings=[*run.warnings, f"its final test has failed: {messages.hide(test)}"])
+        return replace(run, test=replace(test, first_error=messages.hide(test.first_error)))
 
     def _add_direct_leads(self, runs: list[Measured]) -> list[Measured]:
         """Let each run of the best configuration play the same seed of those that it would be called better than."""

@@ -14,7 +14,9 @@ import numpy as np
 
 from slipstream.config.files import read_config
 from slipstream.config.machine import count_usable_cores
-from slipstream.config.source_files import hide_folder, hide_folders
+from slipstream.config.private_messages import MessageFilter
+from slipstream.config.private_values import hide_options
+from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json, flatten_options
 from slipstream.errors import ConfigError, format_count, format_one_line
 from slipstream.tools.compare.statistics import MOVED, Measured
@@ -62,6 +64,7 @@ def collect(directory: Path, record: Json, is_game: bool = False) -> Measured:
     """The figures of a run from its directory and its record; what the run did not write is None."""
     summary, lines = read_json(directory / "summary.json"), read_metrics(directory)
     last: Json = lines[-1] if lines else {}
+    messages = MessageFilter.of_run(directory)
     failure = _describe_failure(record, summary)
     solved = summary.get("solved_at") if failure is None else None
     totals = {**{k: last.get(k) for k in ("steps", "updates", "bytes_down", "bytes_up")}, "seconds": last.get("wall")}
@@ -80,7 +83,7 @@ def collect(directory: Path, record: Json, is_game: bool = False) -> Measured:
         seed=record["seed"],
         directory=str(directory),
         reached=solved is not None,
-        failure=failure,
+        failure=failure and messages.hide(failure),
         steps=float(steps),
         seconds=float(seconds),
         updates=float(updates),
@@ -92,7 +95,7 @@ def collect(directory: Path, record: Json, is_game: bool = False) -> Measured:
         total_seconds=float(totals["seconds"] or 0),
         scores=_read_scores(metrics),
         options=_read_options(directory),
-        warnings=_list_warnings(directory, summary),
+        warnings=[format_one_line(messages.hide(text), 400) for text in _list_warnings(directory, summary)],
     )
 
 
@@ -115,7 +118,7 @@ def _read_options(directory: Path) -> dict[str, str]:
         return {}
     return {
         name: hide_folder(value) if isinstance(value, str) else json.dumps(value, default=str)
-        for name, value in options.items()
+        for name, value in hide_options(options, tell_apart=True).items()
     }
 
 
@@ -130,7 +133,7 @@ def _list_warnings(directory: Path, summary: Json) -> list[str]:
         texts.append(
             "it has trained several policies, and its curves and costs to a target are those of the best alone"
         )
-    return [format_one_line(hide_folders(text), 400) for text in texts]
+    return texts
 
 
 def _describe_failure(record: Json, summary: Json) -> str | None:

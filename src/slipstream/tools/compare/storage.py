@@ -16,7 +16,7 @@ from slipstream.config.source_files import drop_folder
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, format_one_line
 from slipstream.store.checkpoint import write_file
-from slipstream.system.files import open_descriptor
+from slipstream.system.files import make_private_directory, open_descriptor
 from slipstream.system.locks import lock_file
 from slipstream.watch.reader import read_json
 
@@ -55,7 +55,7 @@ def open_comparison(out: Path, plan: Json, jobs: Sequence[Job]) -> Iterator[None
         ConfigError: it cannot be made, is in use, or holds something else.
     """
     try:
-        out.mkdir(parents=True, exist_ok=True)
+        make_private_directory(out)
     except OSError as e:
         raise ConfigError(f"out: cannot make {out}: {e.strerror}") from None
     stored = read_plan(out)
@@ -127,7 +127,7 @@ def _join_flags(arguments: list[str]) -> list[str]:
 
 def write_record(job: Job, record: Json) -> None:
     """Mark a run as ended."""
-    job.directory.mkdir(parents=True, exist_ok=True)
+    make_private_directory(job.directory)
     write_file(job.directory / RECORD, json.dumps(record, indent=1).encode())
 
 
