@@ -431,6 +431,7 @@ class Model:
             name: saving.to_json_value(getattr(self, name))
             for name in sorted(self._list_arguments() - {"env", "device"})
         }
+        arguments = saving.hide_private_arguments(arguments)
         notes = {"model": type(self).__name__, "arguments": arguments, "num_timesteps": self.num_timesteps}
         saving.write(self.trained, notes | {"_total_timesteps": self._total_timesteps}, path)
 

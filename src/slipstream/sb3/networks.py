@@ -11,6 +11,7 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.assembly.fine_tuning.sb3_zip import ACTIVATIONS, AS_ORIGINAL, EXTRACTORS
+from slipstream.config.arguments import PRIVATE
 from slipstream.config.values import Json
 from slipstream.envs.core.spaces import find_bounded_components, fits_cnn, is_image, list_leaves
 from slipstream.errors import ArgumentError, unknown
@@ -49,6 +50,8 @@ def translate_network(
     policy = _check_policy_name(policy, space)
     extractor = kwargs.pop("features_extractor_class", None)
     arguments = kwargs.pop("features_extractor_kwargs", None) or {}
+    if lacking := [name for name, value in arguments.items() if isinstance(value, str) and value == PRIVATE]:
+        raise ArgumentError(f"features_extractor_kwargs: {lacking[0]} may be a secret, so it was not saved; give it")
     net_arch, activation = kwargs.pop("net_arch", None), kwargs.pop("activation_fn", "Tanh" if on_policy else "ReLU")
     as_original, scaled = kwargs.pop(AS_ORIGINAL, False), kwargs.pop("normalize_images", True)
     actor, critic = _read_layer_widths(net_arch, [] if policy == "CnnPolicy" and extractor is None else hidden)

@@ -12,6 +12,7 @@ import numpy as np
 from slipstream.assembly.fine_tuning import sb3_zip
 from slipstream.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.config.files import write_file
+from slipstream.config.private_values import hide_arguments, hide_options
 from slipstream.config.values import Json, flatten_options
 from slipstream.envs.description import Description, space_from_dict
 from slipstream.envs.external import StandIn
@@ -52,6 +53,16 @@ def to_json_value(value: Any) -> Any:
     return value if isinstance(value, str | int | float | None) else str(getattr(value, "name", value))
 
 
+def hide_private_arguments(arguments: Json) -> Json:
+    """Hide what may be secret among the values that a model only passes on. Loading needs none of them."""
+    hidden = arguments | {"tensorboard_log": None}
+    if arguments.get("options"):
+        hidden["options"] = hide_options(arguments["options"])
+    if own := (arguments.get("policy_kwargs") or {}).get("features_extractor_kwargs"):
+        hidden["policy_kwargs"] = arguments["policy_kwargs"] | {"features_extractor_kwargs": hide_arguments(own)}
+    return hidden
+
+
 def _restore_value(value: Any) -> Any:
     if not (isinstance(value, dict) and set(value) == {"schedule"}):
         return value
@@ -76,7 +87,7 @@ def write(policy: Policy, notes: Json, path: str | os.PathLike[str]) -> None:
     if given.exists() and given.stat().st_size and not policy_file.is_marked(given):
         warnings.warn(f"save: {given} is not Slipstream's, and is kept; load takes the newer {file}", stacklevel=3)
     elif given != file:
-        write_file(given, file.read_bytes())
+        write_file(given, file.read_bytes(), shared=True)
 
 
 def find_saved_model(path: str | os.PathLike[str]) -> Path:
