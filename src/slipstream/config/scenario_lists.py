@@ -15,6 +15,7 @@ from typing import Literal
 import numpy as np
 
 from slipstream.config import arguments
+from slipstream.config.private_values import hide_arguments
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_files import read_scenario_file
 from slipstream.config.scenario_frames import read_frame
@@ -179,7 +180,8 @@ def number_units(scenarios: Sequence[Scenario]) -> dict[str, int]:
 def label_arguments(env_kwargs: Json, scenarios: Sequence[Scenario]) -> dict[str, str]:
     """Give the arguments that all scenarios play with as text."""
     overridden = {name for scenario in scenarios for name in scenario.env_kwargs}
-    return {name: abbreviate_value(value) for name, value in env_kwargs.items() if name not in overridden}
+    shown = hide_arguments(env_kwargs)
+    return {name: abbreviate_value(value) for name, value in shown.items() if name not in overridden}
 
 
 def warn_of_overridden_arguments(option: str, env_kwargs: Json, scenarios: Sequence[Scenario]) -> list[str]:

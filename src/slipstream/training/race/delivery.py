@@ -11,6 +11,7 @@ from pathlib import Path
 
 from slipstream.config import arguments
 from slipstream.config.files import load_config
+from slipstream.config.private_values import is_private
 from slipstream.config.source_files import hide_folder
 from slipstream.config.tuning import RACES_GAINS
 from slipstream.config.user_objects import UserObjects
@@ -97,7 +98,8 @@ def format_command(plan: Plan, options: Json, trial: Path, objects: UserObjects,
             and request.config is None
             and request.preset
             and not (objects.arguments or objects.clone or trained.scenarios)
-            and not (trained.controller_means or trained.robust)
+            and not (trained.controller_means or trained.robust or is_private(trained.env_kwargs))
+            and not is_private(trained.evaluate_env_kwargs)
         )
     options.pop("time_budget", None)
     options = options if plain else {"config": str(trial / "config.yaml")}
