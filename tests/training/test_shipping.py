@@ -11,6 +11,7 @@ import zipfile
 from collections import Counter
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -19,13 +20,16 @@ import pytest
 import slipstream as ss
 from slipstream.config.run import UserObjects
 from slipstream.config.user_objects import ModuleState
+from slipstream.examination.planning import make_request
+from slipstream.processes.simulator_pool import close_pool, open_pool
 from slipstream.system.ray_job import find_cached_folder
 from slipstream.training.cluster.installation import Installation
 from slipstream.training.cluster.job_files import FileReader, write_files
 from slipstream.training.cluster.placement import assign_workers_to_nodes
 from slipstream.training.cluster.project import Project
 from slipstream.training.cluster.relocation import Relocation, pack, unpack
-from slipstream.training.cluster.unpacking import unpack_project
+from slipstream.training.cluster.unpacking import require_large_files, unpack_project
+from slipstream.training.cluster.used_data import select_used_data
 
 SHIPPED = {"plant.py": "today", "data/prices ä.csv": "1;2", "solver": "#!/bin/sh"}
 LEFT_OUT = {".env": "secret", "runs/a/parts.json": "[]", "env/pyvenv.cfg": "", "large.bin": "x" * 101}
@@ -48,7 +52,70 @@ def arrive(project: Project, folder: Path) -> Relocation:
 
 
 def list_shipped(folder: Path) -> set[str]:
-    return {Path(file).relative_to(folder).as_posix() for file in Project([folder]).manifest.files}
+    return {Path(file).relative_to(folder).as_posix() for file in Project([folder], list).manifest.files}
+
+
+READER = """
+import os
+from pathlib import Path
+
+from plants import Match
+
+from helper import LIMITS
+
+HERE = Path(__file__).parent
+
+
+class Reader(Match):
+    def __init__(self, city, tables):
+        super().__init__()
+        (HERE / "config" / (city + ".json")).read_text()
+        self.solver = ["./solver", HERE / "models/arm.xml"]  # compiled code opens these
+        self.logs = os.listdir("logs")
+
+    def reset(self, **arguments):
+        (HERE / "days" / ("day_" + str(1) + ".csv")).read_text()
+        return super().reset(**arguments)
+
+    def finish(self, number):
+        return open(f"late/week{number}.npy")
+
+
+if __name__ == "__main__":
+    open("credentials.json")
+"""
+USED = ["config/oslo.json", "solver", "models/arm.xml", "models/meshes/hand.stl", "logs/a.txt", "days/day_1.csv"]
+USED += ["days/day_22.csv", "late/week3.npy", "tables/any.bin", "limits.txt", "spare.txt"]
+UNUSED = ["credentials.json", "config/credentials.json", "days/keys.csv", "models/id_rsa", "late/notes.txt"]
+
+
+@pytest.mark.heavy
+def test_only_data_that_are_named_or_read_are_shipped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in USED + UNUSED:
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text('<mesh file="hand.stl"/>')
+    (tmp_path / "reader.py").write_text(READER)
+    (tmp_path / "helper.py").write_text("LIMITS = open('limits' + '.txt').close()\nSPARE = 'spare.txt'")
+    (tmp_path / "upload.py").write_text("open('credentials.json')")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    run = ss.Run(env=f"{tmp_path}/reader.py:Reader", env_kwargs={"city": "oslo", "tables": "tables"}, workers=1)
+    objects = make_request(run.env, None, {})[1]
+    try:
+        manifest = Project([tmp_path], partial(select_used_data, run, objects, open_pool(objects, None))).manifest
+    finally:
+        close_pool(objects)
+    assert set(manifest.files) == {str(tmp_path / name) for name in [*USED, "reader.py", "helper.py", "upload.py"]}
+    assert "notes.txt was not shipped, as the run was not seen" in manifest.explain_ignored("no 'late/notes.txt'")
+
+
+def test_a_node_must_have_the_large_files_that_are_used(folder: Path) -> None:
+    used = Project([folder], list).manifest
+    unused = Project([folder], lambda files: []).manifest
+    (folder / "large.bin").unlink()
+    require_large_files(unused, "node B")
+    with pytest.raises(ss.ConfigError, match=r"large\.bin is too large to be shipped; copy it .* on node B"):
+        require_large_files(used, "node B")
 
 
 def test_only_code_and_small_data_are_shipped(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -61,7 +128,7 @@ def test_ignored_files_stay(folder: Path, monkeypatch: pytest.MonkeyPatch) -> No
     (folder / ".gitignore").write_bytes(b"\xef\xbb\xbfdata/\r\n")
     (folder / "link.csv").symlink_to("data/prices ä.csv")
     assert list_shipped(folder) == {"plant.py", "solver"}
-    assert set(Project([folder, folder / "data"]).manifest.files) == {f"{folder}/plant.py", f"{folder}/solver"}
+    assert set(Project([folder, folder / "data"], list).manifest.files) == {f"{folder}/plant.py", f"{folder}/solver"}
     (folder / ".rayignore").write_text("solver")
     monkeypatch.setenv("RAY_RUNTIME_ENV_IGNORE_GITIGNORE", "1")
     assert list_shipped(folder) == {"plant.py", "data/prices ä.csv", "link.csv"}
@@ -96,7 +163,7 @@ def test_a_folder_of_a_repository_arrives_unless_it_is_ignored_itself(folder: Pa
     (folder / "logs/a.log").touch()
     (folder / ".gitignore").write_text("*.log\nprivate/")
     subprocess.run(["git", "init", "-q"], cwd=folder, check=True)
-    manifest = Project([folder]).manifest
+    manifest = Project([folder], list).manifest
     assert {f"{folder}/empty", f"{folder}/logs"} <= set(manifest.listings)
     assert set(manifest.ignored) == {f"{folder}/private", f"{folder}/logs/a.log"}
     assert f"an ignore file of the repository {folder} lists it" in manifest.explain_ignored("no 'logs/a.log'")
@@ -110,7 +177,7 @@ def test_nothing_is_shipped_if_git_fails(fault: str, folder: Path, monkeypatch: 
     else:
         (folder / ".git/index").write_text("damaged")
     with pytest.raises(ss.ConfigError, match=r"nothing is shipped, as Git .*RAY_RUNTIME_ENV_IGNORE_GITIGNORE=1"):
-        Project([folder])
+        Project([folder], list)
     monkeypatch.setenv("RAY_RUNTIME_ENV_IGNORE_GITIGNORE", "1")
     assert list_shipped(folder) == set(SHIPPED)
 
@@ -205,7 +272,7 @@ def test_an_error_that_names_an_ignored_file_gets_the_remedy(folder: Path, error
     (folder / ".gitignore").write_text("*.so\ndata")
     (folder / "libplant.so").touch()
     (folder / "fast.cpython-311.so").touch()
-    explained = Project([folder]).manifest.explain_ignored(error)
+    explained = Project([folder], list).manifest.explain_ignored(error)
     if entry is None:
         assert explained == error
         return
@@ -215,13 +282,13 @@ def test_an_error_that_names_an_ignored_file_gets_the_remedy(folder: Path, error
 
 def test_an_empty_folder_arrives_also_beside_a_copy_of_all_files(folder: Path) -> None:
     (folder / "out/today").mkdir(parents=True)
-    project = Project([folder])
+    project = Project([folder], list)
     shutil.rmtree(folder / "out")
     assert Path(arrive(project, folder).translate(str(folder)), "out/today").is_dir()
 
 
 def test_a_node_without_the_project_finds_every_path(folder: Path) -> None:
-    project = Project([folder])
+    project = Project([folder], list)
     prices = folder / "data/prices ä.csv"
     state = ModuleState("", {("plant", "", "DATA"): pickle.dumps({"prices": prices})})
     data = pack([f"{folder}/plant.py:Plant", folder / "solver", state, "/no/path", f"{folder}2"], [str(folder)])
@@ -234,7 +301,7 @@ def test_a_node_without_the_project_finds_every_path(folder: Path) -> None:
 
 
 def test_an_older_copy_gives_only_its_large_files(folder: Path) -> None:
-    project = Project([folder])
+    project = Project([folder], list)
     (folder / "plant.py").write_text("older")
     copy = Path(arrive(project, folder).translate(str(folder)))
     assert (copy / "plant.py").read_text() == "today"
@@ -247,7 +314,7 @@ def test_an_older_copy_gives_only_its_large_files(folder: Path) -> None:
 
 @pytest.mark.parametrize(("name", "seconds"), [("data/deleted.csv", -3_600), ("data/prices ä.csv", 3_600)])
 def test_a_copy_with_a_further_or_a_newer_file_is_not_used(folder: Path, name: str, seconds: int) -> None:
-    project = Project([folder])
+    project = Project([folder], list)
     shutil.copytree(folder.rename(folder.with_name("original")), folder, symlinks=True)
     (folder / name).write_text("9;9")
     os.utime(folder / name, (0, project.manifest.packed_at + seconds))
@@ -256,7 +323,7 @@ def test_a_copy_with_a_further_or_a_newer_file_is_not_used(folder: Path, name: s
 
 
 def test_a_shared_folder_is_used_where_it_is(folder: Path) -> None:
-    assert arrive(Project([folder]), folder).translate(str(folder)) == str(folder)
+    assert arrive(Project([folder], list), folder).translate(str(folder)) == str(folder)
 
 
 @pytest.mark.heavy

@@ -18,7 +18,7 @@ from slipstream.training.cluster.job_files import FileReader, Files
 from slipstream.training.cluster.mirror import Down
 from slipstream.training.cluster.node_jobs import NodeJobs, NodeSetting, Progress
 from slipstream.training.cluster.project import Manifest
-from slipstream.training.cluster.unpacking import enter_project, unpack_project
+from slipstream.training.cluster.unpacking import enter_project, require_large_files, unpack_project
 
 HOLD_SECONDS = 0.05  # until a node replies that has nothing urgent
 POLL_SECONDS = 0.0125
@@ -60,7 +60,7 @@ class ClusterNode:
         """Take the user's project and packed objects, and return warnings.
 
         Raises:
-            ConfigError: the node has other code.
+            ConfigError: the node has other code, or lacks data.
         """
         self.room = tempfile.TemporaryDirectory(prefix="slipstream-", ignore_cleanup_errors=True)
         self.directory = Path(self.room.name)
@@ -68,6 +68,7 @@ class ClusterNode:
             with tempfile.TemporaryDirectory(dir=self.directory) as extracted:
                 zipfile.ZipFile(io.BytesIO(archive)).extractall(extracted)
                 relocation = unpack_project(manifest, Path(extracted), self.directory / "project", name)
+            require_large_files(manifest, name)
             enter_project(manifest, relocation)
             warnings = installation.confirm(name)
         except BaseException:
@@ -78,8 +79,6 @@ class ClusterNode:
         self.jobs: dict[int, NodeJobs] = {}
         self.gathered: dict[str, FileReader] = {}
         self.gathered_at = 0.0
-        if absent := [file for file in manifest.too_large if not Path(file).exists()]:
-            warnings.append(f"{absent[0]} is too large to be shipped; if the environment reads it, copy it to {name}")
         return warnings
 
     def ping(self) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-import warnings
+from functools import partial
 from pathlib import Path
 
 from slipstream.config.run import Run, UserObjects
@@ -20,7 +20,9 @@ from slipstream.training.cluster.relocation import pack
 from slipstream.training.cluster.reservation import Reservation
 from slipstream.training.cluster.same_steps import confirm_same_steps
 from slipstream.training.cluster.seating import Seating
+from slipstream.training.cluster.used_data import select_used_data
 from slipstream.training.cluster.user_code import list_code_folders
+from slipstream.warning import warn
 
 
 class ClusterPool:
@@ -28,7 +30,7 @@ class ClusterPool:
 
     def __init__(self, local: SimulatorPool, run: Run, objects: UserObjects) -> None:
         connect(run.cluster)
-        project = Project(list_code_folders(run, objects))
+        project = Project(list_code_folders(run, objects), partial(select_used_data, run, objects, local))
         packed = pack(local.sent_once, project.manifest.roots)
         shipment = Shipment(project, Installation.from_run(run, objects), packed, local.processes.has_torch)
         self.reservation = Reservation(run, shipment)
@@ -65,7 +67,7 @@ class ClusterPool:
         """See `OtherNodes.close`."""
         self.reservation.close()
         for text in self.reservation.warnings:
-            warnings.warn(text, stacklevel=1)
+            warn("option", text)
 
 
 def open_cluster_pool(run: Run, objects: UserObjects, launcher: Launcher | None) -> ClusterPool:

@@ -1,4 +1,4 @@
-"""Packs the user's code and small data into an archive for the nodes."""
+"""Packs the user's code, and the small data that it uses, into an archive for the nodes."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import tempfile
 import time
 import zipfile
 from collections import deque
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -25,6 +26,8 @@ NO_PROJECT = ("pyvenv.cfg", "conda-meta", "parts.json", "attempts", "population.
 SAMPLE_BYTES = 2**20
 PREFIX = "files"  # in the archive, before each absolute path
 MODULE_SUFFIXES = (".py", ".so")
+NAMING_ADVICE = 'name it in the code of the environment, as in DATA = ["data/*.csv"], or in env_kwargs'
+SelectData = Callable[[list[Path]], Collection[Path]]
 
 
 class Shipped(NamedTuple):
@@ -42,7 +45,8 @@ class Manifest:
         roots: the packed folders, of which none contains another.
         left_out: their other files and folders.
         ignored: what holds the rule, for those that a rule has left out.
-        too_large: the `sample_file` of those that only their size has left out.
+        unused: the data files that the run neither names nor was seen to read.
+        too_large: the `sample_file` of the used ones that only their size has left out.
         inodes: of the files, by which a node knows a shared file system.
         listings: the names in each folder.
         directory, path: the working directory, and `sys.path`.
@@ -56,13 +60,17 @@ class Manifest:
     files: dict[str, Shipped] = field(default_factory=dict)
     left_out: list[str] = field(default_factory=list)
     ignored: dict[str, str] = field(default_factory=dict)
+    unused: list[str] = field(default_factory=list)
     too_large: dict[str, int] = field(default_factory=dict)
     inodes: dict[str, int] = field(default_factory=dict)
     listings: dict[str, set[str]] = field(default_factory=dict)
     state: ProcessState = field(default_factory=lambda: capture_process_state(is_local=False))
 
     def explain_ignored(self, error: str) -> str:
-        """Return a node's error with a remedy, if it names a file or a module that a rule has left out."""
+        """Return a node's error with a remedy, if it names a file or a module that was left out."""
+        if file := next((file for file in self.unused if _is_named(Path(file), error)), None):
+            cause = f"{file} was not shipped, as the run was not seen to use it"
+            return f"{error.rstrip('.')}. {cause}: {NAMING_ADVICE}"
         entry = next((entry for entry in self.ignored if _is_named(Path(entry), error)), None)
         if entry is None:
             return error
@@ -77,19 +85,31 @@ class Manifest:
 class Project:
     """The files of some folders as they are now. Those nearest to a folder's top come first."""
 
-    def __init__(self, folders: list[Path]) -> None:
+    def __init__(self, folders: list[Path], select_data: SelectData) -> None:
+        """`select_data` chooses among the files that are no code, and that no rule has left out."""
         path = [os.path.realpath(entry) for entry in [*sys.path, *map(str, list_package_folders())]]
         self.manifest = Manifest(os.getcwd(), list(dict.fromkeys(path)), time.time())
         self.manifest.roots = [str(each) for each in folders if not set(each.parents) & set(folders)]
         self.folders = folders
         self.size = 0
+        self.data: list[Path] = []
         self.rules = IgnoreRules([Path(root) for root in self.manifest.roots])
         self.waiting = deque(folder for folder in folders if not self._leave_out_ignored(folder))
         buffer = io.BytesIO()
         with zipfile.ZipFile(buffer, "w") as self.writer:
             while self.waiting:
                 self._add_folder(self.waiting.popleft())
+            self._add_data(set(select_data(self.data)))
         self.archive = buffer.getvalue()
+
+    def _add_data(self, used: set[Path]) -> None:
+        for file in self.data:
+            if file in used:
+                with suppress(OSError):
+                    self._add_file(file, is_code=False)
+            else:
+                self.manifest.left_out.append(str(file))
+                self.manifest.unused.append(str(file))
 
     def _leave_out_ignored(self, entry: Path) -> bool:
         """Leave out an entry if a rule ignores it, and tell whether one does."""
@@ -110,13 +130,16 @@ class Project:
                 continue
             with suppress(OSError):  # it has vanished, or is not the user's
                 is_code = entry.suffix == ".py" or (entry / "__init__.py").is_file()
-                is_full = len(self.manifest.files) + len(self.manifest.left_out) + len(self.waiting) > MAX_ENTRIES
+                seen = self.manifest.files, self.manifest.left_out, self.data, self.waiting
+                is_full = sum(map(len, seen)) > MAX_ENTRIES
                 if entry.name.startswith(".") or ((is_general or is_full) and not is_code):
                     self.manifest.left_out.append(str(entry))
                 elif self._leave_out_ignored(entry):
                     continue
-                elif entry.is_file():
+                elif entry.is_file() and entry.suffix in MODULE_SUFFIXES:
                     self._add_file(entry, is_code)
+                elif entry.is_file():
+                    self.data.append(entry)
                 elif _may_hold_project(entry):
                     self.waiting.append(entry)
                 else:

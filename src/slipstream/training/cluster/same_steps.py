@@ -29,7 +29,8 @@ from slipstream.verdict.staging import Staging
 
 STEPS = 8
 ADVICE = (
-    "Nodes get no environment variables, and no files that are hidden, ignored by Git or outside the project. "
+    "Nodes get no environment variables, no files that are hidden, ignored by Git or outside the project, and only the "
+    "data files that the run names or reads at its start. "
     "Copies that differ on purpose need a parameter env_index"
 )
 
@@ -48,20 +49,39 @@ class Sample(NamedTuple):
         return are_same_steps(self.rows, other.rows)
 
 
-def confirm_same_steps(run: Run, objects: UserObjects, seating: Seating) -> None:
-    """Play the start of one seeded episode on each node; raise ConfigError if a node keeps differing."""
+class Sampler(NamedTuple):
+    """Plays the start of one seeded episode."""
+
+    scheduler: Scheduler
+    quota: Quota
+
+    def play(self, worker: int) -> Generator[Sample, None, None]:
+        """Play it, as a job of that worker."""
+        return _play_sample(self.scheduler, self.quota, worker)
+
+
+def prepare_sample(run: Run, objects: UserObjects) -> Sampler | None:
+    """Return None where a sample might do harm, or has no use."""
     opponents = Opponents(run, objects)
     # Random actions may harm a plant that has a controller or a trained policy.
     players = [opponents[name].make for name in opponents.controllers] + [Player] * (not run.has_start)
-    nodes = seating.list_first_workers(run.worker_count)
     is_users = registry.find_family(objects.env or run.env).name in USERS_FAMILIES
-    if len(nodes) < 2 or not (players and is_users) or exists_once(run, objects):
-        return
+    if not (players and is_users) or exists_once(run, objects):
+        return None
     scheduler = lay_out_test(run, objects, opponents, None, split="train")
-    if scheduler.has_indexed_copies or scheduler.run.backend == "thread":
-        return
+    if scheduler.run.backend == "thread":
+        return None
     scheduler = replace(scheduler.follow(Staging(is_alone=True, seeds_globals=True)), max_steps=STEPS)
-    jobs = [partial(_play_sample, scheduler, Quota(players[0], 1), worker) for worker in nodes]
+    return Sampler(scheduler, Quota(players[0], 1))
+
+
+def confirm_same_steps(run: Run, objects: UserObjects, seating: Seating) -> None:
+    """Play the start of one seeded episode on each node; raise ConfigError if a node keeps differing."""
+    nodes = seating.list_first_workers(run.worker_count)
+    sampler = prepare_sample(run, objects) if len(nodes) > 1 else None
+    if sampler is None or sampler.scheduler.has_indexed_copies:
+        return
+    jobs = [partial(sampler.play, worker) for worker in nodes]
 
     def play_round() -> dict[int, Sample]:
         make_pool = borrow_simulators(run, objects, run.worker_count, 1)

@@ -45,6 +45,15 @@ def unpack_project(manifest: Manifest, archive: Path, target: Path, node: str) -
     return Relocation({root: f"{target}{root}" for root in roots})
 
 
+def require_large_files(manifest: Manifest, node: str) -> None:
+    """Raise ConfigError if this node lacks a file that the run uses, and that is too large to be shipped."""
+    if absent := [file for file in manifest.too_large if not Path(file).exists()]:
+        raise ConfigError(
+            f"cluster: {absent[0]} is too large to be shipped; copy it to the same path on {node}, or list it in "
+            ".rayignore if the environment does not read it"
+        )
+
+
 def list_differing_files(manifest: Manifest) -> list[str]:
     """List the project's files that this machine lacks, or has in another version."""
     return [file for file in manifest.files if not _is_same_file(manifest, file)]
