@@ -34,6 +34,10 @@ def test_hidden_values_can_be_told_apart() -> None:
 def test_scenarios_keep_their_labels() -> None:
     scenario = {"name": "Oslo", "seed": 47110815, "options": {"user": "swordfish", "week": 3}}
     hidden = hide_options({"scenarios": {"test": [scenario]}, "cluster": "ray://a:b@host"})
+    assert hide_options({"algo": {"every": 131_072, "hub": "swordfish"}})["algo"] == {
+        "every": 131_072,
+        "hub": "<private>",
+    }
     assert hidden["scenarios"] == {"test": [scenario | {"options": {"user": "<private>", "week": 3}}]}
     assert hidden["cluster"] == "<private>"
 
@@ -45,7 +49,10 @@ def test_scenarios_keep_their_labels() -> None:
         ("no answer from postgres://user:password@host/db", "no answer from <private>"),
         ("token='top-secret-value', code 47110815", "token='<private>', code <private>"),
         ("'open the door' is wrong", "'<private>' is wrong"),
-        ("worker 3 of Oslo-v0 at step 1,234,567: loss=0.1234567, 1e-05; see --limits.hang-seconds", None),
+        (
+            "worker 3 of Oslo-v0 (seed 47110815) at step 1,234,567: loss=0.1234567, 1e-05; see --limits.hang-seconds",
+            None,
+        ),
     ],
 )
 def test_a_message_shows_only_words_that_are_known_to_be_harmless(message: str, shown: str | None) -> None:

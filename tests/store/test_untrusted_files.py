@@ -59,7 +59,8 @@ def test_no_folder_lets_a_file_import(run: Path, tmp_path: Path, monkeypatch: py
     assert not (tmp_path / "imported").exists()
 
 
-def test_stated_sizes_are_refused_before_they_are_allocated(tmp_path: Path) -> None:
+def test_stated_sizes_are_refused_before_they_are_allocated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(policy_file, "hide_arguments", dict)  # another program writes anything
     good = ss.load(run_of(tmp_path / "run", "CartPole-v1")).save(tmp_path / "good.safetensors")
     wide = {"$type": "array", "dtype": "U99999999", "shape": [1], "items": ["a"]}
     changes: list[tuple[Callable[[Any], None], str]] = [

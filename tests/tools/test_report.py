@@ -32,7 +32,8 @@ from slipstream.tools.report.run_files import group_runs, list_commands, read_ru
 from slipstream.tools.report.write import report
 from slipstream.watch.reader import Metrics, sample_metrics
 
-HOSTILE = "</script><img src=http://example.com/x onerror=alert(1)>&amp;"
+HOSTILE = "</script><img src=//example.com/x onerror=alert(1)>&amp;"
+HOSTILE_MESSAGE = "</script><img src=x>&amp;"  # all its words may be shown
 
 
 def line(step: int, wall: float, **more: Any) -> str:
@@ -250,8 +251,8 @@ def test_runs_are_grouped_by_configuration(tmp_path: Path) -> None:
 
 
 def test_the_page_needs_nothing_and_is_in_order(tmp_path: Path) -> None:
-    bad = {"level": "error", "message": HOSTILE}
-    run = make(tmp_path / "run", {"seed": 5}, log=(bad,))
+    bad = {"level": "error", "message": HOSTILE_MESSAGE}
+    run = make(tmp_path / "run", {"seed": 5, "watch": {"wandb": HOSTILE}}, log=(bad,))
     page = Page(report([run]).read_text())
     assert [a for a in page.addresses if not a.startswith(("data:", "#"))] == []
     assert {a[1:] for a in page.addresses if a.startswith("#")} <= set(page.ids)
@@ -260,6 +261,7 @@ def test_the_page_needs_nothing_and_is_in_order(tmp_path: Path) -> None:
     assert page.headings.count(1) == 1
     assert all(b - a <= 1 for a, b in zip(page.headings, page.headings[1:], strict=False))
     assert HOSTILE in page.text  # as text, not as elements
+    assert HOSTILE_MESSAGE in page.text
     for words in (
         "5,000",
         "50 s",

@@ -78,7 +78,8 @@ class MessageFilter:
         if phrase.endswith(".py") or all(map(self._is_harmless, _split_words(phrase.encode(errors="replace")))):
             return match[0]
         is_figure = re.fullmatch(r"[-+]?\d+\.\d+(e[-+]?\d+)?", phrase.rpartition("=")[2])
-        return match[0] if is_figure else PRIVATE + match[0].removeprefix(phrase)
+        is_seed = phrase.isdigit() and match.string.endswith("seed ", 0, match.start())
+        return match[0] if is_figure or is_seed else PRIVATE + match[0].removeprefix(phrase)
 
     def _is_harmless(self, word: bytes) -> bool:
         if len(word) < MIN_SECRET_CHARACTERS or word in self.names:

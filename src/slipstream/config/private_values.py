@@ -133,9 +133,12 @@ def hide_options(options: Json, tell_apart: bool = False) -> Json:
 
 
 def _hide_option(name: str, value: Any, tell_apart: bool) -> object:
-    if name in (*ARGUMENT_OPTIONS, "algo") and isinstance(value, Mapping):
+    section, _, part = name.partition(".")
+    if name == "algo" and isinstance(value, Mapping):
+        return {key: _hide_option(f"algo.{key}", item, tell_apart) for key, item in value.items()}
+    if name in ARGUMENT_OPTIONS and isinstance(value, Mapping):
         return hide_arguments(value, tell_apart)
-    if name.startswith(("algo.", "env_kwargs.", "evaluate_env_kwargs.")) and not callable(value):
+    if part and (section in ARGUMENT_OPTIONS or (section == "algo" and isinstance(value, str))):
         return _hide_value(value, name, tell_apart)
     if name == "scenarios":
         return _hide_scenarios(value, tell_apart)

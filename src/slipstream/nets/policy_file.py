@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
+from contextlib import suppress
 from dataclasses import dataclass, field
 from hashlib import blake2b
 from pathlib import Path
@@ -125,12 +126,11 @@ class PolicyFile:
 
 def _drop_private_steps(sample: Json) -> Json:
     """The steps have the `info` that the controller was given. Without them its fingerprint identifies it."""
-    if not sample.get("steps"):
-        return sample
-    with explain_read_errors("base: the stored sample of its actions is damaged"):
+    with suppress(ConfigError), explain_read_errors("it has none, or damaged ones, which loading refuses"):
         situations, _ = unpack_value(base64.b64decode(sample["steps"]))
-        infos = [info for _, _, info in situations]
-    return sample | {"steps": ""} if is_private(infos) else sample
+        if is_private([info for _, _, info in situations]):
+            return sample | {"steps": ""}
+    return sample
 
 
 def _compute_checksum(values: Json, arrays: Arrays) -> str:
