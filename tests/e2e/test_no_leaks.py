@@ -139,6 +139,7 @@ def write_everything_of_a_run(licensed: Any, sent: dict[str, object]) -> None:
     run = ss.resume(run, env_kwargs=KWARGS | {"who": f"{MARKER}-later"}, total_steps=600, show="none")
     policy = ss.load(run)
     sent["notebook"] = [pretty(each) for each in (run, run.verdict, policy, ss.evaluate(run))]
+    sent["check"] = str(ss.check_env("Licensed-v0", env_kwargs=KWARGS))
     run_command("eval", "runs/a")
     run_command("trace", "runs/a", "--out", "shared/trace.json")
     run_command("report", "runs/a", "--out", "shared/report.html")

@@ -21,6 +21,7 @@ from slipstream.assembly.environment import build_request, get_description, make
 from slipstream.assembly.own_network import get_findings
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_to_dict
+from slipstream.config.private_values import hide_options
 from slipstream.config.request import Request
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
@@ -122,7 +123,7 @@ class EnvCheck:
 
     def _format_sources(self) -> list[str]:
         """List the options that are not defaults, grouped by their source and reason."""
-        values, groups = flatten_options(self.config), dict[str, list[str]]()
+        values, groups = flatten_options(hide_options(self.config)), dict[str, list[str]]()
         for name, origin in self.sources.items():
             if origin["source"] not in (OptionSource.DEFAULT, OptionSource.CONFIGURATION):
                 heading = "{source}: {reason}".format(**origin)
