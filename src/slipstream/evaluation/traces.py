@@ -58,7 +58,7 @@ def save_episodes(file: Path, episodes: Sequence[PlayedEpisode], env: Descriptio
     lines += [format_csv_row(_format_cell(row.get(name, "")) for name in columns) for row in rows]
     text = "".join(f"{line}\r\n" for line in lines)
     try:  # spreadsheets need the byte order mark to recognize UTF-8
-        write_file(file, text.encode("ascii" if text.isascii() else "utf-8-sig", "replace"))
+        write_file(file, text.encode("ascii" if text.isascii() else "utf-8-sig", "replace"), shared=True)
     except OSError as error:
         raise ConfigError(f"save: cannot write {file}: {error.strerror}") from None
 

@@ -33,6 +33,6 @@ def write_values(policy: Policy, format: str, file: Path) -> None:
         if not (file.is_file() and file.read_bytes() == text.encode()):
             check_output("out", file, mark=None)
         file.parent.mkdir(parents=True, exist_ok=True)
-        write_file(file, text.encode())
+        write_file(file, text.encode(), shared=True)
     except OSError as error:
         raise ConfigError(f"out: {file} cannot be written: {error.strerror}") from None
