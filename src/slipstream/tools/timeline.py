@@ -65,7 +65,11 @@ def write(directory: Path, out: Path | None = None, last: float = 0.0) -> Json |
     title = f"{run.env} {run.algorithm} ({run.update})"
     events = list(build_timeline(tracks, dict(enumerate(list_process_names(run))), title, begin))
     try:
-        write_file(out, json.dumps({"displayTimeUnit": "ms", "traceEvents": events}, separators=(",", ":")).encode())
+        write_file(
+            out,
+            json.dumps({"displayTimeUnit": "ms", "traceEvents": events}, separators=(",", ":")).encode(),
+            shared=True,
+        )
     except OSError as error:
         raise ConfigError(f"out: cannot write {out}: {error.strerror}") from None
     return {
