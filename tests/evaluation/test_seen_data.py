@@ -2,19 +2,29 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import gymnasium as gym
 import numpy as np
 import pytest
+from records import FAIR, add_stresses, change_play, make_record
 from weeks import Plant, list_weeks
 
 import slipstream as ss
+from benchmarks.learning.false_wins import PID
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.evaluation.seen_data import is_test_seen
+from slipstream.verdict.decide import decide
+from slipstream.verdict.perturbations import UNCHANGED, Stress
+from slipstream.verdict.record import FINAL, TestRecord
+from slipstream.verdict.staging import Staging
+from slipstream.verdict.statistics.claims import SEEN
 
 WEEKS = list_weeks(0, 4)
+QUICK: dict[str, Any] = {"workers": 1, "backend": "thread", "show": "none"}
 
 
 def add_seed(scenarios: list[dict[str, Any]], seed: int) -> list[dict[str, Any]]:
@@ -64,3 +74,100 @@ def test_a_single_list_is_won_once_judge_is_told_that_it_is_the_task(tmp_path: P
     assert not ss.load(run).usage.follows_base
     assert ss.judge(run, show="none").outcome == "won"
     assert ss.judge(run, fixed_task=False, show="none").delivery == "controller"
+
+
+class House(gym.Env):
+    """The heater has to cancel a weather that it does not see. There are so many `weathers`; 0: no end of them."""
+
+    observation_space = gym.spaces.Box(-9, 9, (1,))
+    action_space = gym.spaces.Box(-2, 2, (1,))
+
+    def __init__(self, weathers: int = 0) -> None:
+        self.weathers = weathers
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        self.weather = 1 + (self.np_random.integers(self.weathers) if self.weathers else self.np_random.random()) / 9
+        self.time = 0
+        return np.float32([0]), {}
+
+    def step(self, action: Any) -> Any:
+        self.time += 1
+        return np.float32([self.time]), -(float(action[0] - self.weather) ** 2), self.time == 4, False, {}
+
+
+def heat(obs: Any, power: float = 0.5) -> Any:
+    return np.float32([power])
+
+
+def repeat_episodes(record: TestRecord, numbers: Any) -> TestRecord:
+    for player, play in record.plays.items():
+        pairs = zip(play.episodes, numbers, strict=True)
+        record = change_play(record, player, episodes=[replace(each, checksum=int(n)) for each, n in pairs])
+    return record
+
+
+DRAWS = np.random.default_rng(0).integers(2**30, size=100)
+
+
+@pytest.mark.parametrize(
+    ("numbers", "changes", "outcome"),
+    [
+        (DRAWS % 4, {}, "undecided"),
+        (DRAWS % 52, {}, "undecided"),
+        (np.arange(100) % 70, {"staging": Staging("in order")}, "undecided"),
+        (np.arange(100) % 5, {"staging": Staging("in order"), "is_tabular": True}, "undecided"),
+        (DRAWS % 4, {"is_fixed_task": True}, "won"),
+        (DRAWS % 4, {"is_training_data": False}, "won"),
+        (DRAWS % 4, {"is_tabular": True}, "won"),
+        (DRAWS % 1_000, {}, "won"),
+        (DRAWS * (DRAWS % 3 == 0), {}, "won"),  # nothing happens in most episodes
+    ],
+)
+def test_few_episodes_give_no_win(numbers: Any, changes: dict[str, Any], outcome: str) -> None:
+    checks = replace(FAIR, **{"is_training_data": True} | changes)
+    decision = decide(repeat_episodes(make_record({FINAL: 5, PID: 0}, 100, checks=checks), numbers))
+    assert decision.outcome.word == outcome
+    assert decision.findings.comparisons[PID].is_won == (outcome == "won")
+
+
+@pytest.mark.parametrize(("lead", "outcome"), [(5, "undecided"), (-9, "lost")])
+def test_perturbations_do_not_hide_that_the_plant_has_one_episode(lead: float, outcome: str) -> None:
+    checks = replace(FAIR, is_training_data=True)
+    record = make_record({FINAL: 5, PID: 0}, 24, checks=checks, robust={"delay": [0, 1]})
+    stressed = {UNCHANGED: repeat_episodes(record, [0] * 24), Stress("delay", 1): make_record({FINAL: lead, PID: 0})}
+    assert decide(add_stresses(record, stressed)).outcome.word == outcome
+
+
+@pytest.mark.trains
+@pytest.mark.parametrize(
+    ("weathers", "robust", "outcome"),
+    [(3, {}, "undecided"), (1, {"gain": 1.1}, "undecided"), (0, {"gain": 1.1}, "won")],
+)
+def test_a_run_on_few_episodes_keeps_the_controller(weathers: int, robust: Any, outcome: str, tmp_path: Path) -> None:
+    options = QUICK | {"env_kwargs": {"weathers": weathers}, "robust": robust, "total_steps": 1_000}
+    run = ss.train(House, base=heat, tune="power", run=tmp_path, **options)
+    assert run.verdict.outcome == outcome
+    assert ss.evaluate(ss.load(run, "last"), 24, against=heat).against.is_won == (outcome == "won")
+    assert ss.judge(run, fixed_task=True, show="none").outcome == "won"
+
+
+@pytest.mark.trains
+def test_a_target_is_not_reached_by_heart_under_robust(tmp_path: Path) -> None:
+    options = QUICK | {"env_kwargs": {"weathers": 1}, "robust": {"gain": 1.1}, "total_steps": 1_000}
+    run = ss.train(House, target_return=-30, run=tmp_path, **options)
+    assert "by heart" in ss.judge(run, episodes=12, show="none").outcome_reason
+    assert ss.judge(run, episodes=12, fixed_task=True, show="none").outcome == "won"
+
+
+@pytest.mark.trains
+def test_the_scenarios_of_init_and_of_its_own_start_are_seen(tmp_path: Path) -> None:
+    options = QUICK | {"total_steps": 500, "verdict": False}
+    first = ss.train(Plant, scenarios=WEEKS, run=tmp_path / "first", **options)
+    second = ss.train(Plant, init=first.directory, scenarios=list_weeks(20, 24), run=tmp_path / "second", **options)
+    lists = {"train": list_weeks(30, 34), "test": list_weeks(3, 9)}
+    for start in (second.directory, *(first.directory / "checkpoints").glob("*[0-9]")):
+        with pytest.raises(ss.ConfigError, match=r"scenarios.test: 'week 3' .* init"):
+            ss.train(Plant, init=start, scenarios=lists, run=tmp_path / "third", **options)
+    outcomes = [ss.evaluate(second, scenarios=list_weeks(n, n + 9), against=stand_still).against for n in (3, 4)]
+    assert [each.withheld for each in outcomes] == [SEEN, ""]

@@ -237,7 +237,7 @@ def _label_test(finished: FinishedRun, scenarios: Scenarios, known: Labels) -> L
         split=scenario_lists.find_split(run, "test"),
         choice_split=scenario_lists.find_split(run, "validation"),
         leaked_scenario=scenario_lists.find_leaked_scenario(
-            run, objects, list_former_scenarios(finished.directory, objects)
+            run, objects, list_former_scenarios(run, objects, finished.directory)
         ),
         tunable=list_tunable(run, objects),
         races_gains=run.residual.races_gains,

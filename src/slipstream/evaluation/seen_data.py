@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import os
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict, write_file
@@ -20,14 +22,21 @@ from slipstream.config.scenario_lists import (
     list_scenarios,
 )
 from slipstream.config.values import Json
+from slipstream.envs.description import Description
+from slipstream.envs.plant_scales import list_measured_paths
 from slipstream.errors import ConfigError
 from slipstream.evaluation.finished_run import FinishedRun
+from slipstream.nets.policy_file import SUFFIX
 from slipstream.policies.policy import Policy
-from slipstream.store.segments_file import read_segments
+from slipstream.store import segments_file
+from slipstream.store.delivery import read_decision
+from slipstream.verdict.decision import Decision
 from slipstream.verdict.statistics.claims import Checks
 
 DECLARATION_FILE = "fixed-task"  # empty; it says that `judge` was given that option
 DATA_OPTIONS = frozenset({"scenarios", "env_kwargs", "evaluate_env_kwargs", "fixed_task"})
+PLAIN = Scenario("")  # what an environment plays without a list
+MAX_DEPTH = 2  # of a checkpoint or a policy file within its run
 
 
 def declare_fixed_task(directory: Path, is_fixed: bool) -> None:
@@ -43,15 +52,45 @@ def is_fixed_task(run: Run, directory: Path | None) -> bool:
     return run.fixed_task or (directory is not None and (directory / DECLARATION_FILE).exists())
 
 
-def list_former_scenarios(directory: Path, objects: UserObjects) -> list[Scenario]:
-    """List those of training in all segments, as a resume may move some of them into the test."""
+class _Training(NamedTuple):
+    """The data of one segment. `run` has only the options that choose them."""
+
+    run: Run
+    objects: UserObjects
+
+
+def _list_trainings(places: Iterable[Path | str | None], objects: UserObjects) -> list[_Training]:
+    """List those of all segments of the runs at these places, and of the runs that they have started from."""
+    found: list[_Training] = []
+    directories = [_find_run(place) for place in places]
+    for index, directory in enumerate(directories):
+        if directory is None or directory in directories[:index]:
+            continue
+        with suppress(OSError, ValueError, ConfigError):
+            configs = [segment["config"] for segment in segments_file.read_segments(directory)]
+            directories += [_find_run(config.get("init")) for config in configs]
+            data = [{name: config.get(name) or {} for name in ("scenarios", "env_kwargs")} for config in configs]
+            for run in map(run_from_dict, {repr(each): each for each in data}.values()):
+                found.append(_Training(run, replace(objects, arguments=arguments.read(directory, run.scenarios))))
+    return found
+
+
+def _find_run(place: Path | str | None) -> Path | None:
+    """Find the run that is at a place, or whose checkpoint or exported policy is."""
+    if not place or not os.path.exists(path := Path(place).expanduser()):
+        return None
+    path = path.resolve()
+    is_policy = path.is_dir() or path.suffix == SUFFIX
+    nearby = [path, *path.parents[:MAX_DEPTH]] if is_policy else []
+    return next((each for each in nearby if os.path.exists(each / segments_file.FILE)), None)
+
+
+def list_former_scenarios(run: Run, objects: UserObjects, directory: Path | None = None) -> list[Scenario]:
+    """List those on which the policy of `init` has trained, and the earlier segments of the run in `directory`."""
     found: list[Scenario] = []
-    with suppress(OSError, ValueError, ConfigError):
-        configs = [segment["config"] for segment in read_segments(directory) if segment["config"].get("scenarios")]
-        for config in {repr([each["scenarios"], each.get("env_kwargs")]): each for each in configs}.values():
-            run = run_from_dict(config)
-            stored = arguments.read(directory, run.scenarios)
-            found += list_played_scenarios(run, replace(objects, arguments=stored), "train")
+    for training in _list_trainings([directory, run.init], objects):
+        with suppress(ConfigError):  # the file of a long list is gone
+            found += list_played_scenarios(*training, "train")
     return found
 
 
@@ -59,16 +98,17 @@ def refuse_seen_test(run: Run, objects: UserObjects, directory: Path | None = No
     """Raise ConfigError if the list `test` repeats another list, or the earlier training of the run in `directory`."""
     if "test" not in run.scenarios or is_fixed_task(run, directory):
         return
-    earlier = [] if directory is None else list_former_scenarios(directory, objects)
-    if name := find_leaked_scenario(run, objects, earlier):
+    if name := find_leaked_scenario(run, objects, list_former_scenarios(run, objects, directory)):
+        others = "training, of validation or of the run of init" if run.init else "training or validation"
         raise ConfigError(
-            f"scenarios.test: {name!r} is also a scenario of training or validation, so a policy could win by heart; "
+            f"scenarios.test: {name!r} is also a scenario of {others}, so a policy could win by heart; "
             "give the test scenarios of its own, or `--fixed-task` (fixed_task=True) if these are the whole task"
         )
 
 
-def is_test_seen(run: Run, objects: UserObjects, earlier: Sequence[Scenario] = ()) -> bool:
+def is_test_seen(run: Run, objects: UserObjects, directory: Path | None = None) -> bool:
     """Tell whether the list that the verdict plays, whatever its name, has a scenario of training."""
+    earlier = list_former_scenarios(run, objects, directory)
     if "test" in run.scenarios:
         return bool(find_leaked_scenario(run, objects, earlier))
     seen = [*list_played_scenarios(run, objects, "train"), *earlier]
@@ -82,22 +122,57 @@ def _repeats(tested: Sequence[Scenario], env_kwargs: Json, seen: Sequence[Scenar
     return bool(find_repeated_scenario(tested, env_kwargs, seen))
 
 
+def _is_training_data(
+    tested: Sequence[Scenario], env_kwargs: Json, run: Run, objects: UserObjects, directory: Path | None
+) -> bool:
+    """Tell whether only their seeds set the `tested` scenarios apart from those on which a `run` has trained."""
+    trained = set()
+    for training in [_Training(run, objects), *_list_trainings([directory, run.init], objects)]:
+        with suppress(ConfigError):
+            played = list_played_scenarios(*training, "train") or [PLAIN]
+            trained |= {identify_scenario(each, training.run.env_kwargs) for each in played}
+    return all(identify_scenario(each, env_kwargs) in trained for each in tested or [PLAIN])
+
+
+def _is_tabular(env: Description | None) -> bool:
+    return env is not None and not list_measured_paths(env.observation_space)
+
+
 def mark_test(checks: Checks, finished: FinishedRun) -> Checks:
-    """Add `is_seen` and `is_fixed_task` to the checks of a run's own test."""
+    """Add what is known of the data to the checks of a run's own test."""
     run = finished.run
-    is_seen = is_test_seen(run, finished.objects, list_former_scenarios(finished.directory, finished.objects))
+    objects = finished.objects
+    is_seen = is_test_seen(run, objects, finished.directory)
     has_race = "attempts" in finished.summary
     if has_race and finished.listed_episodes and find_split(run, "test") == "validation":
         is_seen |= not run.evaluate_env_kwargs  # the best of many candidates was chosen on that list
-    return replace(checks, is_seen=is_seen, is_fixed_task=is_fixed_task(run, finished.directory))
+    tested = list_scenarios(run, objects, "test")
+    env_kwargs = run.env_kwargs | run.evaluate_env_kwargs
+    return replace(
+        checks,
+        is_seen=is_seen,
+        is_fixed_task=is_fixed_task(run, finished.directory),
+        is_training_data=_is_training_data(tested, env_kwargs, run, objects, finished.directory),
+        is_tabular=_is_tabular(finished.env),
+    )
 
 
 def mark_evaluation(checks: Checks, policy: Policy | None, run: Run, objects: UserObjects, home: Path | None) -> Checks:
     """Add the same to an evaluation with the options `run`. `home` is the policy's run."""
-    if policy is None or policy.is_controller_alone:
+    if policy is None or policy.usage.follows_base:
         return checks
-    seen = [] if home is None else list_former_scenarios(home, policy.objects)
+    seen = list_former_scenarios(policy.run, policy.objects, home)
     with suppress(ConfigError):  # a policy file lacks a long list
         seen += list_played_scenarios(policy.run, policy.objects, "train")
-    is_seen = _repeats(list_scenarios(run, objects), run.env_kwargs, seen)
-    return replace(checks, is_seen=is_seen, is_fixed_task=is_fixed_task(policy.run, home))
+    tested = list_scenarios(run, objects)
+    is_seen = _repeats(tested, run.env_kwargs, seen)
+    is_training_data = _is_training_data(tested, run.env_kwargs, policy.run, policy.objects, home)
+    if is_training_data and run.robust and home is not None:  # only the verdict has played the unchanged plant
+        is_seen |= (read_decision(home) or Decision()).findings.lacks_new_data
+    return replace(
+        checks,
+        is_seen=is_seen,
+        is_fixed_task=is_fixed_task(policy.run, home),
+        is_training_data=is_training_data,
+        is_tabular=_is_tabular(policy.description),
+    )

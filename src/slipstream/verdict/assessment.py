@@ -12,6 +12,7 @@ import numpy as np
 from slipstream.verdict.decision import Findings
 from slipstream.verdict.episode import PlayedEpisode, list_completed
 from slipstream.verdict.metrics import Yardstick
+from slipstream.verdict.perturbations import UNCHANGED
 from slipstream.verdict.record import BASE, FINAL, PROOF, SAMPLED, TUNED, PlayerId, Role, TestRecord
 from slipstream.verdict.staging import Staging
 from slipstream.verdict.statistics import claims
@@ -23,7 +24,7 @@ from slipstream.verdict.statistics.feasibility import MetricJudge, are_feasible,
 from slipstream.verdict.statistics.intervals import TAIL, allot_tail, is_far_below
 from slipstream.verdict.statistics.matches import MIN_PAIRS, MatchResult, summarize_match
 from slipstream.verdict.statistics.metric_results import MetricResult
-from slipstream.verdict.statistics.repeats import drop_repeats
+from slipstream.verdict.statistics.repeats import draws_from_few, drop_repeats, is_one_episode
 from slipstream.verdict.stress_results import StressJudge
 
 COMPARED_TRAINING_EPISODES = 20  # earlier ones are of an older policy
@@ -122,18 +123,35 @@ class Assessment:
 
     def _lacks_new_data(self, player: PlayerId) -> bool:
         """Sampled actions would hide that the environment has only one episode."""
-        checks = self.record.checks
+        checks = self._complete_checks(player)
         deterministic = self.estimates.get(FINAL if player == SAMPLED else player)
-        is_one_episode = deterministic is not None and deterministic.is_one_episode
-        return checks.lacks_new_data or (is_one_episode and not checks.is_fixed_task)
+        is_single = deterministic is not None and deterministic.is_one_episode
+        return checks.lacks_new_data or (is_single and not checks.is_fixed_task)
+
+    def _complete_checks(self, player: PlayerId) -> Checks:
+        """Count the test as seen if the environment has few episodes, as training has then met them all."""
+        checks = self.record.checks
+        if not checks.is_training_data:
+            return checks
+        episodes = list_completed(self._list_plain_episodes(player))
+        is_cycle = checks.order == "in order" and _find_cycle(episodes) is not None
+        is_few = is_one_episode(episodes) or (draws_from_few(episodes) and not checks.is_tabular)
+        return replace(checks, is_seen=checks.is_seen or is_cycle or is_few)
+
+    def _list_plain_episodes(self, player: PlayerId) -> list[PlayedEpisode]:
+        """List episodes without sampled actions and without perturbations, either of which would hide the repeats."""
+        record = self.record
+        own = record.plays[FINAL if player == SAMPLED else player]
+        if not record.robust:
+            return own.episodes
+        plays = [own, *(record.plays[other] for other in record.opponents)]
+        return next((play.stressed[UNCHANGED].episodes for play in plays if UNCHANGED in play.stressed), own.episodes)
 
     def _add_stresses(self, findings: Findings) -> Findings:
         """Stress each claim of a policy that may win, or of whose limits alone the verdict speaks."""
         record = self.record
         first = next(iter(findings.opponents), None)
-        beaten = [
-            each for each in findings.opponents if each in findings.comparisons and findings.comparisons[each].is_won
-        ]
+        beaten = [each for each in findings.opponents if self._has_led(findings, each)]
         has_claim = findings.feasible if first is None else first in (*beaten, *findings.infeasible)
         if findings.feasible is False or not has_claim or not record.stresses:
             return findings
@@ -151,6 +169,12 @@ class Assessment:
             own = replace(judge, theirs=record.plays[other], yardstick=Yardstick(), compares_returns=True)
             further[other] = tuple(map(own.decide, record.stresses))
         return replace(findings, stresses=tuple(map(judge.decide, record.stresses)), further_stresses=further)
+
+    def _has_led(self, findings: Findings, other: PlayerId) -> bool:
+        """The stresses may have shown that the episodes were seen. Their losses count all the same."""
+        comparison = findings.comparisons.get(other)
+        was_stressed = bool(self.record.plays[findings.player].stressed)
+        return comparison is not None and (comparison.is_won or (was_stressed and comparison.withheld == claims.SEEN))
 
     def _allot_tail(self, test_number: int) -> float:
         """A network and the tuned controller are two chances of a false win, so each has half (Bonferroni)."""
@@ -205,7 +229,7 @@ class Assessment:
             self.estimates[player],
             self.estimates[other],
             other.name,
-            self.record.checks,
+            self._complete_checks(player),
             is_weak=other.is_baseline,
             samples=other.role is Role.RANDOM,
             tail=tail,

@@ -49,7 +49,7 @@ STEPS = {
     Reason.NARROW_INTERVAL: "more test episodes narrow the interval",
     Reason.NEEDS_DATA: "More steps on the same data will not help; train on more data, or on more varied data",
     Reason.VARY_DATA: "More varied data may improve it",
-    Reason.VARY_EPISODES: "Let the seed choose the episode, or give other data in {test_data}",
+    Reason.VARY_EPISODES: "Let the seed make new episodes, or give other data in {test_data}",
     Reason.HOLD_OUT_SCENARIOS: "Give it a list `test` of scenarios that no other list has",
     Reason.DECLARE_FIXED_TASK: "If these episodes are the whole task, {command} lets the policy win",
     Reason.NEW_TEST_DATA: "Each further test of these data needs more evidence; test more episodes, or new data",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -12,7 +12,7 @@ from slipstream.envs.plant_scales import count_actuators, list_measured_paths
 from slipstream.errors import SlipstreamError
 from slipstream.evaluation.earlier_decision import read_earlier_decision
 from slipstream.evaluation.finished_run import FinishedRun
-from slipstream.evaluation.fresh_episodes import FreshEpisodes
+from slipstream.evaluation.fresh_episodes import DETERMINISTIC, FreshEpisodes
 from slipstream.evaluation.protocol.control import Control
 from slipstream.evaluation.stress.play import StressedTest
 from slipstream.planning.allotment import count_stresses
@@ -22,8 +22,8 @@ from slipstream.system.clock import read_clock
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.decide import decide
 from slipstream.verdict.decision import Findings
-from slipstream.verdict.perturbations import USUAL_RANGES, Stress, list_stresses
-from slipstream.verdict.record import PROOF, TUNED, PlayerId, TestRecord
+from slipstream.verdict.perturbations import UNCHANGED, USUAL_RANGES, Stress, list_stresses
+from slipstream.verdict.record import FINAL, PROOF, SAMPLED, TUNED, PlayerId, TestRecord
 from slipstream.verdict.stress_results import count_least_scenarios
 
 
@@ -31,6 +31,8 @@ def count_run_stresses(run: Run, facts: Facts | None, control: Control | None) -
     """Count the stresses for which time is set aside. `plan_stresses` knows more."""
     has_controller = control is not None and bool(control.action_seconds)
     has_player = control is not None and bool(run.against or run.base or run.teacher)
+    if run.robust and run.target_return is not None and not (has_player or run.constraints):
+        return 1
     if run.vector_size or not (has_player or run.constraints) or (control is not None and control.has_no_end):
         return 0
     has_actuators = facts is not None and facts.actions == "gaussian" and facts.has_plain_actions
@@ -45,8 +47,8 @@ def plan_stresses(finished: FinishedRun, record: TestRecord) -> tuple[Stress, ..
     """Return `TestRecord.stresses`."""
     run = finished.run
     env = finished.env
-    if not (record.opponents or run.constraints):
-        return ()
+    if not (record.opponents or run.constraints):  # the unchanged plant shows whether a target was reached by heart
+        return (UNCHANGED,) if run.robust and run.target_return is not None else ()
     stresses = list_stresses(run.robust, run.stress, bool(run.constraints))
     if run.robust or not stresses:
         return tuple(stresses)
@@ -64,13 +66,21 @@ def add_stress_test(test: FreshEpisodes, record: TestRecord, names: Mapping[Play
     claims = _list_claims(test.finished, record) if record.stresses else []
     if not claims:
         return record
-    opponents = [player for each in claims for player in each.stresses_by_opponent if player is not None]
-    players = list(dict.fromkeys([*opponents, *(each.player for each in claims)]))
+    players = _list_stressed_players(record, claims)
+    names = {FINAL: DETERMINISTIC, **names}
     plays = dict(record.plays)
     with suppress(SlipstreamError):  # the stresses are then not played
         if stressed := _play_allotted(test, record, [names[player] for player in players]):
             plays |= {player: replace(plays[player], stressed=stressed.plays[names[player]]) for player in players}
     return replace(record, plays=plays)
+
+
+def _list_stressed_players(record: TestRecord, claims: Sequence[Findings]) -> list[PlayerId]:
+    """Sampled actions would hide that the unchanged plant has few episodes, so some other player must play it."""
+    opponents = [player for each in claims for player in each.stresses_by_opponent if player is not None]
+    players = list(dict.fromkeys([*opponents, *(each.player for each in claims)]))
+    needs_witness = record.robust and record.yardstick.target is not None and players == [SAMPLED]
+    return [SAMPLED, FINAL] if needs_witness else players
 
 
 def _list_claims(finished: FinishedRun, record: TestRecord) -> list[Findings]:
@@ -83,7 +93,7 @@ def _list_claims(finished: FinishedRun, record: TestRecord) -> list[Findings]:
         has_claim = findings.beats_base or decision.outcome.word == "won" or not findings.opponents
         policies = [findings.player] if has_claim and not decision.rests_on_proof else []
     examined = [assessment.examine(player) for player in policies if player and player in assessment.estimates]
-    return [each for each in examined if each.stresses]
+    return [each for each in examined if each.stresses or (each.target == "better" and not each.opponents)]
 
 
 def _play_allotted(test: FreshEpisodes, record: TestRecord, names: list[str]) -> StressedTest | None:

@@ -53,6 +53,8 @@ class Checks:
         listed: the scenarios of the user's list, all of which a claim needs; 0 without one.
         is_seen: the policy was trained or chosen on some of them.
         is_fixed_task: the user has said that the episodes of training are the whole task.
+        is_training_data: only the seeds set the test apart from training, so few episodes would all have been seen.
+        is_tabular: the observations have no real numbers, so episodes may be equal without any recorded data.
     """
 
     staging: Staging | None = None
@@ -63,6 +65,8 @@ class Checks:
     is_declared: bool = False
     is_seen: bool = False
     is_fixed_task: bool = False
+    is_training_data: bool = False
+    is_tabular: bool = False
 
     @property
     def lacks_new_data(self) -> bool:

@@ -12,6 +12,7 @@ from collections.abc import Hashable, Iterable, Sequence
 from slipstream.verdict.episode import PlayedEpisode
 
 MAX_CHANCE = 0.01  # that independent episodes show the pattern
+FEW_EPISODES = 100  # that an environment has in all, such as the weeks of a year; any training meets each often
 
 
 def count_distinct(episodes: Sequence[PlayedEpisode]) -> int:
@@ -27,6 +28,14 @@ def is_listed(episodes: Sequence[PlayedEpisode]) -> bool:
 def is_one_episode(episodes: Sequence[PlayedEpisode]) -> bool:
     """Tell whether a player has met one episode, again and again."""
     return len(episodes) > 1 and count_distinct(episodes) == 1
+
+
+def draws_from_few(episodes: Sequence[PlayedEpisode]) -> bool:
+    """Tell whether most of these episodes recur, and the environment has few by the estimate of Chao (1984)."""
+    frequencies = Counter(Counter(episode.checksum for episode in episodes).values())
+    once = frequencies[1]
+    unseen = once * (once - 1) / (2 * (frequencies[2] + 1))
+    return 2 * once < len(episodes) and frequencies.total() + unseen <= FEW_EPISODES
 
 
 def do_copies_repeat(episodes: Sequence[PlayedEpisode]) -> bool:
