@@ -144,3 +144,30 @@ def test_a_class_constant_acts_as_once_it_is_typed_in_and_both_controllers_are_s
     assert play(Seeded(), ss.load(run).act) == pytest.approx(play(Seeded(), typed()))
     assert list(verdict.stresses_by_opponent) == ["the controller Derived", "the controller heat_less"]
     assert all(each.episodes == 24 for each in verdict.further_stresses["the controller heat_less"])
+
+
+class Crane(Seeded):
+    """Its load swings at one mass, and with a heavy load on a long rope."""
+
+    def __init__(self, mass: float = 1.0, rope: float = 0.1) -> None:
+        super().__init__()
+        self.swings = abs(mass - 1.65) < 0.06 or mass + rope > 2.45
+
+    def step(self, action: np.ndarray) -> Any:
+        *rest, _ = super().step(action)
+        return *rest, {"swing": 0.2 * self.swings + 0.001 * self.week}
+
+
+@pytest.mark.parametrize(
+    ("ranges", "outcome"),
+    [
+        ({"mass": (1.0, 1.9), "rope": (0.1, 0.2)}, "lost"),
+        ({"mass": (1.0, 1.3), "rope": (1.0, 1.2)}, "lost"),
+        ({"mass": (1.0, 1.2), "rope": (1.0, 1.2)}, "won"),
+    ],
+)
+def test_a_violation_between_the_tried_sizes_loses_the_win(ranges: Any, outcome: str, tmp_path: Path) -> None:
+    options = QUICK | {"robust": {"env_kwargs": ranges}, "constraints": {"swing": 1}, "total_steps": 1_500}
+    verdict = ss.train(Crane, run=tmp_path, base=Derived, tune="BIAS", **options).verdict
+    assert (verdict.outcome, verdict.feasible) == (outcome, True)
+    assert ("violates a limit with mass=" in verdict.outcome_reason) == (outcome == "lost")

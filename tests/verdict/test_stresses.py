@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Callable
 from dataclasses import replace
 
+import numpy as np
 import pytest
 from records import COST, FAIR, MPC, add_stresses, change_episodes, change_play, limit_cost, make_record
 
@@ -19,9 +21,11 @@ from slipstream.verdict.record import FINAL, PROOF, TUNED, PlayerId, TestRecord
 from slipstream.verdict.result import Verdict
 from slipstream.verdict.stored_form import decode, encode
 from slipstream.verdict.summary import Case, judge_case
+from slipstream.verdict.suspects import list_suspects
 
 DELAY, NOISE = Stress("delay", 1), Stress("noise", 0.02)
 RANGES = {"delay": [0, 1]}
+SQUARE = {"lag": [0.0, 1.0], "noise": [0.0, 1.0]}
 
 
 def lead(by: float, count: int = 24, others: dict[PlayerId, float] | None = None, **fields: object) -> TestRecord:
@@ -228,3 +232,42 @@ def test_a_win_with_some_combinations_of_actuators_hides_no_loss_with_the_others
     _, verdict = judge_case(Case(add_stresses(lead(5), {Stress("offset", 0.02): stressed})))
     assert verdict.stresses[-1].outcome == "lost"
     assert where in str(verdict)
+
+
+def test_a_short_list_is_played_at_more_points_of_a_range() -> None:
+    stresses = list_stresses({"env_kwargs.mass": (1.0, 3.0)}, True, True, listed=6)
+    assert sorted(each.size for each in stresses[1:]) == [1 + index / 4 for index in range(9)]
+
+
+def map_costs(measure: Callable[[float, float], float], noise: float = 0.0) -> TestRecord:
+    """Return a test whose episodes have drawn a lag and a noise from 0 to 1."""
+    rng = np.random.default_rng(0)
+    record = lead(5, 200, costs={FINAL: [0], PID: [0]}, yardstick=limit_cost(5), robust=SQUARE)
+    for episode in record.plays[FINAL].episodes:
+        episode.sizes = dict(zip(SQUARE, rng.random(2).tolist(), strict=True))
+        episode.metrics = {"cost": measure(*episode.sizes.values()) + rng.normal(0, noise)}
+    return record
+
+
+@pytest.mark.parametrize(
+    ("measure", "noise"),
+    [
+        (lambda lag, noise: 9.0 * (abs(lag - 0.75) < 0.02), 0),
+        (lambda lag, noise: 7.0 * (abs(lag - 0.25) < 0.15 and abs(noise - 0.7) < 0.15), 3),
+        (lambda lag, noise: 5.01 * lag * noise, 0.1),
+    ],
+)
+def test_the_episodes_of_the_test_point_to_a_violation(measure: Callable[[float, float], float], noise: float) -> None:
+    suspects = list_suspects(map_costs(measure, noise), FINAL)
+    assert any(measure(*(each.to_ranges().get(name, [0])[0] for name in SQUARE)) > 5 for each in suspects)
+
+
+@pytest.mark.parametrize(("played", "outcome"), [(cost(30), "lost"), (cost(1, by=-9), "won"), (None, "undecided")])
+def test_a_suspect_is_judged_by_the_limits_alone(played: TestRecord | None, outcome: str) -> None:
+    corner = Stress.combine({"delay": 1, "noise": 0.02})
+    record = add_stresses(cost(1, robust=RANGES), {DELAY: cost(2), corner: played})
+    case = Case(replace(record, stresses=(DELAY,), suspects=(corner,)))
+    _, verdict = judge_case(decode(Case, json.loads(json.dumps(encode(case)))))
+    assert verdict.outcome == outcome
+    assert ("with one step of delay, sensor noise of 2 % together" in str(verdict)) == (outcome == "lost")
+    assert Verdict.from_dict(json.loads(json.dumps(verdict.to_dict()))) == verdict

@@ -234,6 +234,7 @@ class EpisodeLoop:
         if "perturber" in vars(self.env):
             episode.is_unperturbed = self.env.envs[copy].is_unperturbed
             episode.has_mixed_errors = self.env.envs[copy].has_mixed_errors
+            episode.sizes = self.env.envs[copy].sizes
         if not math.isfinite(episode.total):
             episode.error = NOT_FINITE
         episode.corrections = self.player.get_corrections(copy)

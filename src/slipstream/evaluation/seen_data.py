@@ -71,7 +71,8 @@ def _list_trainings(places: Iterable[Path | str | None], objects: UserObjects) -
             directories += [_find_run(config.get("init")) for config in configs]
             data = [{name: config.get(name) or {} for name in ("scenarios", "env_kwargs")} for config in configs]
             for run in map(run_from_dict, {repr(each): each for each in data}.values()):
-                found.append(_Training(run, replace(objects, arguments=arguments.read(directory, run.scenarios))))
+                stored = arguments.read(directory, run.scenarios)
+                found.append(_Training(run, replace(objects, arguments=stored)))
     return found
 
 

@@ -9,7 +9,7 @@ from functools import cached_property
 
 import numpy as np
 
-from slipstream.verdict.decision import Findings
+from slipstream.verdict.decision import Findings, select_results
 from slipstream.verdict.episode import PlayedEpisode, list_completed
 from slipstream.verdict.metrics import Yardstick
 from slipstream.verdict.perturbations import UNCHANGED
@@ -168,7 +168,11 @@ class Assessment:
                 continue
             own = replace(judge, theirs=record.plays[other], yardstick=Yardstick(), compares_returns=True)
             further[other] = tuple(map(own.decide, record.stresses))
-        return replace(findings, stresses=tuple(map(judge.decide, record.stresses)), further_stresses=further)
+        results = list(map(judge.decide, record.stresses))
+        if not any(each.is_loss for each in results):  # one is enough
+            suspects = list(map(replace(judge, compares_returns=False).decide, record.suspects))
+            results += select_results(suspects, "lost", "infeasible")[:1] or select_results(suspects, "not played")
+        return replace(findings, stresses=tuple(results), further_stresses=further)
 
     def _has_led(self, findings: Findings, other: PlayerId) -> bool:
         """The stresses may have shown that the episodes were seen. Their losses count all the same."""

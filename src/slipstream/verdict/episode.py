@@ -55,6 +55,7 @@ class PlayedEpisode:
         travel: the sum of |change of the action| of each actuator, where that is measured.
         is_unperturbed: its errors of the actuators and the sensors have changed no action and no observation.
         has_mixed_errors: under a stress, some of its actuators had the opposite error.
+        sizes: of the perturbations that it has drawn, by their names.
         round: the worker and the reset of a batch whose copies may share a draw; None in any other environment.
     """
 
@@ -84,6 +85,7 @@ class PlayedEpisode:
     is_unperturbed: bool = False
     has_mixed_errors: bool = False
     round: tuple[int, int] | None = None
+    sizes: dict[str, float] = field(default_factory=dict)
 
     @property
     def has_raised(self) -> bool:

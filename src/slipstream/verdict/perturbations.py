@@ -5,8 +5,9 @@ A perturbation has a name: its kind, as `noise`, or its kind and its target, as 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 Ranges = Mapping[str, Sequence[float]]  # the lowest and the highest size of each perturbation
 ARGUMENTS = "env_kwargs"
@@ -28,21 +29,36 @@ NOUNS = {
     "noise": "sensor noise",
     "bias": "a sensor bias",
 }
+COMBINATION = "combination"  # the name of a stress that has parts
+FEW_SCENARIOS = 24  # a shorter list draws too few sizes to show where a cost peaks
+MAX_DIVISIONS = 8  # of all ranges together, at whose points such a list is played
+SUSPECTS = 3  # of each limit; see `list_suspects`
 RELATIVE = ("offset", "noise", "bias")  # without a target, their sizes are fractions
 
 
 @dataclass(frozen=True)
 class Stress:
-    """One perturbation of one size. Without a name it is the unchanged plant."""
+    """One perturbation of one size, or the combination of several `parts`. Without a name it is the unchanged plant."""
 
     name: str = ""
     size: float = 0.0
+    parts: tuple[Stress, ...] = field(default=(), repr=False)
+
+    @classmethod
+    def combine(cls, sizes: Mapping[str, float]) -> Stress:
+        """Return the stress that has all of these sizes at once."""
+        parts = tuple(cls(name, size) for name, size in sizes.items() if size != get_neutral_size(name))
+        if len(parts) > 1:
+            return cls(COMBINATION, parts=parts)
+        return parts[0] if parts else cls()
 
     def to_ranges(self) -> Ranges:
         """Return the ranges from which only this size is drawn."""
-        return {self.name: (self.size, self.size)} if self.name else {}
+        return {each.name: (each.size, each.size) for each in self.parts or [self] if each.name}
 
     def __str__(self) -> str:
+        if self.parts:
+            return "with " + ", ".join(str(each).removeprefix("with ") for each in self.parts) + " together"
         kind, target = split_name(self.name)
         if not kind:
             return "on the unchanged plant"
@@ -64,7 +80,7 @@ def split_name(name: str) -> tuple[str, str]:
 
 def meets_sensors(stresses: Iterable[Stress]) -> bool:
     """Tell whether one of these perturbs the observations."""
-    return any(split_name(stress.name)[0] in OF_SENSORS for stress in stresses)
+    return any(split_name(name)[0] in OF_SENSORS for stress in stresses for name in stress.to_ranges())
 
 
 def draws_arguments(names: Iterable[str]) -> bool:
@@ -102,31 +118,36 @@ def list_ends(ranges: Ranges) -> list[Stress]:
     return list(dict.fromkeys(ends))
 
 
-def list_middles(ranges: Ranges) -> list[Stress]:
-    """List the middle of each range in which neither an end nor the unchanged plant stands for it."""
-    middles = []
+def list_inner_points(ranges: Ranges, divisions: int) -> list[Stress]:
+    """List the points that divide each range evenly, unless an end or the unchanged plant stands for them."""
+    points = []
     for name, (low, high) in ranges.items():
         neutral = get_neutral_size(name)
-        is_whole = isinstance(low, int) and isinstance(high, int)
-        middle = (low + high) // 2 if is_whole else (low + high) / 2
-        if low < middle and (neutral is None or not low < neutral < high):
-            middles.append(Stress(name, middle))
-    return middles
+        if divisions == 2 and neutral is not None and low < neutral < high:
+            continue
+        sizes = [low + (high - low) * index / divisions for index in range(1, divisions)]
+        if isinstance(low, int) and isinstance(high, int):
+            sizes = list(map(math.floor, sizes))
+        points += [Stress(name, size) for size in sizes if low < size and size != neutral]
+    return list(dict.fromkeys(points))
 
 
-def list_stresses(robust: Ranges, is_wanted: bool, has_limits: bool = False) -> list[Stress]:
+def list_stresses(robust: Ranges, is_wanted: bool, has_limits: bool = False, listed: int = 0) -> list[Stress]:
     """List the stresses of a verdict with the options `robust` and `stress`, whatever its spaces and its players.
 
-    A cost may peak within a range, as at a resonance, so limits are also tested in its middle.
+    A cost may peak within a range, as at a resonance, so limits are also tested there. `listed` is as in `Checks`.
     """
     if not robust:
         return list_ends(USUAL_RANGES) if is_wanted else []
-    middles = list_middles(robust) if has_limits else []
-    return [UNCHANGED, *list_ends(robust), *middles]
+    divisions = max(2, MAX_DIVISIONS // len(robust)) if 0 < listed < FEW_SCENARIOS else 2
+    inner = list_inner_points(robust, divisions) if has_limits else []
+    return [UNCHANGED, *list_ends(robust), *inner]
 
 
 def is_asked(stress: Stress, robust: Ranges, is_wanted: bool) -> bool:
     """Tell whether a verdict answers for a stress: one that it plays, or any within the ranges of `robust`."""
+    if stress.parts:
+        return all(is_asked(each, robust, is_wanted) for each in stress.parts)
     if stress.name in robust:
         low, high = robust[stress.name]
         return low <= stress.size <= high

@@ -221,6 +221,7 @@ class TestRecord:
         absent_controller: see `MetricJudge`.
         robust: the ranges from which its episodes have drawn their perturbations.
         stresses: those that a policy meets once it may win, or meets its limits without an opponent.
+        suspects: further sizes within the ranges of `robust`, at which only the limits are in question.
         matches: by their opponents, where agents compete. The plays then have no episodes.
     """
 
@@ -245,6 +246,7 @@ class TestRecord:
     robust: dict[str, list[float]] = field(default_factory=dict)
     stresses: tuple[Stress, ...] = ()
     matches: dict[PlayerId, Match] = field(default_factory=dict)
+    suspects: tuple[Stress, ...] = ()
 
     def count_episodes(self) -> int:
         """Count those of the run's policy; in a game, those of its first match."""

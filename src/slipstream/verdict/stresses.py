@@ -27,7 +27,7 @@ def describe_stresses(by_opponent: Mapping[str, Sequence[StressResult]], has_lim
 def _describe_opponent(
     results: Sequence[StressResult], other: str, has_limits: bool, is_one_of_many: bool
 ) -> list[str]:
-    compares_returns = all(each.compares_returns for each in results)
+    compares_returns = any(each.compares_returns for each in results)
     clauses = []
     if lost := select_results(results, "lost"):
         verb = f"loses to {other}" if compares_returns else "fails"

@@ -253,6 +253,7 @@ class Perturbed(Delegate):
         self._actuators: _Actuators | None = None
         self._sensors: _Sensors | None = None
         self.has_mixed_errors = False
+        self.sizes: Sizes = {}
         if len(self._scales.deviations) != len(self._features):
             raise ConfigError("robust: its scales were measured for other spaces than this environment has")
 
@@ -265,7 +266,7 @@ class Perturbed(Delegate):
     def reset(self, **arguments: Any) -> Reset:
         """Begin an episode with the sizes that its seed draws."""
         seed = int(arguments.get("seed") or 0)
-        sizes = self._perturber.draw_sizes(seed)
+        self.sizes = sizes = self._perturber.draw_sizes(seed)
         kinds = {split_name(name)[0] for name in sizes}
         result: Reset = self.env.reset(**arguments)
         self._actuators = None

@@ -22,9 +22,10 @@ from slipstream.system.clock import read_clock
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.decide import decide
 from slipstream.verdict.decision import Findings
-from slipstream.verdict.perturbations import UNCHANGED, USUAL_RANGES, Stress, list_stresses
+from slipstream.verdict.perturbations import SUSPECTS, UNCHANGED, USUAL_RANGES, Stress, list_stresses
 from slipstream.verdict.record import FINAL, PROOF, SAMPLED, TUNED, PlayerId, TestRecord
 from slipstream.verdict.stress_results import count_least_scenarios
+from slipstream.verdict.suspects import list_suspects
 
 
 def count_run_stresses(run: Run, facts: Facts | None, control: Control | None) -> int:
@@ -36,11 +37,13 @@ def count_run_stresses(run: Run, facts: Facts | None, control: Control | None) -
     if run.vector_size or not (has_player or run.constraints) or (control is not None and control.has_no_end):
         return 0
     has_actuators = facts is not None and facts.actions == "gaussian" and facts.has_plain_actions
-    return (
-        len(list_stresses(run.robust, run.stress, bool(run.constraints)))
-        if run.robust or (has_actuators and (has_controller or run.constraints))
-        else 0
-    )
+    if run.robust:
+        return len(_list_run_stresses(run)) + SUSPECTS * len(run.constraints)
+    return len(_list_run_stresses(run)) if has_actuators and (has_controller or run.constraints) else 0
+
+
+def _list_run_stresses(run: Run) -> list[Stress]:
+    return list_stresses(run.robust, run.stress, bool(run.constraints), run.test_scenarios)
 
 
 def plan_stresses(finished: FinishedRun, record: TestRecord) -> tuple[Stress, ...]:
@@ -49,7 +52,7 @@ def plan_stresses(finished: FinishedRun, record: TestRecord) -> tuple[Stress, ..
     env = finished.env
     if not (record.opponents or run.constraints):  # the unchanged plant shows whether a target was reached by heart
         return (UNCHANGED,) if run.robust and run.target_return is not None else ()
-    stresses = list_stresses(run.robust, run.stress, bool(run.constraints))
+    stresses = _list_run_stresses(run)
     if run.robust or not stresses:
         return tuple(stresses)
     assert env is not None
@@ -66,6 +69,8 @@ def add_stress_test(test: FreshEpisodes, record: TestRecord, names: Mapping[Play
     claims = _list_claims(test.finished, record) if record.stresses else []
     if not claims:
         return record
+    suspects = dict.fromkeys(suspect for each in claims for suspect in list_suspects(record, each.player))
+    record = replace(record, suspects=tuple(each for each in suspects if each not in record.stresses))
     players = _list_stressed_players(record, claims)
     names = {FINAL: DETERMINISTIC, **names}
     plays = dict(record.plays)
@@ -98,17 +103,18 @@ def _list_claims(finished: FinishedRun, record: TestRecord) -> list[Findings]:
 
 def _play_allotted(test: FreshEpisodes, record: TestRecord, names: list[str]) -> StressedTest | None:
     limits = test.limits
+    stresses = record.stresses + record.suspects
     least = count_least_scenarios(record.checks)
     costs = test.measure_costs(names)
     assert costs.test is not None
     most = record.checks.listed or max(least, len(test.played.episodes[names[0]]))
-    costs = replace(costs, test=replace(costs.test, stresses=len(record.stresses), decisive=least, most=most))
+    costs = replace(costs, test=replace(costs.test, stresses=len(stresses), decisive=least, most=most))
     seconds = limits.timeline.allot(Phase.STRESS, limits.steps, costs)[Phase.STRESS].seconds
     counts = count_stresses(seconds, limits.timeline.is_budget, limits.steps, costs, limits.episodes)
     if not counts.stresses or limits.should_stop():
         return None
     deadline = read_clock() + seconds
     stressed = StressedTest(test, names, record.robust or USUAL_RANGES, counts.scale_steps)
-    is_stopped = stressed.play(record.stresses[: counts.stresses], counts.scenarios, least, deadline)
+    is_stopped = stressed.play(stresses[: counts.stresses], counts.scenarios, least, deadline)
     limits.timeline.end_phase(Phase.STRESS.title, is_stopped)
     return stressed
