@@ -156,7 +156,7 @@ def _play_episodes(policy: Policy, directory: Path, count: int | None) -> FinalT
     completed = list_completed(estimate.episodes)
     by_scenario = defaultdict(list)
     for episode in completed:
-        by_scenario[str(episode.key if episode.unit is None else episode.unit)].append(episode.total)
+        by_scenario[str(episode.round or (episode.key if episode.unit is None else episode.unit))].append(episode.total)
     return FinalTest(
         values={scenario: fmean(returns) for scenario, returns in by_scenario.items()},
         played=estimate.failures.total,

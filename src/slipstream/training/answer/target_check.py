@@ -16,7 +16,6 @@ from slipstream.evaluation.finished_run import FinishedRun
 from slipstream.evaluation.fresh_episodes import DETERMINISTIC, SAMPLED, list_own_players
 from slipstream.evaluation.matches.games import is_competitive
 from slipstream.evaluation.players import MakePlayer
-from slipstream.evaluation.shared_draws import keep_independent
 from slipstream.evaluation.validation import open_validation
 from slipstream.planning.learner_kind import find_learner
 from slipstream.policies.policy import exists_once
@@ -26,7 +25,7 @@ from slipstream.system.clock import read_clock
 from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result, from_summary
 from slipstream.training.session.stop_signals import catch_stop_signals
-from slipstream.verdict.episode import PlayedEpisode, list_returns
+from slipstream.verdict.episode import PlayedEpisode, average_repeats, list_completed, list_returns
 from slipstream.verdict.statistics.claims import TOLERATED_FAILURES
 from slipstream.verdict.statistics.feasibility import measure_violation
 from slipstream.watch.log import Log
@@ -105,7 +104,7 @@ class TargetCheck:
             validation = open_validation(finished, count, self.deadline - read_clock(), lambda: self.is_over)
             episodes = validation.play(make)
             is_whole = len(episodes) >= validation.episodes.episodes
-            low, high = _bound_return(keep_independent({"": episodes}, [""])[""])
+            low, high = _bound_return(episodes)
             if not is_whole or high < self.target:
                 return False
             if low >= self.target and not measure_violation(read_yardstick(finished.run), episodes):
@@ -129,6 +128,7 @@ def _bound_return(episodes: list[PlayedEpisode]) -> tuple[float, float]:
         return -math.inf, -math.inf
     if len(episodes) - len(returns) > TOLERATED_FAILURES * len(episodes) or not all(map(math.isfinite, returns)):
         return -math.inf, math.inf
+    returns = average_repeats(list_completed(episodes), returns)
     error = stdev(returns) / math.sqrt(len(returns)) if len(returns) > 1 else 0.0
     mean = fmean(returns)
     return mean - STANDARD_ERRORS * error, mean + STANDARD_ERRORS * error
