@@ -203,7 +203,7 @@ def test_each_episode_of_an_evaluation_returns_what_a_plain_loop_does(seed: int)
     simulator, controller, make = draw_case(seed)
     expected = [play_plainly(make(start), controller) for start in STARTS]
     result = ss.evaluate(controller, 40, env=simulator, seed=seed)
-    assert len(result.returns) == 40 or f"only {len(result.returns)} of its episodes count" in result.warning
+    assert len(result.returns) == 40
     distances = np.abs(np.subtract.outer(result.returns, expected))
     assert distances.min(1).max() < 1e-4
     assert len(set(distances.argmin(1))) > 1

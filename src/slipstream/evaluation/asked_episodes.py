@@ -54,17 +54,13 @@ class AskedEpisodes(Driver):
         self.sides = {side.role: side for side in (ours, theirs) if side is not None}
         self.baselines: dict[str, PlayerId] = {}
         self.control = schedule.control
-        self._schedule = replace(schedule, width=count_round_width(schedule.episodes))
+        has_claim = schedule.paired or bool(ours.run.constraints)  # the caller may compare a side that is `paired`
+        self._schedule = replace(schedule, width=count_round_width(schedule.episodes, has_claim))
 
     @property
     def schedule(self) -> Schedule:
         """The episodes, in the staging of the control experiment."""
         return replace(self._schedule, control=self.control)
-
-    @property
-    def has_claim(self) -> bool:
-        """See `Driver`. A side that is `paired` is compared with others, if only by the caller."""
-        return self._schedule.paired or bool(self.ours.run.constraints)
 
     def stage(self) -> None:
         """Play the control experiment; raises SlipstreamError if the environment or a player fails."""

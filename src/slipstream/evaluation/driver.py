@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -16,7 +16,6 @@ from slipstream.evaluation import players
 from slipstream.evaluation.layout import BASELINE_LENGTH_FACTOR, MIN_BASELINE_STEPS
 from slipstream.evaluation.protocol.control import Control, join_controls, mend_leak
 from slipstream.evaluation.scheduler import PlayedEpisodes
-from slipstream.evaluation.shared_draws import keep_independent
 from slipstream.planning import allotment
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.episode import PlayedEpisode
@@ -64,11 +63,6 @@ class Driver(ABC):
     def _play_training(self, names: Sequence[str], training: Run, episodes: int) -> PlayedEpisodes:
         """Let these players play the first scenarios of `training`, in the staging of the test."""
 
-    @property
-    @abstractmethod
-    def has_claim(self) -> bool:
-        """Whether the policy is held against another player, a target or a limit."""
-
     def _can_repeat(self) -> bool:
         """Tell whether there is time to play the test again."""
         return True
@@ -94,10 +88,6 @@ class Driver(ABC):
             return False
         self.control = mended
         return True
-
-    def keep_independent(self, compared: Collection[str]) -> PlayedEpisodes:
-        """Return the episodes that count, as far as those of the `compared` players are independent."""
-        return replace(self.played, episodes=keep_independent(self.played.episodes, compared, self.has_claim))
 
     def play_training_scenarios(
         self, record: TestRecord, candidates: Sequence[PlayerId], names: Sequence[str], run: Run, objects: UserObjects

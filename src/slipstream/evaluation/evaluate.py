@@ -54,7 +54,6 @@ from slipstream.evaluation.result import Evaluation, list_caveats, summarize_epi
 from slipstream.evaluation.result_findings import add_findings, find_test_number
 from slipstream.evaluation.scenario_check import check_scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Round
-from slipstream.evaluation.shared_draws import SHARED
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, announce_steps, exists_once
 from slipstream.verdict.assessment import Assessment
@@ -168,7 +167,7 @@ def evaluate(
     )
     place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
     evaluation = _summarize_request(request, played, place)
-    warnings = [*played.warnings, evaluation.warning]
+    warnings = [evaluation.warning]
     warnings += warn_of_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(ours.run, ours.objects))
     warnings += _list_warnings(played.test, evaluation, has_own_env=env is None)
     for text in filter(None, warnings):
@@ -182,7 +181,6 @@ class _Played(NamedTuple):
     test: AskedEpisodes
     record: TestRecord
     traffic: dict[str, traffic_baselines.Figures]
-    warnings: list[str]
 
 
 def _play_request(
@@ -224,11 +222,7 @@ def _play_request(
             traces.save_episodes(file, list_completed(own), ours.description)
         if baselines and not traffic:
             test.play_baselines()
-        test.played = test.keep_independent(test.sides)
-        warnings = []
-        if (counted := len(test.played.episodes[OURS])) < len(own):
-            warnings.append(SHARED.format(counted))
-        return _Played(test, _complete_record(request, test), traffic, warnings)
+        return _Played(test, _complete_record(request, test), traffic)
 
 
 def _complete_record(request: Request, test: AskedEpisodes) -> TestRecord:
@@ -342,7 +336,7 @@ def play_shared_episodes(policy: Policy, episodes: int | None, seed: int) -> tup
         test.play_sides()
     require_completed(test.played.episodes[OURS], side.name)
     units = number_units(list_scenarios(side.run, side.objects))
-    return record_episodes(test.keep_independent([OURS]).episodes[OURS], units), test.control.objection
+    return record_episodes(test.played.episodes[OURS], units), test.control.objection
 
 
 def measure(policy: Policy, options: Run, episodes: int, copies: int | None = None) -> Evaluation:

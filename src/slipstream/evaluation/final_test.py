@@ -183,8 +183,7 @@ def _explain_cut(test: FreshEpisodes, steps: int) -> _NotMeasured:
 
 def _record_so_far(test: FreshEpisodes, tested: Sequence[str]) -> TestRecord:
     checks = test.list_checks(tested)
-    played = test.keep_independent(tested)
-    return record_plays(test.finished, test.quotas, played, checks, test.limits.split, test.of_training)
+    return record_plays(test.finished, test.quotas, test.played, checks, test.limits.split, test.of_training)
 
 
 def _count_further_episodes(test: FreshEpisodes, names: Sequence[str], tested: Sequence[Estimate]) -> int:

@@ -37,6 +37,7 @@ from slipstream.evaluation.protocol.control import Control, run_control
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Quota, Scheduler
 from slipstream.evaluation.shared_draws import (
+    MIN_ROUNDS,
     ROUNDS,
     count_round_episodes,
     count_round_width,
@@ -195,18 +196,14 @@ class FreshEpisodes(Driver):
         )
         self._count_episodes(seconds)
 
-    @property
-    def has_claim(self) -> bool:
-        """See `Driver`."""
-        return makes_claim(self.finished.run, bool(self.finished.rules))
-
     def _count_width(self) -> int:
         """Count the most episodes of a round, should the batch turn out to be one whose copies may share a draw."""
         finished = self.finished
-        width = count_round_width(self.limits.episodes or POLICY_EPISODES)
+        has_claim = makes_claim(finished.run, bool(finished.rules))
+        width = count_round_width(self.limits.episodes or POLICY_EPISODES, has_claim)
         if not needs_several_rounds(finished.run, finished.objects):
             return width
-        planned = count_round_episodes(finished.run, finished.objects, self.has_claim)
+        planned = count_round_episodes(finished.run, finished.objects, has_claim)
         return min(planned, width) if self.limits.episodes else planned
 
     def _classify_steps(self) -> CostClass:
@@ -230,7 +227,7 @@ class FreshEpisodes(Driver):
             player_seconds=(test.player_seconds + test.player_seconds[:1] * tested)[:tested],
             is_trial=self.is_trial,
             own_players=len(self.further),
-            baselines=len(self.baselines),
+            baselines=len(self.baselines) * self._count_baseline_rounds(),
             has_choice=self.phase is Phase.CHOICE,
             stresses=limits.stresses,
         )
@@ -239,6 +236,10 @@ class FreshEpisodes(Driver):
         actions = control.action_seconds.values() if control is not None else ()
         cost_class = max([self.cost_class, *map(classify_action_cost, actions)])
         return Costs(cost_class, self.step_seconds, test=test)
+
+    def _count_baseline_rounds(self) -> int:
+        """A baseline may feel a draw that the copies share even if no other player does."""
+        return MIN_ROUNDS if needs_several_rounds(self.finished.run, self.finished.objects) else 1
 
     def _count_episodes(self, seconds: float) -> None:
         """Count the episodes for so much time, and make the quotas of the first rounds."""
@@ -253,7 +254,10 @@ class FreshEpisodes(Driver):
         episodes = dict.fromkeys(self.makers, first) | dict.fromkeys(self.further, self.counts.own_episodes)
         details = COMPARED if self.finished.rules else PLOTTED
         self.quotas = {name: Quota(make, episodes[name], details) for name, make in self.makers.items()}
-        self.quotas |= {name: Quota(make, self.counts.baseline_episodes) for name, make in self.baselines.items()}
+        of_baseline = self.counts.baseline_episodes
+        if of_baseline and rounds > 1:
+            of_baseline = max(of_baseline, min(first, MIN_ROUNDS * self.scheduler.width))
+        self.quotas |= {name: Quota(make, of_baseline) for name, make in self.baselines.items()}
         self.quotas = {name: quota for name, quota in self.quotas.items() if quota.episodes}
         self.scheduler = replace(self.scheduler, copies=self._count_copies(first))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 from collections.abc import Sequence
 from contextlib import suppress
@@ -15,12 +16,14 @@ from slipstream.config.values import Json
 from slipstream.display import show_briefly
 from slipstream.evaluation.traces import PLOT_FILE, Curves, keep_curves
 from slipstream.store import checkpoint
-from slipstream.verdict.episode import PlayedEpisode, list_completed, list_returns
+from slipstream.verdict.episode import PlayedEpisode, has_rounds, list_completed, list_returns
 from slipstream.verdict.statistics.comparison import Comparison
 from slipstream.verdict.statistics.estimate import Estimate, Rate, keep_finite
+from slipstream.verdict.statistics.intervals import Interval
 from slipstream.verdict.statistics.matches import MatchResult
 from slipstream.verdict.statistics.metric_results import MetricResult
 from slipstream.verdict.statistics.repeats import count_distinct
+from slipstream.verdict.statistics.rounds import measure_design_effect
 from slipstream.watch.iqm import bootstrap_iqm, compute_iqm
 from slipstream.watch.reader import read_json
 
@@ -136,8 +139,7 @@ def summarize_episodes(
     episodes = list_completed(played)
     returns = np.array(estimate.returns)
     agents = dict.fromkeys(agent for episode in episodes for agent in episode.agents)
-    samples = np.array(estimate.samples)
-    iqm_low, iqm_high = bootstrap_iqm(samples)
+    iqm = _estimate_iqm(estimate)
     successes = estimate.successes
     evaluation = Evaluation(
         run=run,
@@ -146,9 +148,9 @@ def summarize_episodes(
         episodes=len(episodes),
         mean=estimate.interval.mean,
         std=float(returns.std()),
-        iqm=float(compute_iqm(samples)),
-        iqm_low=float(iqm_low),
-        iqm_high=float(iqm_high),
+        iqm=iqm.mean,
+        iqm_low=iqm.low,
+        iqm_high=iqm.high,
         minimum=float(returns.min()),
         maximum=float(returns.max()),
         length=float(np.mean([episode.length for episode in episodes])),
@@ -175,6 +177,15 @@ def summarize_episodes(
     if estimate.is_one_episode:
         return replace(evaluation, counted=1, low=None, high=None, catastrophe=None)
     return evaluation
+
+
+def _estimate_iqm(estimate: Estimate) -> Interval:
+    """The means of rounds would have another interquartile mean than the episodes, so its interval is widened."""
+    samples = np.array(estimate.returns if has_rounds(estimate.episodes) else estimate.samples)
+    iqm = float(compute_iqm(samples))
+    factor = math.sqrt(measure_design_effect(list_completed(estimate.episodes), estimate.returns))
+    low, high = (float(end + (factor - 1) * (end - iqm)) for end in bootstrap_iqm(samples))
+    return Interval(iqm, low, high)
 
 
 def list_caveats(evaluation: Evaluation) -> list[str]:

@@ -294,8 +294,13 @@ class Assessment:
         return tuple(infeasible), tuple(excused)
 
     def rank_policies(self, first: Estimate, second: Estimate, name: str = "") -> Comparison:
-        """Compare two policies of a run, which share the catastrophes of training. Parts of episodes may rank them."""
-        first, second = (estimate_player(side.episodes) for side in (first, second))
+        """Compare two policies of a run, which share the catastrophes of training. Parts of episodes may rank them.
+
+        A choice claims nothing, and may have too few rounds for an interval, so each episode is a sample here.
+        """
+        first, second = (
+            estimate_player([replace(each, round=None) for each in side.episodes]) for side in (first, second)
+        )
         checks = Checks(self.record.checks.staging or Staging("unseeded"))
         return decide_comparison(Evidence(first, second, name, checks))
 

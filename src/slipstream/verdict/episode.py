@@ -104,8 +104,24 @@ def list_returns(episodes: Sequence[PlayedEpisode]) -> list[float]:
 
 
 def average_repeats(episodes: Sequence[PlayedEpisode], values: Iterable[float]) -> list[float]:
-    """Turn a value of each episode into one of each scenario. Only these are independent samples."""
-    groups: dict[int, list[float]] = {}
+    """Turn a value of each episode into one of each scenario or round. Only these are independent samples."""
+    groups: dict[object, list[float]] = {}
     for index, (episode, value) in enumerate(zip(episodes, values, strict=True)):
-        groups.setdefault(~index if episode.unit is None else episode.unit, []).append(value)
+        groups.setdefault(episode.round or (~index if episode.unit is None else episode.unit), []).append(value)
+    if has_rounds(episodes):
+        return _weigh_rounds(list(groups.values()))
     return [math.fsum(group) / len(group) for group in groups.values()]
+
+
+def has_rounds(episodes: Sequence[PlayedEpisode]) -> bool:
+    """Tell whether these are of a batch whose copies may share a draw."""
+    return any(episode.round for episode in episodes[:1])
+
+
+def _weigh_rounds(rounds: list[list[float]]) -> list[float]:
+    """Return values that have the mean of all episodes, and its cluster-robust variance, even if a round is short."""
+    values = [value for own in rounds for value in own]
+    if min(values) == max(values):
+        return values[: len(rounds)]
+    mean = math.fsum(values) / len(values)
+    return [mean + (math.fsum(own) - mean * len(own)) * len(rounds) / len(values) for own in rounds]

@@ -6,6 +6,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from slipstream.verdict.episode import has_rounds
 from slipstream.verdict.staging import Order, Staging
 from slipstream.verdict.statistics.comparison import (
     ONE_EPISODE,
@@ -106,6 +107,8 @@ def decide_comparison(evidence: Evidence) -> Comparison:
     comparison = difference.to_comparison(evidence.name, evidence.theirs.failures.count)
     comparison = replace(comparison, horizon=find_horizon(evidence.checks, evidence.ours, evidence.theirs))
     is_one_episode = evidence.ours.is_one_episode and (evidence.samples or evidence.theirs.is_one_episode)
+    if has_rounds(evidence.ours.episodes):
+        comparison = replace(comparison, scenarios=0)
     if is_one_episode and not evidence.samples:
         comparison = replace(comparison, episodes=1, scenarios=0, low=None, high=None)
     if outcome == "not distinguishable":
@@ -137,7 +140,7 @@ def decide_target(player: Estimate, target: float, checks: Checks, tail: float) 
         return "worse"
     low = min(player.estimate_interval(tail).low, bound_skewed_mean(player.samples, tail))
     if set(player.samples) == {1.0}:  # a rate of success, whose failures these episodes may have missed
-        low = min(low, estimate_mean(player.samples, 0.0, None, tail).low)
+        low = min(low, estimate_mean(player.samples, player.dilute(0.0), None, tail).low)
     is_shown = len(set(player.samples)) > 1 or _passes_sign_test(len(player.samples), tail)
     return "better" if low >= target and is_shown else "not distinguishable"
 
@@ -157,7 +160,7 @@ def find_missing_evidence(player: Estimate, checks: Checks) -> str:
     scenarios = len(player.samples)
     if checks.listed and not player.is_one_episode:
         scenarios = min(scenarios, count_distinct(player.episodes))
-    return _object_to_count(len(player.returns), scenarios)
+    return _object_to_count(player, len(player.returns), scenarios)
 
 
 def find_horizon(checks: Checks, *players: Estimate) -> int:
@@ -232,7 +235,7 @@ def _find_objection(evidence: Evidence, outcome: Outcome, difference: Difference
     if (evidence.ours.interval.mean - difference.other_mean) * difference.interval.mean <= 0:
         return "the mean returns are in the other order"
     if outcome == "better":
-        return _object_to_count(min(difference.episodes, len(winner.episodes)), difference.samples)
+        return _object_to_count(winner, min(difference.episodes, len(winner.episodes)), difference.samples)
     return ""
 
 
@@ -241,8 +244,8 @@ def _count_shared_failures(player: Estimate, other: Estimate) -> int:
     return sum(bool(episode.error) for episode in player.episodes if episode.key in keys)
 
 
-def _object_to_count(episodes: int, scenarios: int) -> str:
-    if episodes < MIN_EPISODES:
+def _object_to_count(player: Estimate, episodes: int, scenarios: int) -> str:
+    if (scenarios if has_rounds(player.episodes) else episodes) < MIN_EPISODES:
         return TOO_FEW
     return FEW_SCENARIOS if scenarios < MIN_EPISODES else ""
 

@@ -10,7 +10,7 @@ from typing import Literal
 import numpy as np
 
 from slipstream.digits import format_figure
-from slipstream.verdict.episode import Array, PlayedEpisode, average_repeats, list_completed
+from slipstream.verdict.episode import Array, PlayedEpisode, average_repeats, has_rounds, list_completed
 from slipstream.verdict.staging import Order
 from slipstream.verdict.statistics.catastrophes import find_own_catastrophe
 from slipstream.verdict.statistics.estimate import Estimate, describe_interval, keep_finite
@@ -22,6 +22,7 @@ from slipstream.verdict.statistics.intervals import (
     estimate_mean,
     subtract_means,
 )
+from slipstream.verdict.statistics.rounds import dilute_extreme
 
 Outcome = Literal["better", "worse", "not distinguishable"]
 Pair = tuple[PlayedEpisode, PlayedEpisode]
@@ -198,10 +199,10 @@ def measure_difference(
         episodes=len(theirs.episodes),
         paired=False,
         samples=min(len(ours.samples), len(theirs.samples)),
-        separation=_find_separation(ours.samples, theirs.samples),
+        separation=_find_separation(ours, theirs),
         sweep=0,
         bears_catastrophe=not pairs
-        and _bears_loss(least_lead, len(ours.samples), _find_loss(ours.catastrophe, theirs), tail),
+        and _bears_loss(least_lead, len(ours.samples), _find_loss(ours.dilute(ours.catastrophe), theirs), tail),
     )
     if not pairs:
         return unpaired
@@ -214,12 +215,14 @@ def measure_difference(
     leads = average_repeats(episodes, differences.tolist())
     loss = _find_paired_loss(ours, theirs, returns, of_training)
     gain = _find_paired_loss(theirs, ours, returns[:, ::-1], of_training[:, ::-1])
+    loss = dilute_extreme(loss, episodes, differences.tolist())
+    gain = dilute_extreme(gain and -gain, episodes, differences.tolist())
     is_hard = np.isin(returns[:, 0], ours.catastrophes[0].returns) & np.isin(
         returns[:, 1], theirs.catastrophes[0].returns
     )
     return replace(
         unpaired,
-        interval=_widen_interval(leads, loss, gain and -gain, unpaired.interval, tail),
+        interval=_widen_interval(leads, loss, gain, unpaired.interval, tail),
         other_mean=unpaired.other_mean + _adjust_to_all_episodes(pairs, ours),
         episodes=len(pairs),
         paired=True,
@@ -231,10 +234,11 @@ def measure_difference(
     )
 
 
-def _find_separation(ours: list[float], theirs: list[float]) -> int:
-    if min(len(ours), len(theirs)) < MIN_SEPARATED_EPISODES:
+def _find_separation(ours: Estimate, theirs: Estimate) -> int:
+    if min(len(ours.samples), len(theirs.samples)) < MIN_SEPARATED_EPISODES:
         return 0
-    return (min(ours) > max(theirs)) - (max(ours) < min(theirs))
+    own, other = (each.returns if has_rounds(each.episodes) else each.samples for each in (ours, theirs))
+    return (min(own) > max(other)) - (max(own) < min(other))
 
 
 def _find_sweep(leads: list[float]) -> int:
@@ -259,7 +263,8 @@ def _estimate_with_failures(player: Estimate, of_failure: float, tail: float) ->
     if not player.failures.count:
         return player.interval if tail == TAIL else player.estimate_interval(tail)
     returns = [_get_return(episode, of_failure) for episode in player.episodes]
-    return estimate_mean(average_repeats(player.episodes, returns), of_failure, None, tail)
+    lowest = dilute_extreme(of_failure, player.episodes, returns)
+    return estimate_mean(average_repeats(player.episodes, returns), lowest, None, tail)
 
 
 def _find_loss(catastrophe: float | None, other: Estimate) -> float | None:

@@ -12,6 +12,7 @@ from slipstream.verdict.episode import PlayedEpisode, average_repeats, list_comp
 from slipstream.verdict.statistics.catastrophes import Catastrophes, get_worst, list_catastrophes
 from slipstream.verdict.statistics.intervals import TAIL, Interval, estimate_mean, estimate_rate
 from slipstream.verdict.statistics.repeats import drop_repeats, is_one_episode
+from slipstream.verdict.statistics.rounds import dilute_extreme, measure_design_effect
 
 
 @dataclass(frozen=True)
@@ -24,10 +25,12 @@ class Rate:
     high: float
 
     @classmethod
-    def from_count(cls, count: int, total: int) -> Rate:
-        """Compute the interval."""
-        interval = estimate_rate(count, total)
-        return cls(count, total, interval.low, interval.high)
+    def from_count(cls, count: int, total: int, design_effect: float = 1.0) -> Rate:
+        """Compute the interval, for which so many episodes count as one."""
+        effective = round(total / design_effect)
+        low = estimate_rate(count * effective // total, effective).low
+        high = estimate_rate(math.ceil(count * effective / total), effective).high
+        return cls(count, total, low, high)
 
     @property
     def fraction(self) -> float:
@@ -66,11 +69,15 @@ class Estimate:
     def estimate_interval(self, tail: float) -> Interval:
         """Estimate the mean return over the scenarios."""
         highest = None if self.catastrophe is None else max(self.samples)
-        return estimate_mean(self.samples, self.catastrophe, highest, tail)
+        return estimate_mean(self.samples, self.dilute(self.catastrophe), highest, tail)
+
+    def dilute(self, extreme: float | None) -> float | None:
+        """Return the sample that has an episode of this return; see `dilute_extreme`."""
+        return dilute_extreme(extreme, list_completed(self.episodes), self.returns)
 
     @cached_property
     def samples(self) -> list[float]:
-        """The mean return of each scenario."""
+        """The mean return of each scenario or round."""
         return average_repeats(list_completed(self.episodes), self.returns)
 
     @cached_property
@@ -90,7 +97,8 @@ class Estimate:
         if not known:
             return None
         total = len(list_completed(known)) + self.failures.count
-        return Rate.from_count(sum(episode.success >= 0.5 for episode in list_completed(known)), total)
+        flags = [episode.success >= 0.5 for episode in list_completed(known)]
+        return Rate.from_count(sum(flags), total, measure_design_effect(list_completed(known), flags))
 
     @property
     def first_error(self) -> str:

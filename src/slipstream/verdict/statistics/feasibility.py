@@ -21,6 +21,7 @@ from slipstream.verdict.statistics.metric_results import (
     list_values,
     summarize_metric,
 )
+from slipstream.verdict.statistics.rounds import dilute_extreme
 
 AVERAGES = ("mean", "within")  # the reductions that do not grow with the length of an episode
 NO_END = "the episodes have not ended, so the rest of each is missing"
@@ -119,7 +120,9 @@ class MetricJudge:
         worst = max([*values, *(sign * value for value in known if value is not None)])
         if worst == max(values):
             return result
-        end = keep_finite(sign * estimate_mean(values, None, worst, tail).high)
+        measured = [each for each in ours.episodes if list_values(constraint.metric, [each])]
+        highest = dilute_extreme(worst, measured, [sign * value for value in list_values(constraint.metric, measured)])
+        end = keep_finite(sign * estimate_mean(values, None, highest, tail).high)
         return replace(result, high=end) if sign > 0 else replace(result, low=end)
 
 
