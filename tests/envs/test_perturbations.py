@@ -213,3 +213,12 @@ def test_a_perturbation_needs_its_place_in_the_spaces() -> None:
         check_perturbations(["delay"], observations, gym.spaces.Discrete(2))
     with pytest.raises(ConfigError, match=r"robust.noise: no such value 'levle'.*obs_level_0"):
         check_perturbations(["noise.levle"], observations, Loop.action_space)
+
+
+def test_a_sensor_that_reads_whole_numbers_gets_noise() -> None:
+    time = np.arange(120)
+    readings = np.round(550 - 100 * 0.9**time + np.sin(time))
+    series = np.stack([readings, time // 4 % 24, 30 - time // 5, time * time % 5], 1).astype(np.float32)
+    box = gym.spaces.Box(-1_000, 1_000, (4,))
+    scales = measure_scales(box, gym.spaces.Discrete(2), [[(obs, 0) for obs in series]])
+    assert (scales.deviations > 0).tolist() == [True, False, False, False]

@@ -20,6 +20,7 @@ Trajectory = Sequence[tuple[Any, Any]]  # the observations and the actions of an
 REGULAR_FRACTION = 0.9  # of a clock's steps, as it may wrap around
 CLOCK_TOLERANCE = 1e-3
 MIN_CLOCK_STEPS = 8
+MIN_SENSOR_LEVELS = 6  # of a whole number in one episode; one with fewer is taken for a mode
 
 
 @dataclass(frozen=True)
@@ -79,9 +80,17 @@ def _flatten_features(space: Space, obs: object) -> Array:
 
 
 def _find_flags(series: Array) -> Array:
-    """Find the features `[T, n]` that are whole numbers, or that switch between two values."""
+    """Find the features `[T, n]` that switch between two values, and the whole numbers that are modes or counters.
+
+    Other whole numbers are the readings of a coarse sensor.
+    """
     has_two_values = ((series == series.min(0)) | (series == series.max(0))).all(0)
-    return np.asarray(has_two_values | (series == series.round()).all(0))
+    levels = 1 + np.count_nonzero(np.diff(np.sort(series, axis=0), axis=0), axis=0)
+    steps = np.diff(series, axis=0)
+    wraps = np.abs(steps) == np.ptp(series, axis=0)
+    is_counter = np.any([(wraps | (steps == 0) | (steps == unit)).all(0) for unit in (1, -1)], 0)
+    is_whole = (series == series.round()).all(0)
+    return np.asarray(has_two_values | (is_whole & (is_counter | (levels < MIN_SENSOR_LEVELS))))
 
 
 def _find_clocks(series: Array) -> Array:
