@@ -108,8 +108,10 @@ def test_an_impossible_match_is_refused_before_training(env: Any, options: dict,
 
 
 def test_an_assumed_team_is_named_in_the_verdict(tmp_path: Path) -> None:
-    with pytest.warns(UserWarning, match="against will not play"):
-        run = ss.train(Duel, env_kwargs={"of_other": 0.0}, against=hit, total_steps=1_000, run=tmp_path / "r", **QUICK)
+    options = QUICK | {"env_kwargs": {"of_other": 0.0}, "total_steps": 1_000, "run": tmp_path / "r"}
+    with pytest.raises(ss.ConfigError, match=r"against: .* no side to play.*--teams"):
+        ss.train(Duel, against=hit, **options)
+    run = ss.train(Duel, **options)
     verdict = ss.judge(run, show="none")
     assert not verdict.matches
     assert "--teams" in str(verdict)

@@ -159,11 +159,11 @@ def test_the_remedies_of_an_environment_and_of_a_controller_add_up(env: str, kin
 @pytest.mark.exhaustive(keep=5)
 def test_an_evaluation_has_the_oracles_returns_for_any_controller(kind: str) -> None:
     controllers.forget_state()
-    found = ss.evaluate(controllers.CONTROLLERS[kind](), 13, env=Weeks, against=controllers.do_nothing)
     if kind == "wall clock":
-        assert "WallClock reads the wall clock" in found.warning
-        assert found.against.outcome == "not distinguishable"
+        with pytest.raises(ss.ConfigError, match=r"WallClock reads the wall clock.*dt="):
+            ss.evaluate(controllers.CONTROLLERS[kind](), 13, env=Weeks, against=controllers.do_nothing)
         return
+    found = ss.evaluate(controllers.CONTROLLERS[kind](), 13, env=Weeks, against=controllers.do_nothing)
     assert not found.warning
     assert found.returns == pytest.approx(cells.play_plainly(Weeks, cells.begin_controller(kind), 13), rel=1e-4)
     assert ("a process of its own" in found.remedy) == (kind in ("nested function", "global variable", "rare state"))

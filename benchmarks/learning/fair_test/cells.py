@@ -92,15 +92,18 @@ def measure_evaluation(env: str, controller: str, folder: Path) -> Cell:
     make = controllers.CONTROLLERS[controller]
     truth = Truth(env, folder)
     controllers.forget_state()
-    with contextlib.redirect_stderr(io.StringIO()):
-        found = ss.evaluate(make(), EVALUATED_EPISODES, env=truth.make, against=make())
+    try:
+        with contextlib.redirect_stderr(io.StringIO()):
+            found = ss.evaluate(make(), EVALUATED_EPISODES, env=truth.make, against=make())
+    except ss.ConfigError as error:
+        cell.said = str(error)
+        return cell
     assert found.against is not None
     cell.said = f"{found.mean:.4g} ({found.low}, {found.high}); {found.against}; {found.remedy} {found.warning}"
     cell.is_false_better = found.against.outcome != "not distinguishable"
-    if "wall clock" not in found.warning:
-        cell.claim = found.against.outcome
-        returns = truth.play(begin_controller(controller), found.counted)
-        _check_mean(cell, found.mean, _get_margins(found.mean, found.low, found.high, found.counted), returns)
+    cell.claim = found.against.outcome
+    returns = truth.play(begin_controller(controller), found.counted)
+    _check_mean(cell, found.mean, _get_margins(found.mean, found.low, found.high, found.counted), returns)
     return cell
 
 

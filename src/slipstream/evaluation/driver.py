@@ -11,7 +11,7 @@ from functools import partial
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import count_listed_episodes, select_split
 from slipstream.envs.description import Description
-from slipstream.errors import SlipstreamError
+from slipstream.errors import ConfigError, SlipstreamError
 from slipstream.evaluation import players
 from slipstream.evaluation.layout import BASELINE_LENGTH_FACTOR, MIN_BASELINE_STEPS
 from slipstream.evaluation.protocol.control import Control, join_controls, mend_leak
@@ -20,7 +20,7 @@ from slipstream.planning import allotment
 from slipstream.verdict.assessment import Assessment
 from slipstream.verdict.episode import PlayedEpisode
 from slipstream.verdict.record import PlayerId, Role, TestRecord
-from slipstream.verdict.statistics.claims import CHANGED
+from slipstream.verdict.statistics.claims import CHANGED, NO_CONTROL
 
 
 def list_baselines(env: Description) -> dict[PlayerId, players.MakePlayer]:
@@ -34,6 +34,12 @@ def list_baselines(env: Description) -> dict[PlayerId, players.MakePlayer]:
 def limit_baseline_steps(horizon: int, longest: int) -> int:
     """Return the steps of a player that may never reach the goal, by the `longest` episode of one that does."""
     return min(horizon, max(MIN_BASELINE_STEPS, BASELINE_LENGTH_FACTOR * longest))
+
+
+def refuse_objection(control: Control) -> None:
+    """Raise ConfigError if no staging lets a controller act as it does in the user's own loop."""
+    if control.objection not in ("", NO_CONTROL):
+        raise ConfigError(f"controller: {control.objection.removeprefix('the controller ')}")
 
 
 class Driver(ABC):

@@ -31,6 +31,7 @@ from slipstream.envs.description import Description
 from slipstream.envs.families.traffic import scenes
 from slipstream.evaluation import players, traces, traffic_baselines, yardstick
 from slipstream.evaluation.asked_episodes import AskedEpisodes, show_progress
+from slipstream.evaluation.driver import refuse_objection
 from slipstream.evaluation.episodes import require_completed
 from slipstream.evaluation.layout import get_step_limit
 from slipstream.evaluation.matches.evaluate import add_fixed_matches, enter_match_opponent, evaluate_match
@@ -131,7 +132,8 @@ def evaluate(
         metrics, constraints: as in `train`, beside the run's own.
 
     Raises:
-        ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved.
+        ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved; or a
+            controller that reads the wall clock, or whose state cannot be cleared between episodes.
         RunFailed: the environment has raised in every episode of a side.
     """
     torso = choose_own_code(torso, network)
@@ -208,6 +210,7 @@ def _play_request(
             if has_new_list:
                 check_scenarios(ours.make_scheduler(schedule))
             test.stage()
+        refuse_objection(test.control)
         traffic = {}
         if baselines and ours.policy is not None and scenes.owns(ours.objects.env or ours.run.env):
             traffic = test.play_traffic()
@@ -215,6 +218,7 @@ def _play_request(
             test.play_sides()
         if may_narrow and test.control.is_vectorized and do_copies_repeat(test.played.episodes[OURS]):
             test.play_in_one_stream()
+        refuse_objection(test.control)  # the episodes may have changed a controller
         own = test.played.episodes[OURS]
         require_completed(own, ours.name)
         if file is not None:
@@ -263,7 +267,7 @@ def _list_warnings(test: AskedEpisodes, evaluation: Evaluation, has_own_env: boo
     if policy is not None and has_own_env:
         warnings.append(explain_other_program(policy.program))
     warnings += yardstick.list_metric_errors(episodes)
-    warnings += [test.control.objection, *list_caveats(evaluation)]
+    warnings += list_caveats(evaluation)
     if any(episode.was_clipped for episode in episodes):
         warnings.append("the controller's actions have exceeded the bounds of the action space, and were clipped")
     if test.theirs is not None:

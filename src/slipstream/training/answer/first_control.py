@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import warnings
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -20,6 +19,7 @@ from slipstream.envs.families.turn_based import spiel
 from slipstream.errors import ConfigError
 from slipstream.evaluation.advice import describe_later_test
 from slipstream.evaluation.costs import Episode, describe_test
+from slipstream.evaluation.driver import refuse_objection
 from slipstream.evaluation.finished_run import find_refusal
 from slipstream.evaluation.layout import control_opponents, lay_out_test
 from slipstream.evaluation.matches.final_test import check_users_player
@@ -32,7 +32,6 @@ from slipstream.planning.allotment import Allotment
 from slipstream.planning.costs import Costs, Phase, describe_preparations
 from slipstream.planning.plan import Plan
 from slipstream.planning.timeline import Timeline
-from slipstream.verdict.statistics.claims import NO_CONTROL
 from slipstream.watch.terminal import format_duration
 
 LONG_TEST_SECONDS = 60.0  # which is announced before training
@@ -84,15 +83,16 @@ def check_match_options(run: Run, objects: UserObjects, has_new_teams: bool, env
     elif is_program(run.against) and objects.against.value is None and not is_controller(run.against):
         raise ConfigError(f"against: {run.against} plays games, and {run.env} has no competing agents (see teams)")
     elif run.against and env is not None and env.agents > 1 and not run.hierarchy.every:
-        warnings.warn(
-            "against will not play, as the agents count as one team; if they compete, give teams", stacklevel=2
+        raise ConfigError(
+            f"against: {run.against} has no side to play, as the agents count as one team; if they compete, give "
+            "`--teams` (teams=), and else leave against out"
         )
 
 
 def refuse_unfair_test(control: Control | None) -> None:
     """Raise ConfigError if no time could make the test fair."""
-    if control is not None and control.objection not in ("", NO_CONTROL):
-        raise ConfigError(f"controller: {control.objection.removeprefix('the controller ')}")
+    if control is not None:
+        refuse_objection(control)
 
 
 def estimate_plan_costs(plan: Plan, objects: UserObjects, control: Control | None, policy: Episode) -> Costs:

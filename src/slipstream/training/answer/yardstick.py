@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from dataclasses import replace
 from statistics import fmean
 
@@ -30,6 +29,7 @@ from slipstream.planning.timeline import Timeline
 from slipstream.system.clock import read_clock
 from slipstream.verdict.statistics.claims import MIN_EPISODES
 from slipstream.verdict.statistics.metric_results import list_values
+from slipstream.warning import warn
 
 UNSAFE_TRAINING = "training itself violates the constraints; only the verdict says whether the final policy meets them"
 
@@ -39,7 +39,7 @@ def prepare_yardstick(plan: Plan, objects: UserObjects, timeline: Timeline) -> P
     run = plan.run
     refuse_seen_test(run, objects)
     for text in _list_warnings(run, objects):
-        warnings.warn(text, stacklevel=2)
+        warn("option", text)
     if not run.constraints:
         return plan
     measured: Json = {}
