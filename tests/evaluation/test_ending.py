@@ -12,11 +12,12 @@ import pytest
 
 from slipstream.evaluation.ending import summarize_verdict
 from slipstream.tools.report.answer import render_answer
-from slipstream.verdict.result import Verdict, list_rows
+from slipstream.verdict.result import Verdict
 from slipstream.verdict.rows import Level
 from slipstream.verdict.statistics.comparison import ONE_EPISODE, Comparison
 from slipstream.verdict.statistics.estimate import Rate
 from slipstream.verdict.statistics.metric_results import MetricResult
+from slipstream.verdict.text.layout import list_rows
 from slipstream.watch.python_advice import translate_advice
 
 PI = "the controller PI"

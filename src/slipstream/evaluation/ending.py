@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from slipstream.config.values import Json
-from slipstream.verdict.result import Verdict, join_sentences, list_rows
-from slipstream.verdict.rows import Level
+from slipstream.verdict.result import Verdict
+from slipstream.verdict.rows import Level, join_sentences
+from slipstream.verdict.text.layout import list_rows
 from slipstream.watch.python_advice import translate_advice
 from slipstream.watch.terminal import format_duration, is_in_notebook
 from slipstream.watch.wrapping import wrap_words

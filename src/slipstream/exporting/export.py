@@ -19,7 +19,8 @@ from slipstream.errors import ConfigError, RunFailed, unknown
 from slipstream.nets.policy_file import SUFFIX
 from slipstream.store.delivery import find_verdict_of_weights
 from slipstream.system.files import replace_path
-from slipstream.verdict.result import describe_infeasibility, join_sentences
+from slipstream.verdict.rows import join_sentences
+from slipstream.verdict.text.comparisons import describe_infeasibility
 from slipstream.version import __version__
 
 if TYPE_CHECKING:

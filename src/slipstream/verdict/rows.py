@@ -46,3 +46,8 @@ def join_paragraphs(rows: Iterable[Row]) -> list[str]:
         texts = [row.text for row in group]
         lines += texts if label in LISTED else [" ".join(texts)]
     return lines
+
+
+def join_sentences(*sentences: str) -> str:
+    """Join those that are not empty."""
+    return " ".join(filter(None, sentences))

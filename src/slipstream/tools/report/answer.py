@@ -16,15 +16,11 @@ from slipstream.tools.report.markup import (
     render_text,
 )
 from slipstream.tools.report.run_files import RunFiles
-from slipstream.verdict.result import (
-    Verdict,
-    describe_fresh_episodes,
-    list_rows,
-    name_learned_policy,
-    state_outcome,
-)
+from slipstream.verdict.result import Verdict
 from slipstream.verdict.rows import Level, Row, join_paragraphs
 from slipstream.verdict.statistics.comparison import Comparison
+from slipstream.verdict.text.layout import list_rows, state_outcome
+from slipstream.verdict.text.returns import describe_fresh_episodes, name_learned_policy
 from slipstream.verdict.tuning import describe_network, format_new_value, format_value
 
 Figures = Sequence[float | None]  # a mean, and the ends of its interval

@@ -13,7 +13,8 @@ from slipstream.tools.report.run_files import RunFiles
 from slipstream.tools.stress.margins import NO_PROOF, Margins, read_margins
 from slipstream.verdict.decision import StressResult
 from slipstream.verdict.perturbations import ARGUMENTS, RELATIVE, split_name
-from slipstream.verdict.result import Verdict, name_learned_policy
+from slipstream.verdict.result import Verdict
+from slipstream.verdict.text.returns import name_learned_policy
 
 AXES = {
     "delay": "steps of delay",
