@@ -38,7 +38,7 @@ def _measure_excesses(constraint: Constraint, episodes: list[PlayedEpisode], con
     if constraint.is_relative:
         theirs = {each.key: read(each.metrics) for each in list_completed(controller.episodes)}
         limits = [constraint.factor * theirs.get(each.key, math.nan) for each in episodes]
-    return constraint.sign * (np.array([read(each.metrics) for each in episodes]) - limits)
+    return np.asarray(constraint.sign * np.subtract([read(each.metrics) for each in episodes], limits))
 
 
 def _find_worst_sizes(ranges: Ranges, sizes: list[dict[str, float]], excesses: Array) -> list[Stress]:
