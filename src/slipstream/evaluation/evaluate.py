@@ -31,6 +31,7 @@ from slipstream.envs.description import Description
 from slipstream.envs.families.traffic import scenes
 from slipstream.evaluation import players, traces, traffic_baselines, yardstick
 from slipstream.evaluation.asked_episodes import AskedEpisodes, show_progress
+from slipstream.evaluation.driver import refuse_objection
 from slipstream.evaluation.episodes import require_completed
 from slipstream.evaluation.layout import get_step_limit
 from slipstream.evaluation.matches.evaluate import add_fixed_matches, enter_match_opponent, evaluate_match
@@ -54,7 +55,6 @@ from slipstream.evaluation.result import Evaluation, list_caveats, summarize_epi
 from slipstream.evaluation.result_findings import add_findings, find_test_number
 from slipstream.evaluation.scenario_check import check_scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes, Round
-from slipstream.evaluation.shared_draws import SHARED
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy, announce_steps, exists_once
 from slipstream.verdict.assessment import Assessment
@@ -132,7 +132,8 @@ def evaluate(
         metrics, constraints: as in `train`, beside the run's own.
 
     Raises:
-        ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved.
+        ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved; or a
+            controller that reads the wall clock, or whose state cannot be cleared between episodes.
         RunFailed: the environment has raised in every episode of a side.
     """
     torso = choose_own_code(torso, network)
@@ -168,7 +169,7 @@ def evaluate(
     )
     place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
     evaluation = _summarize_request(request, played, place)
-    warnings = [*played.warnings, evaluation.warning]
+    warnings = [evaluation.warning]
     warnings += warn_of_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(ours.run, ours.objects))
     warnings += _list_warnings(played.test, evaluation, has_own_env=env is None)
     for text in filter(None, warnings):
@@ -182,7 +183,6 @@ class _Played(NamedTuple):
     test: AskedEpisodes
     record: TestRecord
     traffic: dict[str, traffic_baselines.Figures]
-    warnings: list[str]
 
 
 def _play_request(
@@ -210,6 +210,7 @@ def _play_request(
             if has_new_list:
                 check_scenarios(ours.make_scheduler(schedule))
             test.stage()
+        refuse_objection(test.control)
         traffic = {}
         if baselines and ours.policy is not None and scenes.owns(ours.objects.env or ours.run.env):
             traffic = test.play_traffic()
@@ -217,6 +218,7 @@ def _play_request(
             test.play_sides()
         if may_narrow and test.control.is_vectorized and do_copies_repeat(test.played.episodes[OURS]):
             test.play_in_one_stream()
+        refuse_objection(test.control)  # the episodes may have changed a controller
         own = test.played.episodes[OURS]
         require_completed(own, ours.name)
         if file is not None:
@@ -224,11 +226,7 @@ def _play_request(
             traces.save_episodes(file, list_completed(own), ours.description)
         if baselines and not traffic:
             test.play_baselines()
-        test.played = test.keep_independent(test.sides)
-        warnings = []
-        if (counted := len(test.played.episodes[OURS])) < len(own):
-            warnings.append(SHARED.format(counted))
-        return _Played(test, _complete_record(request, test), traffic, warnings)
+        return _Played(test, _complete_record(request, test), traffic)
 
 
 def _complete_record(request: Request, test: AskedEpisodes) -> TestRecord:
@@ -269,7 +267,7 @@ def _list_warnings(test: AskedEpisodes, evaluation: Evaluation, has_own_env: boo
     if policy is not None and has_own_env:
         warnings.append(explain_other_program(policy.program))
     warnings += yardstick.list_metric_errors(episodes)
-    warnings += [test.control.objection, *list_caveats(evaluation)]
+    warnings += list_caveats(evaluation)
     if any(episode.was_clipped for episode in episodes):
         warnings.append("the controller's actions have exceeded the bounds of the action space, and were clipped")
     if test.theirs is not None:
@@ -342,7 +340,7 @@ def play_shared_episodes(policy: Policy, episodes: int | None, seed: int) -> tup
         test.play_sides()
     require_completed(test.played.episodes[OURS], side.name)
     units = number_units(list_scenarios(side.run, side.objects))
-    return record_episodes(test.keep_independent([OURS]).episodes[OURS], units), test.control.objection
+    return record_episodes(test.played.episodes[OURS], units), test.control.objection
 
 
 def measure(policy: Policy, options: Run, episodes: int, copies: int | None = None) -> Evaluation:

@@ -6,6 +6,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from slipstream.verdict.episode import has_rounds
 from slipstream.verdict.staging import Order, Staging
 from slipstream.verdict.statistics.comparison import (
     ONE_EPISODE,
@@ -53,6 +54,8 @@ class Checks:
         listed: the scenarios of the user's list, all of which a claim needs; 0 without one.
         is_seen: the policy was trained or chosen on some of them.
         is_fixed_task: the user has said that the episodes of training are the whole task.
+        is_training_data: only the seeds set the test apart from training, so few episodes would all have been seen.
+        is_tabular: the observations have no real numbers, so episodes may be equal without any recorded data.
     """
 
     staging: Staging | None = None
@@ -63,6 +66,8 @@ class Checks:
     is_declared: bool = False
     is_seen: bool = False
     is_fixed_task: bool = False
+    is_training_data: bool = False
+    is_tabular: bool = False
 
     @property
     def lacks_new_data(self) -> bool:
@@ -102,6 +107,8 @@ def decide_comparison(evidence: Evidence) -> Comparison:
     comparison = difference.to_comparison(evidence.name, evidence.theirs.failures.count)
     comparison = replace(comparison, horizon=find_horizon(evidence.checks, evidence.ours, evidence.theirs))
     is_one_episode = evidence.ours.is_one_episode and (evidence.samples or evidence.theirs.is_one_episode)
+    if has_rounds(evidence.ours.episodes):
+        comparison = replace(comparison, scenarios=0)
     if is_one_episode and not evidence.samples:
         comparison = replace(comparison, episodes=1, scenarios=0, low=None, high=None)
     if outcome == "not distinguishable":
@@ -133,7 +140,7 @@ def decide_target(player: Estimate, target: float, checks: Checks, tail: float) 
         return "worse"
     low = min(player.estimate_interval(tail).low, bound_skewed_mean(player.samples, tail))
     if set(player.samples) == {1.0}:  # a rate of success, whose failures these episodes may have missed
-        low = min(low, estimate_mean(player.samples, 0.0, None, tail).low)
+        low = min(low, estimate_mean(player.samples, player.dilute(0.0), None, tail).low)
     is_shown = len(set(player.samples)) > 1 or _passes_sign_test(len(player.samples), tail)
     return "better" if low >= target and is_shown else "not distinguishable"
 
@@ -153,7 +160,7 @@ def find_missing_evidence(player: Estimate, checks: Checks) -> str:
     scenarios = len(player.samples)
     if checks.listed and not player.is_one_episode:
         scenarios = min(scenarios, count_distinct(player.episodes))
-    return _object_to_count(len(player.returns), scenarios)
+    return _object_to_count(player, len(player.returns), scenarios)
 
 
 def find_horizon(checks: Checks, *players: Estimate) -> int:
@@ -228,7 +235,7 @@ def _find_objection(evidence: Evidence, outcome: Outcome, difference: Difference
     if (evidence.ours.interval.mean - difference.other_mean) * difference.interval.mean <= 0:
         return "the mean returns are in the other order"
     if outcome == "better":
-        return _object_to_count(min(difference.episodes, len(winner.episodes)), difference.samples)
+        return _object_to_count(winner, min(difference.episodes, len(winner.episodes)), difference.samples)
     return ""
 
 
@@ -237,8 +244,8 @@ def _count_shared_failures(player: Estimate, other: Estimate) -> int:
     return sum(bool(episode.error) for episode in player.episodes if episode.key in keys)
 
 
-def _object_to_count(episodes: int, scenarios: int) -> str:
-    if episodes < MIN_EPISODES:
+def _object_to_count(player: Estimate, episodes: int, scenarios: int) -> str:
+    if (scenarios if has_rounds(player.episodes) else episodes) < MIN_EPISODES:
         return TOO_FEW
     return FEW_SCENARIOS if scenarios < MIN_EPISODES else ""
 
