@@ -146,6 +146,7 @@ def test_it_gives_up_after_the_bound(kind, where):
         c.collect(0, never)
     assert "boom" in str(e.value)
     assert "in step" in str(e.value) or "in reset" in str(e.value)  # a line of the traceback
+    assert str(e.value).count("Traceback") <= 2  # the first failure, and the last
 
 
 def test_only_the_failed_environment_is_replaced():

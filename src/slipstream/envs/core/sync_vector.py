@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import threading
 import traceback
-import warnings
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
@@ -26,6 +25,7 @@ from slipstream.rollout import Array, Saved, Step
 if TYPE_CHECKING:
     from slipstream.config.scenario_lists import Scenario
 from slipstream.twins import compiled_twin
+from slipstream.warning import warn
 
 MAX_HISTORY_STEPS = 200_000  # steps of an episode that can be executed again on resume
 OLD_API = (
@@ -72,7 +72,7 @@ def close(env: Any) -> None:
             if env is not None and open_envs.release(getattr(env, "wrapped", env)) and hasattr(env, "close"):
                 env.close()
     except USER_ERRORS as e:
-        warnings.warn(f"closing the environment: {convert_exit(e)}", stacklevel=1)
+        warn("option", f"closing the environment: {convert_exit(e)}")
 
 
 def build_all(build: Callable[[], Any], copies: int) -> list[Any]:
@@ -114,6 +114,19 @@ class Kept(Protocol):
 
 def replace_failed_environment(rows: Kept, b: int, raised: Exception | SystemExit) -> None:
     """Replace environment b, which raised; raises after too many failures."""
+    while True:
+        _discard_failed_environment(rows, b, raised)
+        try:
+            rows.envs[b] = open_envs.make_for_row(rows.build, b)
+            rows._begin(b)
+            break
+        except USER_ERRORS as error:
+            raised = error
+    if rows.recent.listener is not None:
+        rows.recent.forget()
+
+
+def _discard_failed_environment(rows: Kept, b: int, raised: Exception | SystemExit) -> None:
     error = convert_exit(raised)
     wrong = error if isinstance(error, ConfigError) else explain_old_api(error)
     if wrong is not None:
@@ -134,13 +147,6 @@ def replace_failed_environment(rows: Kept, b: int, raised: Exception | SystemExi
     rows.failures.append(f"{where}, environment recreated: {trace}")
     if rows.recent.listener is not None and was_in_episode:
         rows.recent.listener(b, rows.seeds[b], error)
-    try:
-        rows.envs[b] = open_envs.make_for_row(rows.build, b)
-        rows._begin(b)
-    except USER_ERRORS as e:
-        replace_failed_environment(rows, b, e)
-    if rows.recent.listener is not None:
-        rows.recent.forget()
 
 
 def get_open_episodes(rows: Kept) -> Saved | None:
