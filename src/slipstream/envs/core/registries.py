@@ -57,14 +57,21 @@ def _read_gymnasium(gymnasium: Any) -> Entries:
     return {spec.id: spec for spec in (*own, *later)}
 
 
+def _is_pettingzoos_own(spec: Any) -> bool:
+    """PettingZoo names each game after its module, and gives it no arguments."""
+    module = name_entry_point(spec).partition(":")[0]
+    if not module.startswith("pettingzoo.") or spec.kwargs or spec.max_cycles is not None:
+        return False
+    return module.split(".")[1] == spec.namespace and module.endswith(f".{spec.name}")
+
+
 def _make_spec_registry(module: str, attribute: str, read: Callable[[Any], Entries] | None = None) -> Registry:
     """Describe a dictionary of specs with entry points. An older version of the library may have none."""
 
     def read_foreign(library: Any) -> Entries:
         specs = getattr(library, attribute, None)
-        prefix = f"{module.partition('.')[0]}."
         own = specs.items() if isinstance(specs, dict) else ()
-        return {name: spec for name, spec in own if not name_entry_point(spec).startswith(prefix)}
+        return {name: spec for name, spec in own if not _is_pettingzoos_own(spec)}
 
     def write(library: Any, entries: Entries) -> None:
         specs = getattr(library, attribute)
