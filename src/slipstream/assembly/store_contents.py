@@ -170,6 +170,7 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         ],
         unused=list_unused_options(built),
         initial_checksum=crc32(setup.weights.tobytes()),
+        may_be_real=_may_be_real(run, setup.objects),
     )
     if run.network:
         parts.network = get_findings(run, setup.objects, described)
@@ -183,6 +184,14 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         for number, group in enumerate(env.parts):
             parts.networks[group.name] = [env.names[agent] for agent in np.flatnonzero(env.network == number)]
     return parts
+
+
+def _may_be_real(run: Run, objects: UserObjects) -> bool:
+    """A machine exists once or a few times, and its steps wait for it."""
+    env = objects.env or run.env
+    if registry.is_known_simulator(env):
+        return False
+    return bool(run.exclusive or run.max_envs or run.waits) or registry.takes_index(env)
 
 
 def _fingerprint_environment(run: Run, objects: UserObjects, env: Environment) -> str | None:

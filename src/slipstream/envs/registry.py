@@ -19,6 +19,8 @@ from slipstream.envs.batches.single_copy import SingleCopy
 from slipstream.envs.core import instances
 from slipstream.envs.core.instances import is_pettingzoo_env
 from slipstream.envs.core.native_vector import FirstOfBatch, MakeTransform, Native
+from slipstream.envs.core.registrations import PACKAGES
+from slipstream.envs.core.registries import name_entry_point
 from slipstream.envs.core.sync_vector import Copies, close
 from slipstream.envs.factories import Distinct, Named
 from slipstream.envs.families import atari, envpool, gym, jax_envs, traffic
@@ -258,6 +260,15 @@ def find_factory(env: str | Factory) -> Factory:
 def takes_index(env: str | Factory) -> bool:
     """Tell whether an environment's class or function picks one of several simulators by `env_index`."""
     return find_family(env).name in ("python", "gymnasium") and factories.takes_index(find_factory(env))
+
+
+def is_known_simulator(env: str | Factory) -> bool:
+    """Tell whether an environment is certainly no real thing, as it is a simulator of a library."""
+    family = find_family(env).name
+    if family != "gymnasium":
+        return family != "python"
+    spec = gymnasium.registry.get(str(env))
+    return spec is not None and name_entry_point(spec).startswith(("gymnasium.", *PACKAGES))
 
 
 def _make_gymnasium(r: BatchRequest) -> Environment:

@@ -23,6 +23,7 @@ from slipstream.store.recording import Recorder
 from slipstream.store.timing import get_trace_path
 from slipstream.system import signals
 from slipstream.system.wakeup import choose_sleep_seconds
+from slipstream.warning import warn
 from slipstream.watch.log import Log
 from slipstream.workers.job import Job
 
@@ -49,7 +50,7 @@ def run_lifecycle(life: Life[AnyMember], job: Job) -> None:
             log=log,
             directory=directory,
             spans=store.spans,
-            numbers=NamedNumbers(store, lambda text: log("warning", text)),
+            numbers=NamedNumbers(store, lambda text: warn("option", text, to=log)),
         )
         return life.make(context, store)
 
@@ -105,7 +106,7 @@ def make_or_restore(make: Callable[[int], AnyMember], incarnation: int, log: Log
             restore(member, values, arrays)
             return member
         except ValueError as e:
-            log("warning", f"open episodes restart: {e}", of_resume=True)
+            warn("learning", f"open episodes restart: {e}", to=log, of_resume=True)
             member.close()
     return make(incarnation)
 
@@ -161,4 +162,4 @@ def write_state(member: Member, directory: Path) -> None:
     try:
         checkpoint.write_part(directory / "workers" / f"{member.context.index}.state", *get_worker_state(member))
     except OSError as e:
-        member.context.log("warning", f"could not write the worker's state: {e}")
+        warn("learning", f"could not write the worker's state: {e}", to=member.context.log)

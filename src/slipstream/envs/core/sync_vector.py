@@ -9,6 +9,7 @@ import threading
 import traceback
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from zlib import crc32
 
 import numpy as np
 
@@ -158,8 +159,10 @@ def get_open_episodes(rows: Kept) -> Saved | None:
     return {"seeds": list(rows.seeds), "rngs": [snapshot.get_generator_state(r) for r in rows.rngs]}, arrays
 
 
-def reopen(rows: Kept, values: Json, arrays: dict[str, Array]) -> None:
-    """Re-execute the episodes that `get_open_episodes` returned.
+def reopen(
+    rows: Kept, values: Json, arrays: dict[str, Array], begins_alike: Callable[[int], bool] = lambda b: True
+) -> None:
+    """Re-execute the episodes that `get_open_episodes` returned. No action is sent unless an episode `begins_alike`.
 
     Raises:
         ValueError: an environment did not come back to the same observation.
@@ -168,12 +171,14 @@ def reopen(rows: Kept, values: Json, arrays: dict[str, Array]) -> None:
         for b in range(len(rows.envs)):
             rows.seeds[b], rows.histories[b] = values["seeds"][b], []
             rows._open(b)
+            if not begins_alike(b):
+                break
             for action in arrays.get(f"actions.{b}", ()):
                 HEARTBEAT.get()()
                 rows._step(b, action)
     except USER_ERRORS as e:
         raise ValueError(f"the environment raised when its episode was executed again: {convert_exit(e)}") from e
-    if not np.array_equal(rows.obs, arrays["obs"], equal_nan=True):
+    if not (all(map(begins_alike, range(len(rows.envs)))) and np.array_equal(rows.obs, arrays["obs"], equal_nan=True)):
         raise ValueError("the environment is not deterministic: the same seed and actions led elsewhere")
     rows.ended = arrays["ended"].astype(bool)
     rows.rngs = [snapshot.restore_generator(state) for state in values["rngs"]]
@@ -241,6 +246,7 @@ class Copies:
         self.seeds, self.histories = [0] * copies, [[] for _ in range(copies)]  # type: ignore[var-annotated]
         self.obs = np.zeros((copies, *self.shape), self.dtype)
         self.ended = np.zeros(copies, bool)
+        self.start_checksums = [0] * copies  # of each episode's first observation
         self.mask: Array | None = None
         self.infos = infos.Infos(copies)
         self.masked, self.asks = (
@@ -296,6 +302,7 @@ class Copies:
         if not (isinstance(result, tuple) and len(result) == 2 and isinstance(result[1], dict)):
             raise ConfigError(f"env: {OLD_API.format('reset returned no info')}")
         self._see(b, *result)
+        self.start_checksums[b] = crc32(self.obs[b].tobytes())
         self.ended[b] = False
 
     @property
@@ -454,7 +461,10 @@ class Copies:
 
     def save(self) -> Saved | None:
         """Seeds and actions of the open episodes; None if one is too long to execute again."""
-        return get_open_episodes(self)
+        saved = get_open_episodes(self)
+        if saved is None:
+            return None
+        return saved[0] | {"start_checksums": list(self.start_checksums)}, saved[1]
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Execute the open episodes again.
@@ -462,5 +472,6 @@ class Copies:
         Raises:
             ValueError: the environment did not come back to the same observation.
         """
-        reopen(self, values, arrays)
+        saved = values.get("start_checksums", self.start_checksums)
+        reopen(self, values, arrays, lambda b: self.start_checksums[b] == saved[b])
         self.infos.take()

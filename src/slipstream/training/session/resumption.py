@@ -89,7 +89,7 @@ class Resumption(Start):
     def _describe_for_replay(self) -> Json:
         """Return what a deterministic replay needs to know of this resumption."""
         values: Json = {}
-        if self.context.episodes_restart:
+        if begins_new_episodes(self.context):
             values["episodes_restart"] = True
         if self.context.run.recorded and self._needs_checkpoint():
             values["checkpoint"] = self.loaded.path.name
@@ -135,7 +135,11 @@ def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -
     context.environment_changed = context.episodes_restart or bool(
         options & {"evaluate_env_kwargs", "evaluate_time_limit"}
     )
-    context.episodes_restart |= context.drops_open_episodes
+
+
+def begins_new_episodes(context: Context) -> bool:
+    """Tell whether the workers leave their open episodes. Continuing one would send its actions again, open loop."""
+    return context.episodes_restart or context.drops_open_episodes or context.parts.may_be_real
 
 
 def get_saved_states(context: Context, loaded: Loaded) -> dict[int, Path]:
@@ -145,9 +149,8 @@ def get_saved_states(context: Context, loaded: Loaded) -> dict[int, Path]:
     attributes of a vectorized environment, its old arguments among them.
     """
     workers = context.run.worker_count
-    return {
-        i: file for i, file in loaded.get_worker_states(workers).items() if i >= workers or not context.episodes_restart
-    }
+    first = workers if begins_new_episodes(context) else 0
+    return {index: file for index, file in loaded.get_worker_states(workers).items() if index >= first}
 
 
 def refill_buffer(context: Context, states: dict[int, Path]) -> None:
