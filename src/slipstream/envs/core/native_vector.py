@@ -221,6 +221,16 @@ class Native:
 
     def recreate_environments(self, error: Exception) -> Step:
         """Recreate all environments; raises after too many failures."""
+        while True:
+            trace = self._discard_environments(error)
+            try:
+                self.env = self.build()
+                return self._begin_again((f"step {self.steps}, all copies recreated: {trace}",))
+            except USER_ERRORS as raised:
+                error = convert_exit(raised)
+
+    def _discard_environments(self, error: Exception) -> str:
+        """Close them after a failure, and return its traceback."""
         if (wrong := error if isinstance(error, ConfigError) else explain_old_api(error)) is not None:
             raise wrong from None
         trace = "".join(traceback.format_exception(error))
@@ -230,11 +240,7 @@ class Native:
         self.env = None
         if not self.recent.absorb_failure(error, self.max_restarts):
             raise RunFailed(f"environment raised {self.restarts} times; last at its step {self.steps}:\n{trace}")
-        try:
-            self.env = self.build()
-            return self._begin_again((f"step {self.steps}, all copies recreated: {trace}",))
-        except USER_ERRORS as e:
-            return self.recreate_environments(convert_exit(e))
+        return trace
 
     def close(self) -> None:
         """Close the environment."""
