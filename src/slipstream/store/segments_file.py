@@ -10,6 +10,7 @@ from slipstream.config.values import Json
 from slipstream.migrations import FORMAT, Stored, lift, siblings
 
 FILE = "parts.json"
+ENVIRONMENT_START = "environment_start"  # in a segment that changes the environment: its first step
 
 
 def read_segments(directory: Path) -> list[Json]:
@@ -23,6 +24,12 @@ def read_segments(directory: Path) -> list[Json]:
     return [
         lift("segment", Stored(each, related=siblings.read_related(directory, each)), path).values for each in segments
     ]
+
+
+def find_environment_start(directory: Path, step: int) -> int:
+    """Return the step since which a run has had the environment that it has at `step`."""
+    starts = [segment.get(ENVIRONMENT_START, 0) for segment in read_segments(directory)]
+    return int(max((start for start in starts if start <= step), default=0))
 
 
 def write_segments(directory: Path, segments: list[Json]) -> None:

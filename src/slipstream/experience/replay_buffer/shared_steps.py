@@ -12,6 +12,7 @@ import numpy as np
 
 from slipstream.rollout import Array
 from slipstream.store.checkpoint import write_file
+from slipstream.store.segments_file import find_environment_start
 
 FOLDER = "shared"  # in a run's directory
 MAX_FRACTION = 0.5  # of a batch; the trial's own steps are nearer to its policy
@@ -39,8 +40,8 @@ def write_shared_steps(directory: Path, first_step: int, own_steps: int, arrays:
 
 def find_shared_steps(directory: Path, step: int) -> tuple[Path, float] | None:
     """Return the file that applies at this step of a run, and its fraction of each batch."""
-    files = [file for first_step, file in _list_files(directory) if first_step <= step]
-    if not files:
+    files = [(first_step, file) for first_step, file in _list_files(directory) if first_step <= step]
+    if not files or files[-1][0] < find_environment_start(directory, step):
         return None
-    with np.load(files[-1]) as arrays:
-        return files[-1], float(arrays["fraction"])
+    with np.load(files[-1][1]) as arrays:
+        return files[-1][1], float(arrays["fraction"])

@@ -22,6 +22,7 @@ from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.messages import find_active_senders
 from slipstream.store.parameters import Store
+from slipstream.store.segments_file import find_environment_start
 from slipstream.workers.bookkeeping import record_version
 from slipstream.workers.lifecycle import keep_working
 
@@ -47,7 +48,8 @@ class Learner:
         self.store = store
         self.env = get_description(context.run, context.objects)
         slot = store.current
-        self.trainer = Trainer(context.run, self.env, slot.weights, slot.optimizer, slot.steps, slot.version)
+        start = find_environment_start(context.home, slot.steps)
+        self.trainer = Trainer(context.run, self.env, slot.weights, slot.optimizer, slot.steps, slot.version, start)
         self.trainer.shared = read_shared_steps(context.home, slot.steps, self.env, context.run.algo.clone_base)
         self.trainer.on_update = HEARTBEAT.get()
         self.channel = Channel(store, self.trainer.state.transitions.dtype)

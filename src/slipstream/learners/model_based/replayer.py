@@ -18,6 +18,7 @@ from slipstream.store import checkpoint
 from slipstream.store.layout import compute_checksum
 from slipstream.store.recording import Kind, read_source
 from slipstream.store.replay_result import ARITHMETIC, ENVIRONMENT, Differs, Replay
+from slipstream.store.segments_file import find_environment_start
 
 
 class Replayer:
@@ -77,7 +78,8 @@ class Replayer:
         self.run, self.objects = self.recorded.load_segment(self.segment)
         env = self.objects.description
         assert env is not None
-        self.trainer: Trainer = Trainer(self.run, env, weights, arrays, steps, version)
+        start = find_environment_start(self.recorded.directory, steps)
+        self.trainer: Trainer = Trainer(self.run, env, weights, arrays, steps, version, start)
         self.trainer.shared = read_shared_steps(self.recorded.directory, steps, env, self.trainer.run.algo.clone_base)
         for explorer in self.explorers.values():
             explorer.run = self.run

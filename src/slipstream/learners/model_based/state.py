@@ -23,8 +23,8 @@ class Count(IntEnum):
 
     LAST_ROUND = 0  # the steps at that time
     PREDICTED_STEPS = 1
-    ENVIRONMENT = 2  # the checksum of `env_kwargs`
-    FIRST_STEP = 3  # earlier ones had other `env_kwargs`
+    ENVIRONMENT = 2  # the checksum of `env_kwargs`, and of the step of the last change
+    FIRST_STEP = 3  # earlier ones had another environment
 
 
 def describe_transition(env: Description, has_advice: bool = False) -> np.dtype[np.void]:

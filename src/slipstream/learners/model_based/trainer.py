@@ -51,7 +51,14 @@ class Trainer:
     """
 
     def __init__(
-        self, run: Run, env: Description, weights: Array, arrays: Mapping[str, Array], steps: int, version: int
+        self,
+        run: Run,
+        env: Description,
+        weights: Array,
+        arrays: Mapping[str, Array],
+        steps: int,
+        version: int,
+        environment_start: int = 0,
     ) -> None:
         self.run = run
         self.hyper = run.algo
@@ -74,12 +81,12 @@ class Trainer:
         self.shared = self.state.transitions[:0]
         self.on_update: Callable[[], None] = lambda: None
         self.terms: dict[str, list[float]] = defaultdict(list)
-        self._forget_other_environment()
+        self._forget_other_environment(environment_start)
 
-    def _forget_other_environment(self) -> None:
-        """One model cannot fit the steps of different `env_kwargs`. Quick changes would leave it too few."""
+    def _forget_other_environment(self, start: int) -> None:
+        """One model cannot fit the steps of different environments. Quick changes would leave it too few."""
         counts = self.state.counts
-        checksum = crc32(json.dumps(run_to_dict(self.run)["env_kwargs"], sort_keys=True).encode())
+        checksum = crc32(json.dumps(run_to_dict(self.run)["env_kwargs"], sort_keys=True).encode(), start)
         has_learned = counts[Count.LAST_ROUND] - counts[Count.FIRST_STEP] >= self.hyper.warmup_steps
         if checksum != counts[Count.ENVIRONMENT] and has_learned:
             counts[Count.FIRST_STEP] = self.steps
